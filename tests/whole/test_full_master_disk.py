@@ -7,10 +7,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from dfs.runtime.ahead import LOG_BYTES, SUFFIX
 from tests.local.driver import Local
 
 pytestmark = [
@@ -44,10 +46,16 @@ def small(local: Local) -> Iterator[Local]:
 
 
 def fill(local: Local) -> Path:
-    """The file that takes the room on the master's disk, but for some."""
+    """Make a file that takes nearly all room on the master's disk.
+
+    A new master allocates its log some seconds after its start. The room is measured after that.
+    """
     ballast = local.root / "master-1" / "ballast"
+    logs = partial(ballast.parent.rglob, f"*{SUFFIX}")
+    local.until(lambda: any(log.stat().st_size >= LOG_BYTES for log in logs()))
     status = os.statvfs(ballast.parent)
-    ballast.write_bytes(bytes(status.f_bavail * status.f_frsize - LEFT_BYTES))
+    with ballast.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, status.f_bavail * status.f_frsize - LEFT_BYTES)
     return ballast
 
 
