@@ -20,6 +20,7 @@ from chunkserver.chain import ChainRequest, Window
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Entry, Part, Store
+from chunkserver.disk.streams import Streams
 from chunkserver.disk.told_end import End
 from chunkserver.disk.turns import Turn
 from chunkserver.fence import Fence
@@ -64,6 +65,7 @@ class DataPath:
         # Link -> when it failed last, until it answers again.
         self._broken_at: dict[str, float] = {}
         self.waiting = WaitingRequests(env, config.limits.downstream_timeout_s / TOLD_PER_TIMEOUT)
+        self.streams = Streams(env, config.limits, store)
 
     def handlers(self) -> Handlers:
         return {
@@ -95,10 +97,11 @@ class DataPath:
         )
 
     async def _through(self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
+        self.waiting.begin(turn, request)
         try:
-            with self.waiting.around(turn, request):
-                return await change
+            return await change
         finally:
+            self.waiting.end(turn)
             self.fence.leave(request.message.session)
 
     async def _write_in_turn(
@@ -106,10 +109,8 @@ class DataPath:
     ) -> ChunkChanged:
         async def apply(entry: Entry) -> None:
             self._store.client_bytes += len(payload)
-            await self._store.write_parts(entry, parts)
-            if message.note:
-                end = End(message.note, message.end_bytes)
-                await self._store.change(entry, lambda replica: replica.tell_end(end))
+            await self._store.write_parts(entry, parts, End(message.note, message.end_bytes))
+            self.streams.written(entry, len(payload))
 
         return await self._change_in_turn(message, (payload,), turn, apply, sync=message.sync)
 
@@ -175,8 +176,11 @@ class DataPath:
         return self._noted(request, turn, self._sync_in_turn(message, turn))
 
     async def _noted(self, request: Request, turn: Turn, work: Awaitable[T]) -> T:
-        with self.waiting.around(turn, request):
+        self.waiting.begin(turn, request)
+        try:
             return await work
+        finally:
+            self.waiting.end(turn)
 
     async def _sync_in_turn(self, message: SyncChunk, turn: Turn) -> Done:
         async def admit() -> Entry:
@@ -201,12 +205,13 @@ class DataPath:
         """Wait for the turn, admit, then apply here and down the chain at the same time."""
         arrived = self._env.clock.monotonic()
         async with turn:
-            with trio.CancelScope(shield=True):
-                here = _Here(self._store, await admit(), turn, apply, changes=changes, sync=sync)
-                if not message.chain:
+            with trio.CancelScope(shield=True) as scope:
+                entry = await admit()
+                here = _Here(self._store, entry, turn, scope, apply, changes=changes, sync=sync)
+                if message.chain:
+                    await self._here_and_there(message, payload, here, arrived)
+                else:
                     await here.run()
-            if message.chain:
-                await self._here_and_there(message, payload, here, arrived)
             here.raise_failure()
 
     async def _here_and_there(
@@ -220,6 +225,7 @@ class DataPath:
         size = sum(len(buffer) for buffer in payload)
         window = self._window(link)
         self.waiting.for_link(here.turn, waits=True)
+        here.scope.shield = False  # nothing has changed yet, so the request may be given up
         await window.enter(size)
         try:
             if self._broken_at.get(link, arrived) > arrived:
@@ -232,7 +238,8 @@ class DataPath:
             patience_s = self._limits.hop_margin_s if link in self._broken_at else silence_s
             connection = await self._pool.get_within(link, patience_s)
             self.waiting.for_link(here.turn, waits=True)
-            with trio.CancelScope(shield=True), self._pool.doubting(link):
+            here.scope.shield = True
+            with self._pool.doubting(link):
                 call = await connection.begin(
                     forwarded, payload, timeout_s=silence_s, silence_s=silence_s
                 )
@@ -349,12 +356,13 @@ class _Here:
         store: Store,
         entry: Entry,
         turn: Turn,
+        scope: trio.CancelScope,
         apply: Callable[[Entry], Awaitable[None]],
         *,
         changes: bool,
         sync: bool,
     ) -> None:
-        self._store, self.entry, self.turn = store, entry, turn
+        self._store, self.entry, self.turn, self.scope = store, entry, turn, scope
         self._apply, self._may_change, self._sync = apply, changes, sync
         self.changes = False  # something has been, or may have been, changed here
         self.failure: Failure | None = None

@@ -22,13 +22,12 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-import trio
-
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FenceSession
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Identity, Request
 from dfs.runtime import Env
+from dfs.runtime.news import News
 
 SESSIONS_REMEMBERED = 65_536
 
@@ -47,8 +46,7 @@ class Fence:
         self._ended: dict[int, None] = {}
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
-        # Set, and replaced, whenever a session has no more changes in progress.
-        self._through = trio.Event()
+        self._through = News()  # a session has no more changes in progress
 
     def handlers(self) -> Handlers:
         return {FenceSession: self._fence}
@@ -91,8 +89,7 @@ class Fence:
         self._admitted[session] -= 1
         if not self._admitted[session]:
             del self._admitted[session]
-            self._through.set()
-            self._through = trio.Event()
+            self._through.tell()
 
     async def _fence(self, request: Request) -> Done:
         message: FenceSession = request.message

@@ -110,6 +110,7 @@ class ChunkServer:
             self.metrics.scrub = lambda: [walk.status() for walk in scrub.walks]
             nursery.start_soon(control.run)
             nursery.start_soon(data_path.waiting.run)
+            nursery.start_soon(data_path.streams.run)
             nursery.start_soon(self.store.bring_to_rest)
             nursery.start_soon(scrub.run)
             nursery.start_soon(moving.run)

@@ -12,9 +12,6 @@ fail. So whoever hears that somebody is at work does not wait without end.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 from chunkserver.disk.turns import Turn
 from dfs.rpc import Request
 from dfs.rpc.calls import Call
@@ -41,15 +38,14 @@ class WaitingRequests:
         self._waiting: dict[Turn, _Waiting] = {}
         self._begun = News()  # there is a request
 
-    @contextmanager
-    def around(self, turn: Turn, request: Request) -> Iterator[None]:
-        """Around all that is done for a request."""
+    def begin(self, turn: Turn, request: Request) -> None:
+        """The server begins to work on a request."""
         self._waiting[turn] = _Waiting(request, self._env.clock.monotonic())
         self._begun.tell()
-        try:
-            yield
-        finally:
-            del self._waiting[turn]
+
+    def end(self, turn: Turn) -> None:
+        """All that is done for the request is over."""
+        del self._waiting[turn]
 
     def for_link(self, turn: Turn, *, waits: bool) -> None:
         """The request begins or ends to wait for the next link."""

@@ -227,6 +227,7 @@ class ChunkserverLimits:
     hangs_after_s: float = 1.0
     # Written data is synced after this time, even if no client requested it.
     rest_after_s: float = 30.0
+    sync_ahead_bytes: int = 16 << 20  # the same once a replica has got this much
     control_timeout_s: float = 2.0  # time for the master's answer
     max_chain: int = 8  # servers in a write chain
     # If no leader has accepted a heartbeat for this long, clients' writes are refused. This must be

@@ -45,6 +45,14 @@ class BackendFile(Protocol):
         """Read bytes. The result is shorter than asked for only at the end of the file."""
         ...
 
+    def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
+        """A short cut for `read`. None: `read` has to be called."""
+        ...
+
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+        """A short cut for `write`. False: `write` has to be called."""
+        ...
+
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
         """Write on behalf of the caller; None stands for the user who opened the file.
 

@@ -27,16 +27,12 @@ class Handle:
 
     file: BackendFile
     flags: int
+    is_direct: bool  # reads and writes go past the kernel's page cache
     was_read: bool = False
 
     @property
     def writes(self) -> bool:
         return self.flags & os.O_ACCMODE != os.O_RDONLY
-
-    @property
-    def is_direct(self) -> bool:
-        """Whether reads and writes of this handle go past the kernel's page cache."""
-        return passes_page_cache(self.flags)
 
     @property
     def may_change_pages(self) -> bool:
@@ -82,7 +78,7 @@ class Handles:
         """Add an open file. Returns its handle number."""
         number = self._next
         self._next += 1
-        handle = self._handles[number] = Handle(file, flags)
+        handle = self._handles[number] = Handle(file, flags, passes_page_cache(flags))
         if handle.writes:
             self._writers[file.inode] = self._writers.get(file.inode, 0) + 1
         if handle.may_change_pages:

@@ -20,7 +20,7 @@ import logging
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, NoReturn, TypeVar
+from typing import NoReturn, TypeVar
 
 import pyfuse3
 import trio
@@ -48,6 +48,7 @@ from dfs.messages.operations import (
 from dfs.namespace import acls
 from dfs.namespace.flags import APPEND, check_open
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
+from dfs.runtime import Buffer
 from fuse import callers
 from fuse.backend import Backend, BackendFile
 from fuse.calls import (
@@ -330,8 +331,13 @@ class Operations(pyfuse3.Operations):
     # -- extended attributes
 
     @handler
-    @killable
     async def getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
+        if name == CAPABILITY and self._xattrs.lacks_capability(inode):
+            raise refusal(errno.ENODATA)  # the kernel asks before each write through its cache
+        return await self._getxattr(inode, name, ctx)
+
+    @killable
+    async def _getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
         if name == SYNC_NAME:
             await self._sync_all()
             return b""
@@ -409,26 +415,51 @@ class Operations(pyfuse3.Operations):
         return self._opened(file, flags)
 
     @handler
-    @killable
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
-        handle = self._handles.get(fh)
-        data: Any = await self._pages.read(handle, off, size, fills_pages=fills_pages())
+        handle, data = self._handles.get(fh), None
+        if self._pages.are_out_of_the_way(handle):
+            data = handle.file.read_at_once(off, size)
+        if data is None:
+            data = await self._read(handle, off, size)
         if len(data) < size:
             self._kernel_cache.shortened.told(handle.file.inode, off + len(data))
         if not handle.was_read or self._times.policy is Policy.STRICT:
             handle.was_read = True
             if not handle.flags & os.O_NOATIME:
                 self._times.note(handle.file.inode)
-        return data  # type: ignore[no-any-return]  # any buffer will do; it is copied at once
+        return data  # type: ignore[return-value]  # any buffer will do; it is copied at once
+
+    @killable
+    async def _read(self, handle: Handle, off: int, size: int) -> Buffer:
+        return await self._pages.read(handle, off, size, fills_pages=fills_pages())
 
     @handler
-    @killable
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
         handle = self._handles.get(fh)
-        (flags, writer), from_mapping = how_written(handle.flags), writes_back()
+        flags, writer = how_written(handle.flags)
         if handle.file.attributes.flags & APPEND:
             flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
         writer = self._changers.whole(handle.file.inode, writer)
+        if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
+            self.writes_begun += 1
+            self.writes_ended += 1
+        else:
+            await self._write(handle, off, buf, flags, writer)
+        return len(buf)
+
+    def _is_plain(self, handle: Handle, flags: int) -> bool:
+        """Whether a write needs nothing but to be passed to the client."""
+        if self._sync or flags & (os.O_APPEND | os.O_DSYNC):
+            return False
+        if handle.is_direct and not self._xattrs.lacks_capability(handle.file.inode):
+            return False
+        return self._pages.are_out_of_the_way(handle)
+
+    @killable
+    async def _write(
+        self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None
+    ) -> None:
+        from_mapping = writes_back()
         self.writes_begun += 1
         try:
             if handle.is_direct:
@@ -442,7 +473,6 @@ class Operations(pyfuse3.Operations):
                 await handle.file.sync()
         finally:
             self.writes_ended += 1
-        return len(buf)
 
     def _must_sync(self, handle: Handle, flags: int) -> bool:
         """Whether the write has to be made durable here, because the kernel will not ask for it."""

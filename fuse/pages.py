@@ -93,6 +93,15 @@ class Pages:
             await self._wait_for(self._drop(inode, offset, offset + length_bytes))
         return await handle.file.read(offset, length_bytes)
 
+    def are_out_of_the_way(self, handle: Handle) -> bool:
+        """Whether the handle may read, or write in place, without regard to the kernel's pages."""
+        inode = handle.file.inode
+        if inode in self._files:
+            return False
+        if not handle.is_direct:
+            return True
+        return self._kernel_drops and not self._handles.may_change_pages(inode)
+
     async def write(
         self,
         handle: Handle,

@@ -3,8 +3,8 @@
 pyfuse3 runs up to `max_tasks` tasks. Each waits until /dev/fuse is readable, reads one request and
 handles it. pyfuse3's own waiter takes a lock, registers with epoll and reschedules for every
 request, which costs about 20 µs. The waiter in this module looks first: if there is a request
-already, the task goes on at once. After an answer it keeps looking for about as long as that. A
-busy program asks again at once, and to sleep and be woken costs more.
+already, the task goes on at once. After an answer it keeps looking for 50 µs. A busy program asks
+again as soon as it is awake, and to sleep and be woken costs as much.
 
 The waiter replaces a private function of pyfuse3, which pyfuse3 looks up by name for each request.
 If that name is missing, the mount runs with pyfuse3's waiter.
@@ -44,7 +44,7 @@ REQUESTS_PER_YIELD = 32  # at some 15 µs each, other tasks wait half a millisec
 LOOKS_MAX = 20
 # Looks after an answer, of a little less than 1 µs each. With a single processor the programs need
 # that time.
-LOOKS_ON = 20 if len(os.sched_getaffinity(0)) > 1 else 0
+LOOKS_ON = 60 if len(os.sched_getaffinity(0)) > 1 else 0
 _ENDED = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
@@ -81,6 +81,7 @@ class Waiter:
                 return True
             if not self._ended:
                 await (self._park() if self._watched else self._watch())
+                self._looks_on = 0  # this task has answered nothing, and others may have work
         return False
 
     async def until_read(self) -> None:

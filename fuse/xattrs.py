@@ -71,8 +71,6 @@ class Xattrs:
         self, inode: int, name: bytes, ctx: pyfuse3.RequestContext, *, written: bool
     ) -> bytes:
         """The value of an attribute. `written`: this mount has the inode open for writing."""
-        if name == CAPABILITY and inode in self._without_capability:
-            raise refusal(errno.ENODATA)
         if name == MOUNT_NAME:
             return json.dumps(self._about | {"unwritten": self._backend.unwritten()}).encode()
         if self._root.is_unknown:
@@ -112,6 +110,10 @@ class Xattrs:
         """
         if self._backend.trust_s(inode):
             self._without_capability.add(inode)
+
+    def lacks_capability(self, inode: int) -> bool:
+        """Whether the file is known to have no capability."""
+        return inode in self._without_capability
 
     async def lose_capability(self, inode: int) -> None:
         """Remove the file's capabilities before a write that bypasses the kernel's cache.

@@ -39,12 +39,13 @@ class BlockTable:
         self.written = self.written & ~(1 << block) | (entry != 0) << block
         _ENTRY.pack_into(self._content, block * ENTRY_BYTES, entry)
 
-    def put_packed(self, first: int, entries: bytes) -> None:
-        """Set the entries of consecutive blocks."""
+    def write_packed(self, first: int, entries: bytes) -> None:
+        """Set the entries of consecutive blocks, and write them to the file. Raises OSError."""
         at = first * ENTRY_BYTES
         self._content[at : at + len(entries)] = entries
         changed = layout.block_bits(first, first + len(entries) // ENTRY_BYTES)
         self.written = self.written & ~changed | _written(entries) << first
+        self._file.pwrite([entries], TABLE_OFFSET + at)
 
     def packed(self, first: int, stop: int, length_bytes: int) -> bytes:
         """The checksums of blocks first to stop - 1, packed as in `dfs.checksums`."""

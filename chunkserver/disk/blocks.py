@@ -11,6 +11,7 @@ for damaged blocks, OSError from the file.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
@@ -103,9 +104,13 @@ class Blocks:
         start = offset // BLOCK_BYTES * BLOCK_BYTES
         stop = min(layout.block_count(offset + length_bytes) * BLOCK_BYTES, CHUNK_BYTES)
         if stop > start:
-            # An error is ignored here. The read that follows gets it, too.
-            view = memoryview(bytearray(stop - start))
-            sectors.read_around(self._file, view, DATA_OFFSET + start)
+            with suppress(OSError):  # the read that follows gets the error, too
+                self._file.load(DATA_OFFSET + start, stop - start)
+
+    def warm_table(self) -> None:
+        """The same for the checksums. Only clients on this machine read them from the file."""
+        with suppress(OSError):
+            self._file.load(layout.TABLE_OFFSET, layout.TABLE_BYTES)
 
     def salvage(self, block: int) -> bytes:
         """The bytes of a block without verification. Parts that the disk cannot read are zeros."""
@@ -119,18 +124,18 @@ class Blocks:
             got = sectors.read_cached(self._file, view, position)
         else:
             got, bad = sectors.read_around(self._file, view, position)
-            self._refuse_unreadable(start // BLOCK_BYTES, bad)
+            if bad:
+                raise self._unreadable(start // BLOCK_BYTES, bad)
         if got is None:
             return False
         if got < len(view):
             raise self._found_damaged((start + got) // BLOCK_BYTES, "the file ends before it")
         return True
 
-    def _refuse_unreadable(self, first: int, bad: list[int]) -> None:
+    def _unreadable(self, first: int, bad: list[int]) -> Failure:
         self.read_errors += len(bad)
         found = [self._found_damaged(first + block, "the disk cannot read it") for block in bad]
-        if found:
-            raise found[0]
+        return found[0]
 
     def _edge(
         self, view: memoryview, packed: bytearray, start: int, block: int, begin: int, end: int
@@ -161,7 +166,7 @@ class Blocks:
     # -- damage
 
     def _refuse_damaged(self, first: int, end: int) -> None:
-        damaged = self.damaged & layout.block_bits(first, end)
+        damaged = self.damaged and self.damaged & layout.block_bits(first, end)
         if damaged:
             block = layout.blocks_in(damaged)[0]
             raise Failure(Code.CORRUPT, f"{self._about}: block {block} is damaged")
@@ -243,6 +248,10 @@ class Blocks:
 
         A write beyond the end fills the last block with zeros, and leaves a hole.
         """
+        first, within = divmod(offset, BLOCK_BYTES)
+        if offset <= self.length_bytes and within + len(data) <= BLOCK_BYTES:  # most small writes
+            entry = self._merged_block(first, within, data)
+            return first, packed if entry is None else pack_entry(entry)
         merged = self._merged(offset, data, packed)
         begin, between = self.entries_before(offset // BLOCK_BYTES)
         return begin, between + merged
@@ -280,7 +289,8 @@ class Blocks:
         if within == 0 and len(piece) >= old:
             return None
         content = self._read_verified(block)
-        content.extend(bytes(max(0, within + len(piece) - old)))
+        if within > old:
+            content.extend(bytes(within - old))
         content[within : within + len(piece)] = piece
         return checksum(content)
 
@@ -296,16 +306,15 @@ class Blocks:
         self._written(start, end, begin, entries)
 
     def _written(self, start: int, end: int, begin: int, entries: bytes) -> None:
-        self._table.put_packed(begin, entries)
-        self._table.write(begin, begin + len(entries) // ENTRY_BYTES)
+        self._table.write_packed(begin, entries)
         self.length_bytes = max(self.length_bytes, end)
-        self.now_good(layout.block_bits(start // BLOCK_BYTES, layout.block_count(end)))
+        if self.damaged or self.doubtful:
+            self.now_good(layout.block_bits(start // BLOCK_BYTES, layout.block_count(end)))
 
     def punch(self, first: int, stop: int) -> None:
         """Turn these blocks into holes."""
         self._file.punch(DATA_OFFSET + first * BLOCK_BYTES, (stop - first) * BLOCK_BYTES)
-        self._table.put_packed(first, bytes((stop - first) * ENTRY_BYTES))
-        self._table.write(first, stop)
+        self._table.write_packed(first, bytes((stop - first) * ENTRY_BYTES))
         self.now_good(layout.block_bits(first, stop))
 
     @property

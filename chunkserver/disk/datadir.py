@@ -34,8 +34,9 @@ import json
 import logging
 import os
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors

@@ -45,7 +45,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from dfs.checksums import checksum
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
@@ -73,8 +74,7 @@ _ZERO_BLOCK = bytes(BLOCK_BYTES)
 ZERO_BLOCK_CHECKSUM = checksum(_ZERO_BLOCK)
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(Struct, frozen=True):
     """The contents of one header slot. `intent` is a bitmap of blocks."""
 
     sequence: int

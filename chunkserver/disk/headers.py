@@ -14,7 +14,9 @@ Errors: OSError from the file, Failure CONFIG for headers of an unknown format.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
@@ -115,8 +117,8 @@ class Headers:
 
     def _put(self, header: Header) -> None:
         header = replace(header, sequence=self.newest.sequence + 1, boot=self._boot)
-        slot = next(i for i in range(layout.SLOTS) if i not in (self.slot, self._durable_slot))
-        self._write_slot(header, slot)
+        needed = self.slot, self._durable_slot
+        self._write_slot(header, 0 if 0 not in needed else 1 if 1 not in needed else 2)
 
     def _write_slot(self, header: Header, slot: int) -> None:
         self._file.pwrite([layout.pack_header(header)], slot * layout.SLOT_BYTES)
@@ -164,9 +166,9 @@ class Headers:
         some around them. After a power loss an older header may count. So the first change after a
         rest durably puts all blocks into the intent, and no later one needs a datasync.
         """
-        newest, at_rest = self.newest, needed & ~self.safe
-        if not at_rest and not needed & ~newest.touched and newest.sequence:
+        if self.has_announced(needed):
             return
+        newest, at_rest = self.newest, needed & ~self.safe
         first = (needed & -needed).bit_length() - 1
         first -= first % TOUCHED_BLOCKS
         stop = needed.bit_length() + -needed.bit_length() % TOUCHED_BLOCKS
@@ -175,6 +177,10 @@ class Headers:
         self._put(replace(newest, intent=intent, touched=newest.touched | blocks & intent))
         if at_rest:
             self.make_durable()
+
+    def has_announced(self, blocks: int) -> bool:
+        """Whether these blocks may change without another header."""
+        return self.newest.sequence > 0 and blocks & self.safe & self.newest.touched == blocks
 
     def touch(self, blocks: int) -> None:
         """Note that these blocks change now. They have been announced."""

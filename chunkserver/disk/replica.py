@@ -43,8 +43,9 @@ which recovers it.
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
@@ -194,8 +195,10 @@ class Replica:
         if end > CHUNK_BYTES or not len(data):
             raise Failure(Code.BAD_MESSAGE, f"{self._about}: no range [{offset}, {end})")
         begin, entries = self.blocks.entries_after(offset, data, packed)
-        self.announce(offset, len(data))
-        self._headers.touch(layout.block_bits(begin, layout.block_count(end)))
+        changing = layout.block_bits(begin, layout.block_count(end))
+        if not self._headers.has_announced(changing):
+            self.announce(offset, len(data))
+        self._headers.touch(changing)
         with _Breaking(self, self.length_bytes):
             self.blocks.write(offset, data, begin, entries)
 

@@ -34,6 +34,7 @@ from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import Header, block_bits, block_count, blocks_in, runs_in
 from chunkserver.disk.replica import Replica
+from chunkserver.disk.told_end import NO_END, End
 from chunkserver.disk.turns import Turns
 from chunkserver.meter import StoreMeter
 from dfs.checksums import piece_checksums
@@ -77,6 +78,7 @@ class Entry:
     doubtful: int = 0  # bitmap of the blocks that are in doubt after a stop
     # It is from an old copy of the disk, and was not opened since that is known.
     distrusted: bool = False
+    unsynced_bytes: int = 0  # written by clients since its last sync began (`streams`)
 
 
 class Store:
@@ -331,15 +333,18 @@ class Store:
         """Write data whose checksums were verified."""
         await self.write_parts(entry, (Part(offset, data, packed),))
 
-    async def write_parts(self, entry: Entry, parts: Sequence[Part]) -> None:
-        """Write parts whose checksums were verified, in rising order, as one change."""
+    async def write_parts(self, entry: Entry, parts: Sequence[Part], end: End = NO_END) -> None:
+        """Write parts whose checksums were verified, in rising order, as one change.
+
+        `end` is the file's end, if the writer tells it.
+        """
         replica, offset = entry.replica, parts[0].offset
         length_bytes = parts[-1].offset + len(parts[-1].data) - offset
         if replica is None or replica.must_announce(offset, length_bytes):
             # This is rare and needs a datasync, for which the event loop must not wait.
             entry.directory.must_be_writable()
             await self.run(entry, lambda r: r.announce(offset, length_bytes), waits=True)
-        await self.change(entry, partial(_write, entry.directory, parts))
+        await self.change(entry, partial(_write, entry.directory, parts, end))
 
     async def cut(self, entry: Entry, generation: int, length_bytes: int) -> None:
         """Cut to a length, once for each generation. Durable, including the name of the file."""
@@ -592,6 +597,7 @@ class Store:
         async with self.turns.enter(handle):
             entry = self.find(handle)
             entry.directory.must_be_writable()
+            entry.unsynced_bytes = 0
             number = await self.run(entry, lambda r: r.begin_sync(clean=clean))
             assert entry.replica is not None
             entry.replica.pins += 1
@@ -737,9 +743,11 @@ def _put_zeros(directory: DataDir, first: int, stop: int, replica: Replica) -> N
     replica.put_zeros(first, stop)
 
 
-def _write(directory: DataDir, parts: Sequence[Part], replica: Replica) -> None:
+def _write(directory: DataDir, parts: Sequence[Part], end: End, replica: Replica) -> None:
     for offset, data, checksums in parts:
         more = offset + len(data) - replica.length_bytes
         if more > 0:
             directory.take(min(more, len(data)))
         replica.write(offset, data, checksums)
+    if end.note:
+        replica.tell_end(end)

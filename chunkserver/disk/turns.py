@@ -15,7 +15,8 @@ class Turn:
 
     def __init__(self, turns: Turns, handle: int) -> None:
         self._turns, self._handle = turns, handle
-        self._come = trio.Event()
+        self._has_come = False
+        self._come: trio.Event | None = None  # most turns need not be waited for
         self._left = False
 
     async def __aenter__(self) -> None:
@@ -30,7 +31,8 @@ class Turn:
 
     async def wait(self) -> None:
         """Return when all earlier turns have ended."""
-        if not self._come.is_set():
+        if not self._has_come:
+            self._come = self._come or trio.Event()
             await self._come.wait()
 
     def leave(self) -> None:
@@ -40,7 +42,9 @@ class Turn:
 
     def call(self) -> None:
         """Begin this turn."""
-        self._come.set()
+        self._has_come = True
+        if self._come is not None:
+            self._come.set()
 
 
 class Turns:

@@ -87,7 +87,7 @@ class Shared:
         self.local = LocalChanges(self.leases, self.rows, numbers, self.quotas)
         self.access_times = AccessTimes(env, limits, leader, self.leases)
         self.servers = Servers(env, limits.avoid_server_s)
-        self.local_replicas = LocalReplicas(env, self.pool, sessions, limits)
+        self.local_replicas = LocalReplicas(env, self.pool, sessions, self.servers, limits)
         self.places = Places(env, leader, limits, nursery, sessions)
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)

@@ -355,3 +355,16 @@ class ReplicaFile(Message, tag=134):
     path: str = ""
     table_offset: int = 0
     data_offset: int = 0
+
+
+class LoadBlocks(Message, tag=135):
+    """Bring a range of the replica into the page cache. Answers Done. Known from level 2 on.
+
+    A client that reads the replica's file asks for this, so that it never waits for a disk itself.
+    Errors as for ReadChunk.
+    """
+
+    handle: int
+    version: int
+    offset: int
+    length_bytes: int

@@ -44,6 +44,10 @@ class File(Protocol):
         """Like `pread_into`, but returns None if it would have to wait for the disk."""
         ...
 
+    def load(self, offset: int, length_bytes: int) -> None:
+        """Wait until that range is in the page cache. Nothing is copied."""
+        ...
+
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
         """Write all buffers one after another from `offset` on. Holes read as zeros."""
         ...

@@ -69,6 +69,7 @@ def perform(
     place = Place(here, second / here.name, system.renew, system.remount, system.serving, idle)
     try:
         sync(system.first)
+        os.sync()  # or the disk would still be busy with what another system has not synced
         return workload(place, sizes), place.costs
     finally:
         shutil.rmtree(here)

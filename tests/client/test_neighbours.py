@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
+import pytest
 import trio
 
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, open_client
 from dfs.client.chunks.neighbours import FROM_LEVEL, READS_BEFORE
 from dfs.config import ClientLimits
-from dfs.messages.chunks import FindReplica, ReadChunk
+from dfs.errors import Code, Failure
+from dfs.messages.chunks import FindReplica, LoadBlocks, ReadChunk
 from dfs.messages.common import ROOT
 from dfs.runtime.real import RealEnv
+from dfs.runtime.real.disk import RealFile
 from tests.client.doors import Doors
 from tests.client.loopback import LoopbackCluster
 from tests.client.scene import Scene, create, pattern, play
@@ -80,6 +84,33 @@ def test_servers_are_asked_only_after_changes_for_what_is_on_this_machine(tmp_pa
         for _ in range(READS_BEFORE):
             assert await site.read() == (b"n" * 4096, 1)
         assert await site.read() == (b"n" * 4096, 0)
+
+    on_this_machine(tmp_path, work)
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+def test_the_server_waits_for_the_disk_and_not_the_client(tmp_path: Path, refuses: bool) -> None:
+    """A disk that is never at hand by itself: only what a server has loaded is."""
+    loaded: list[bool] = []
+
+    def pread_cached(original: Any, file: RealFile, *rest: Any) -> int | None:
+        return file.pread_into(*rest) if loaded else None
+
+    def load(original: Any, *arguments: Any) -> None:
+        original(*arguments)
+        loaded.append(True)
+
+    async def work(site: Site) -> None:
+        await site.come_close()
+        if refuses:
+            site.doors.refuse(Failure(Code.DISK, "it hangs"), LoadBlocks)
+        with Taps() as taps:
+            taps.around(RealFile, "pread_cached", pread_cached)
+            taps.around(RealFile, "load", load)
+            assert await site.read() == (DATA[100_000:104_096], int(refuses))
+        asked = [(node, type(message)) for node, message in site.doors.asked[-2:]]
+        assert site.doors.count(LoadBlocks) == 1
+        assert not refuses or asked[0][0] != asked[1][0]  # another server is read from
 
     on_this_machine(tmp_path, work)
 

@@ -138,6 +138,12 @@ class MemoryFile:
         self._state.end_bytes = max(self._state.end_bytes, offset + len(data))
         self._state.written_ns = self._client.now_ns()
 
+    def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
+        return None
+
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+        return False
+
     async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
         offset = self._client.stat(self.inode).size_bytes
         await self.write(offset, data)

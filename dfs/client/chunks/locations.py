@@ -172,6 +172,10 @@ class ChunkLocations:
 
     # -- finding and replacing chunks
 
+    def known(self, index: int) -> ChunkLocation | None:
+        """Return the chunk's location; None for a hole, or if the masters have to be asked."""
+        return self._known.get(index)
+
     async def for_read(self, index: int) -> ChunkLocation | None:
         """Return the chunk's location; None for a hole."""
         if index not in self._known:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import logging
+from contextlib import suppress
 
 from dfs.checksums import verify
 from dfs.client.chunks.locations import ChunkLocations
@@ -59,6 +60,20 @@ class ChunkReader:
                 raise self._unreadable(location, offset, length_bytes, answer)
             if not await self._locations.refetch(location):
                 await backoff.wait()
+
+    def read_at_once(self, index: int, offset: int, length_bytes: int) -> Buffer | None:
+        """Like `read`, if a file on this machine has all of the range in the page cache."""
+        location = self._locations.known(index)
+        if location is None or location.cut_bytes is not None:
+            return None
+        return self._neighbours.read_at_once(location, offset, length_bytes)
+
+    async def load(self, index: int, offset: int, length_bytes: int) -> None:
+        """Prepare a replica on this machine for reads of that range. This is a hint."""
+        with suppress(Failure):  # a read of the range will meet it, too
+            location = await self._locations.for_read(index)
+            if location is not None and not self._locations.is_fresh(location):
+                await self._neighbours.load(location, offset, length_bytes)
 
     def leave(self) -> None:
         """Close the files of replicas on this machine. They are opened again when needed."""

@@ -50,6 +50,31 @@ class ChangingFile(KnownFile):
         finally:
             self._shared.leases.end_write(self.inode)
 
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
+        """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
+        leases = self._shared.leases
+        if not leases.begin_write(self.inode):
+            return False
+        try:
+            slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
+            if not self._is_simple(offset, stop) or stop > self._shared.grid.bounds(slot)[1]:
+                return False
+            if not self._writes.put_at_once(slot, offset, data, caller):
+                return False
+        finally:
+            leases.end_write(self.inode)
+        self._reader.written(slot, offset, stop)
+        self._shared.meter.written_bytes += len(data)
+        return True
+
+    def _is_simple(self, start: int, stop: int) -> bool:
+        """Whether a write goes to chunks, and needs neither room in a quota nor a look at a gap."""
+        row, end = self._look_at_once(), self._writes.end
+        if row is None or not end or row.flags or row.quota or self._writing_small.locked():
+            return False
+        leaves_gap = start > max(row.size_bytes, end) and not self._tail_is_clean
+        return start < stop <= FILE_MAX_BYTES and not leaves_gap
+
     async def append(self, data: Buffer, caller: Credentials) -> int:
         """See `OpenFile.append`."""
         await self._until_told(partial(self._begin_write, caller))

@@ -24,6 +24,7 @@ from dfs.runtime.network import Buffer
 
 PIECE_OVERHEAD_BYTES = 256  # what a piece costs besides its data
 UNTOLD = 1 << 62  # above the number of any write
+SCATTERED_MAX = 256  # small writes here and there that are gathered before all go out
 FOLD = 1024  # answered packets, after which those are merged that may be committed together
 
 
@@ -66,9 +67,10 @@ class DirtyBuffer:
     def __init__(self, grid: Grid) -> None:
         self._grid = grid
         self._slots: dict[int, _Slot] = {}  # unsent, in the order first written
-        self._due: dict[int, None] = {}  # slots that shall go out
+        self.due: dict[int, None] = {}  # slots that shall go out
         self._in_flight: dict[int, list[Packet]] = {}  # by slot
         self._syncs: dict[int, int] = {}  # `sync_covers` of chunks with one message to go
+        self._scattered = 0  # small pieces that were added since all was made due
         self.writes = 0  # number of the newest write
         self.in_flight_bytes = 0
         self.in_flight_messages = 0
@@ -84,17 +86,21 @@ class DirtyBuffer:
         if slot is None:
             slot = self._slots[slot_number] = _Slot(self.writes)
         slot.newest = self.writes
-        before = _charge(slot)
+        before, pieces = _charge(slot), len(slot.pieces)
         _insert(slot, start, stop, data)
+        self._scattered += len(slot.pieces) > pieces and len(data) < BLOCK_BYTES
+        if self._scattered >= SCATTERED_MAX:
+            self.make_all_due()  # so the servers work while the program goes on writing
         first, end = self._grid.bounds(slot_number)
         if stop == end or slot.covered_bytes == end - first:
-            self._due[slot_number] = None  # a sequential writer is done with the slot
+            self.due[slot_number] = None  # a sequential writer is done with the slot
         return _charge(slot) - before
 
     def make_all_due(self) -> None:
         """Let everything that was written go out."""
+        self._scattered = 0
         for slot in self._slots:
-            self._due[slot] = None
+            self.due[slot] = None
 
     def mark_syncs(self, covers: int, most: int = 1) -> bool:
         """Have chunks with one message to go, and none on its way, synced along with it.
@@ -118,7 +124,7 @@ class DirtyBuffer:
         Each list travels in one message, and has up to `most` packets. Other due slots of the same
         chunk go along as far as they fit in.
         """
-        first = next((slot for slot in self._due if slot not in self._in_flight), None)
+        first = next((slot for slot in self.due if slot not in self._in_flight), None)
         if first is None:
             return []
         packets = [p for slot in self._together(first, most) for p in self._seal(slot)]
@@ -140,7 +146,7 @@ class DirtyBuffer:
         if most == 1 or not load.fits(most, room - 1):
             return slots
         for number in self._grid.slots_beside(first):
-            if number in self._due and number not in self._in_flight:
+            if number in self.due and number not in self._in_flight:
                 load.add(self._slots[number])
                 if not load.fits(most, room):
                     break
@@ -161,7 +167,7 @@ class DirtyBuffer:
         """Drop what has not been sent. Returns the charge that frees."""
         charge = sum(_charge(slot) for slot in self._slots.values())
         self._slots.clear()
-        self._due.clear()
+        self.due.clear()
         return charge
 
     def oldest(self) -> int:
@@ -202,7 +208,7 @@ class DirtyBuffer:
 
     def _seal(self, number: int) -> list[Packet]:
         slot = self._slots.pop(number)
-        del self._due[number]
+        del self.due[number]
         index = self._grid.chunk_of(number)
         packets = [_packet(number, index, slot, run) for run in _runs(slot.pieces)]
         self._in_flight[number] = list(packets)

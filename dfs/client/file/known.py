@@ -104,6 +104,13 @@ class KnownFile:
         self.learn(row)
         return row
 
+    def _look_at_once(self) -> Attributes | None:
+        """Like `_look`, but None if that would have to wait or to forget anything."""
+        row = self._shared.leases.attributes(self.inode)
+        if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
+            return None
+        return row
+
     async def _ask(self, wanted: Wanted) -> Attributes:
         """Ask the masters for the row. They keep an open inode as long as this session lives."""
         question = partial(queries.attributes, inode=self.inode)

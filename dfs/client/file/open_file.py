@@ -70,14 +70,24 @@ class OpenFile:
         self.must_be_usable()
         return await self._state.read(self._read_ahead, offset, length_bytes)
 
+    def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
+        """Like `read`, but None unless a replica on this machine has the bytes in memory."""
+        self.must_be_usable()
+        return self._state.read_at_once(self._read_ahead, offset, length_bytes)
+
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+        """Like `write`, if that is simple and needs no waiting. False: nothing is done."""
+        self._must_take_changes()
+        return self._state.write_at_once(offset, data, caller or self._caller)
+
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
         """Take the data, which goes out later. Waits while buffers are full.
 
         Raises an earlier write's error, once; the data is then not taken. EBADF when the handle
         was opened for reading only.
         """
-        self._must_take_changes()
-        await self._state.write(offset, data, caller or self._caller)
+        if not self.write_at_once(offset, data, caller):
+            await self._state.write(offset, data, caller or self._caller)
 
     async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
         """As `write`, at the file's end, whichever clients append to it. Returns the offset."""

@@ -36,11 +36,12 @@ class ReadAhead:
     def __init__(self, limits: ClientLimits) -> None:
         self._limits = limits
         self._expected = self._window_bytes = 0
+        self.loaded = 0  # up to there a replica on this machine was asked to load its data
 
     def note(self, start: int, stop: int) -> int:
         """Note a read of [start, stop). Returns how many bytes beyond `stop` to fetch."""
         if abs(start - self._expected) > 2 * self._limits.packet_bytes:
-            self._expected, self._window_bytes = stop, 0
+            self._expected, self._window_bytes, self.loaded = stop, 0, 0
             return 0
         if stop > self._expected or not self._window_bytes:
             grown = max(2 * self._window_bytes, 2 * (stop - start), self._limits.packet_bytes)
@@ -76,17 +77,29 @@ class FileReader:
         self._overlay = overlay
         self._chunks = ChunkReader(shared, locations)
         self._fetches: dict[int, _Fetch] = {}  # by slot; later readers may wait for them, too
+        self._is_left = False
 
     async def read(self, ahead: ReadAhead, start: int, stop: int, size_bytes: int) -> Buffer:
         """Return bytes [start, stop) of a file that has `size_bytes`. Raises Failure."""
-        window = ahead.note(start, stop)
-        if window and not self._chunks.is_at_hand:
-            self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
+        self._read_ahead(ahead, start, stop, size_bytes)
         parts = [
             await self._piece(slot, low, high)
             for slot, low, high in self._shared.grid.pieces(start, stop)
         ]
         return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def read_at_once(
+        self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
+    ) -> Buffer | None:
+        """Like `read`, if a replica on this machine has the bytes. Nothing may be unsent."""
+        index, within = divmod(start, CHUNK_BYTES)
+        if not self._chunks.is_at_hand or within + stop - start > CHUNK_BYTES:
+            return None
+        data = self._chunks.read_at_once(index, within, stop - start)
+        if data is not None:
+            self._shared.meter.cache_misses += 1
+            self._read_ahead(ahead, start, stop, size_bytes)
+        return data
 
     def written(self, slot: int, start: int, stop: int) -> None:
         """A write to that range has been taken."""
@@ -115,6 +128,7 @@ class FileReader:
 
     def leave(self) -> None:
         """The file is closed, so nobody tells of writes: cache nothing that is still fetched."""
+        self._is_left = True
         self._fetches.clear()
         self._chunks.leave()
 
@@ -158,6 +172,26 @@ class FileReader:
 
     # -- reading ahead
 
+    def _read_ahead(self, ahead: ReadAhead, start: int, stop: int, size_bytes: int) -> None:
+        window = ahead.note(start, stop)
+        if not window:
+            return
+        if not self._chunks.is_at_hand:
+            self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
+        elif stop + window > ahead.loaded < size_bytes:
+            first = max(stop, ahead.loaded)
+            index, within = divmod(first, CHUNK_BYTES)
+            length = min(window, CHUNK_BYTES - within, size_bytes - first)
+            ahead.loaded = first + length
+            if length > 0:
+                self._shared.nursery.start_soon(self._load, index, within, length)
+
+    async def _load(self, index: int, offset: int, length_bytes: int) -> None:
+        """A replica on this machine is read ahead into the page cache, not into this process."""
+        await self._chunks.load(index, offset, length_bytes)
+        if self._is_left:
+            self._chunks.leave()
+
     def _fetch_ahead(self, start: int, stop: int, size_bytes: int) -> None:
         grid, cache = self._shared.grid, self._shared.cache
         for slot in range(grid.slot_at(start), grid.slot_at(stop - 1) + 1):
@@ -179,6 +213,8 @@ class FileReader:
             fetch.failure = failure  # a reader that needs the data tries by itself, and raises it
         finally:
             self._shared.cache.unreserve(fetch.stop - fetch.start)
+        if self._is_left:
+            self._chunks.leave()
         if self._fetches.get(fetch.slot) is fetch:
             del self._fetches[fetch.slot]
             if fetch.failure is None:

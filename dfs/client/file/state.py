@@ -27,6 +27,7 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import CloneChunks
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
+from dfs.runtime.network import Buffer
 from dfs.runtime.through import see_through
 
 AGAIN_S = 1.0  # until a closed file is tried again that could not be committed
@@ -67,6 +68,18 @@ class FileState(ChangingFile):
                 await self._look()
             if cuts == self._cuts:
                 break
+        self._shared.meter.read_bytes += len(data)
+        return data
+
+    def read_at_once(self, ahead: ReadAhead, offset: int, length_bytes: int) -> Buffer | None:
+        """See `OpenFile.read_at_once`."""
+        row = self._look_at_once()
+        if row is None or offset >= row.size_bytes or not self._writes.is_clean:
+            return None
+        stop = min(offset + length_bytes, row.size_bytes)
+        data = self._reader.read_at_once(ahead, offset, stop, row.size_bytes)
+        if data is None or not self._shared.leases.valid():  # this process may have stood still
+            return None
         self._shared.meter.read_bytes += len(data)
         return data
 

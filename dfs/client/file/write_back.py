@@ -126,6 +126,18 @@ class WriteBack:
             budget.give_back(charge)
             await self._resumed.wait()
             await budget.take(charge)
+        self._take(slot, start, data, caller)
+
+    def put_at_once(self, slot: int, start: int, data: Buffer, caller: Credentials) -> bool:
+        """Like `put`, but False if that would have to wait."""
+        charge = len(data) + PIECE_OVERHEAD_BYTES
+        if self._pausing.locked() or not self._shared.dirty_budget.try_take(charge):
+            return False
+        self._take(slot, start, data, caller)
+        return True
+
+    def _take(self, slot: int, start: int, data: Buffer, caller: Credentials) -> None:
+        charge, budget = len(data) + PIECE_OVERHEAD_BYTES, self._shared.dirty_budget
         self._begin_change(caller)
         budget.taken_bytes += self._dirty.put(slot, start, data) - charge
         self._end = max(self._end, start + len(data))
@@ -274,7 +286,8 @@ class WriteBack:
         """Send due packets as far as the window allows."""
         limits, dirty = self._shared.limits, self._dirty
         while (
-            dirty.in_flight_bytes < limits.write_window_bytes
+            dirty.due
+            and dirty.in_flight_bytes < limits.write_window_bytes
             and dirty.in_flight_messages < limits.max_in_flight
         ):
             messages = dirty.next_messages(self._most_together())

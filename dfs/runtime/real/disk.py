@@ -47,11 +47,9 @@ class RealFile:
         self._may_read_cached = True
 
     def pread_into(self, buffer: memoryview, offset: int) -> int:
-        filled = 0
-        while filled < len(buffer):
+        got = filled = os.preadv(self._fd, [buffer], offset) if len(buffer) else 0
+        while got and filled < len(buffer):
             got = os.preadv(self._fd, [buffer[filled:]], offset + filled)
-            if got == 0:
-                break
             filled += got
         return filled
 
@@ -73,8 +71,20 @@ class RealFile:
             filled += got
         return filled if self._may_read_cached else None
 
+    def load(self, offset: int, length_bytes: int) -> None:
+        """Unlike fadvise(2) this waits, and lets the kernel read ahead in large pieces."""
+        nowhere, end = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC), offset + length_bytes
+        try:
+            while offset < end and (sent := os.sendfile(nowhere, self._fd, offset, end - offset)):
+                offset += sent
+        finally:
+            os.close(nowhere)
+
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
-        rest = [b for b in buffers if len(b)]
+        written = os.pwrite(self._fd, buffers[0], offset) if len(buffers) == 1 else 0
+        if written and written == len(buffers[0]):
+            return
+        rest, offset = remaining([b for b in buffers if len(b)], written), offset + written
         while rest:
             written = os.pwritev(self._fd, rest[:IOV_MAX], offset)
             offset += written

@@ -37,6 +37,8 @@ class MemoryFile:
     def pread_cached(self, buffer: memoryview, offset: int) -> int | None:
         return self.pread_into(buffer, offset)
 
+    def load(self, offset: int, length_bytes: int) -> None: ...
+
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
         data = b"".join(bytes(b) for b in buffers)
         self.changes += 1

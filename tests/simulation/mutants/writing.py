@@ -49,8 +49,8 @@ def overlook_own_writes(taps: Taps) -> None:
 def write_one_run_of_several(taps: Taps) -> None:
     """Of data that scattered writes sent together, the servers write only the first part."""
 
-    def write_parts(original: Any, store: Store, entry: Any, parts: Any) -> Any:
-        return original(store, entry, parts[:1])
+    def write_parts(original: Any, store: Store, entry: Any, parts: Any, *end: Any) -> Any:
+        return original(store, entry, parts[:1], *end)
 
     taps.around(Store, "write_parts", write_parts)
 

@@ -290,6 +290,9 @@ class SimFile:
             return None
         return self._inode.read_into(buffer, offset)
 
+    def load(self, offset: int, length_bytes: int) -> None:
+        self.pread_into(memoryview(bytearray(length_bytes)), offset)
+
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
         data = b"".join(buffers)
         try:

@@ -1,0 +1,60 @@
+"""Syncs replicas while much data is being written to them.
+
+The kernel keeps written data in memory for half a minute. A program that writes a large file and
+then syncs it would first keep the processors busy, and then wait for the disks. So a replica is
+synced whenever it has got `sync_ahead_bytes`, and the disk works while more data arrives.
+
+Each disk has one such sync at a time. A slow disk gets fewer and larger ones. No writer waits for
+them, and nothing is promised by them: a client's own sync is still needed.
+"""
+
+from __future__ import annotations
+
+import logging
+
+import trio
+
+from chunkserver.disk.store import Entry, Store
+from dfs.config import ChunkserverLimits
+from dfs.errors import Code, Failure
+from dfs.runtime import Env
+from dfs.runtime.news import News
+
+log = logging.getLogger(__name__)
+
+
+class Streams:
+    """The replicas of one server that have much data to be synced."""
+
+    def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
+        self._env, self._limits, self._store = env, limits, store
+        self._due: dict[str, dict[int, None]] = {d.path: {} for d in store.directories}
+        self._news = News()
+
+    def written(self, entry: Entry, length_bytes: int) -> None:
+        """Count data that a client has written to the replica."""
+        entry.unsynced_bytes += length_bytes
+        if entry.unsynced_bytes >= self._limits.sync_ahead_bytes:
+            self._due[entry.directory.path][entry.handle] = None
+            self._news.tell()
+
+    async def run(self) -> None:
+        """Sync the replicas that are due, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for due in self._due.values():
+                nursery.start_soon(self._serve, due)
+
+    async def _serve(self, due: dict[int, None]) -> None:
+        while True:
+            while not due:
+                await self._news.wait()
+            handle = next(iter(due))
+            del due[handle]
+            await self._sync(handle)
+
+    async def _sync(self, handle: int) -> None:
+        try:
+            await self._store.sync(handle)
+        except Failure as error:  # the disk counts as failed, so the client's own sync fails, too
+            if error.code is not Code.NO_REPLICA:
+                log.error("%s: replica %x not synced: %s", self._env.name, handle, error)
