@@ -74,6 +74,9 @@ class Raft:
     inline_flush_below_s: float = 0.004
     # The longest time until applied state is flushed (the log has it already).
     apply_flush_s: float = 0.25
+    # Followers that a majority does not need are sent entries at this interval, and all followers
+    # apply entries at it. A commit waits for this long when a follower stalls.
+    together_s: float = 0.02
     snapshot_piece_bytes: int = 1 << 20  # size of one FetchSnapshot answer
     snapshot_timeout_s: float = 10.0  # a fetch fails after this long without a piece
     redial_s: float = 0.1  # pause between attempts to connect to another master

@@ -8,7 +8,8 @@ file there are two layers of changes that are not on disk yet:
     KeyValue         the durable data, which has a log in front of its file (`ahead`)
 
 Reads look into the three in that order. A flush is one `KeyValue.write`: everything written before
-it (log, term, vote, applied index and state) becomes durable together or not at all.
+it (log, term, vote, applied index and state) becomes durable together or not at all. A flush may also
+take a single table, and leave the others in the active overlay.
 
 Invariants: there is only one flush at a time. A scan shows the state at the moment of its call,
 however much of it was flushed, so it is the same on every master. The store does not know the
@@ -149,15 +150,15 @@ class Store:
         """Whether a flush is needed before more entries are applied."""
         return self._active_bytes >= self._limits.overlay_bytes
 
-    async def flush(self, env: Env) -> None:
-        """Make all writes so far durable, in one transaction.
+    async def flush(self, env: Env, only: str | None = None) -> None:
+        """Make all writes so far durable, or `only` those of one table, in one transaction.
 
         Writes made meanwhile wait for the next flush. Raises OSError or Failure when the disk
         refuses. Then none of them is durable, and this master must end.
         """
-        if not self._active:
+        if not self._active or (only is not None and only not in self._active):
             return
-        work = partial(self._write_timed, env, self._seal())
+        work = partial(self._write_timed, env, self._seal(only))
         if self._recent_flush_s < self._limits.inline_flush_below_s:
             took_s = work()
         else:
@@ -172,9 +173,15 @@ class Store:
         self._key_value.write(batch)
         return env.clock.monotonic() - started
 
-    def _seal(self) -> WriteBatch:
+    def _seal(self, only: str | None = None) -> WriteBatch:
         assert not self._sealed, "one flush at a time"
-        self._sealed, self._active, self._active_bytes = self._active, {}, 0
+        if only is None or len(self._active) == 1:
+            self._sealed, self._active, self._active_bytes = self._active, {}, 0
+        else:
+            changes = self._active.pop(only)
+            self._sealed = {only: changes}
+            sizes = (len(key) + len(value or b"") for key, value in changes.items())
+            self._active_bytes -= sum(sizes) + len(changes) * _ENTRY_OVERHEAD_BYTES
         return WriteBatch(dict(self._sealed))
 
     def write_now(self, batch: WriteBatch) -> None:

@@ -9,7 +9,8 @@ lets time pass, `append` adds entries, and all output goes to the `Host`. The ca
        `transport.release()`;
     3. deliver no message and no tick while the flush runs (so a leader never counts its own
        entries before they are on disk);
-    4. call again by `next_deadline()`.
+    4. if it has set `defers`: call `apply_deferred()` after that;
+    5. call again by `next_deadline()`.
 
 This class replaces the methods that apply entries, compact the log, change the membership and
 accept proposals. pysyncobj's own methods use pickle (H6), trust their input (H4, H5, H8, H13-H17)
@@ -35,6 +36,7 @@ from master.raft.library import NumberedNode, SnapshotStub
 from master.raft.membership import Membership, applied_index
 from master.raft.meter import RaftMeter
 from master.raft.transport import PeerTransport
+from master.raft.turns import Turns
 from master.store import META, Store
 
 log = logging.getLogger(__name__)
@@ -102,7 +104,9 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self.meter = meter or RaftMeter()
         self.journal = StoreJournal(store)
         self.stickiness, self.lease = Stickiness(env, limits), Lease(env, limits)
-        self.prevote = PreVote(env, limits)
+        self.prevote, self.turns = PreVote(env, limits), Turns(limits)
+        self.defers = False  # as a follower, apply entries in `apply_deferred` and not in `tick`
+        self._apply_at = 0.0  # monotonic: when a follower that defers applies entries again
         self.installing = False  # a snapshot is being installed: acknowledge no entries
         self.removed = False  # another master said that this one was removed
         self.leader_commit = 0  # the highest commit index that a leader has sent
@@ -179,6 +183,29 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             self._SyncObj__sendAppendEntries()
             self.transport.resume()
 
+    def replicate_in_turn(self) -> None:
+        """Send followers the entries that they lack, except for spare ones that wait (`turns`)."""
+        if not self.is_leader():
+            return
+        members, linked = self._SyncObj__otherNodes, self._SyncObj__connectedNodes
+        matched = self._SyncObj__raftMatchIndex
+        self.turns.rank({n.id: matched[n] for n in members & linked}, (len(members) + 1) // 2)
+        now = self.env.clock.monotonic()
+        waiting = self.turns.waiting(now)
+        if any(node.id not in waiting for node in self._lacking()):
+            for peer in waiting:
+                self.transport.pause(NumberedNode(peer))
+            self.replicate()
+            self.turns.sent(now)
+
+    def apply_deferred(self) -> None:
+        """Apply what `tick` has left, unless that was done less than `together_s` ago."""
+        now = self.env.clock.monotonic()
+        if self._is_deferring() and self.backlog() and now >= self._apply_at:
+            self._apply_committed()
+            if not self.backlog():
+                self._apply_at = now + self.limits.together_s
+
     def flushed(self, last_index: int) -> None:
         """Everything in the journal up to that index is on disk."""
         self._durable = last_index
@@ -213,8 +240,15 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def next_deadline(self) -> float:
         """The `monotonic` time at which `tick` must be called at the latest."""
-        if self.is_leader():
-            return float(self._SyncObj__newAppendEntriesTime)
+        if not self.is_leader():
+            election_at = self._election_at()
+            return min(election_at, self._apply_at) if self.backlog() else election_at
+        heartbeat_at = float(self._SyncObj__newAppendEntriesTime)
+        if any(node.id in self.turns.spare for node in self._lacking()):
+            return min(heartbeat_at, self.turns.spare_at)
+        return heartbeat_at
+
+    def _election_at(self) -> float:
         if not self.may_stand():
             return self.env.clock.monotonic() + self.limits.election_timeout_max_s
         return max(float(self._SyncObj__raftElectionDeadline), self.prevote.retry_at)
@@ -264,11 +298,11 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         """The index up to which that master's log is known to equal this leader's."""
         return int(self._SyncObj__raftMatchIndex.get(NumberedNode(peer), 0))
 
-    def behind(self) -> bool:
-        """Whether this master leads and some follower has not been sent all entries."""
+    def _lacking(self) -> list[NumberedNode]:
+        """The followers that have not been sent all entries, and can take more. In any order."""
         followers = self._SyncObj__otherNodes | self._SyncObj__readonlyNodes
         linked = self._SyncObj__connectedNodes & followers
-        return self.is_leader() and any(self._could_take_more(node) for node in linked)
+        return [node for node in linked if self._could_take_more(node)]
 
     def _could_take_more(self, node: NumberedNode) -> bool:
         following = self.next_index(node)
@@ -278,6 +312,13 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
     def backlog(self) -> bool:
         """Whether there are committed entries to apply."""
         return bool(self.raftLastApplied < self.raftCommitIndex)
+
+    def has_work(self) -> bool:
+        """Whether the next step has to follow at once."""
+        return (self.backlog() and not self._is_deferring()) or self.self_sufficient()
+
+    def _is_deferring(self) -> bool:
+        return self.defers and not self.is_leader()
 
     def self_sufficient(self) -> bool:
         """Whether this master leads alone, with own entries that can be committed at once."""
@@ -328,12 +369,16 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
     # -- applying entries (replaces pysyncobj's methods)
 
     def _SyncObj__applyLogEntries(self) -> bool:
+        if not self._is_deferring():
+            self._apply_committed()
+        return False
+
+    def _apply_committed(self) -> None:
         while self.backlog() and not self._store.full:
             entry = self.journal.entry(self.raftLastApplied + 1)
             if entry is None:
                 self.env.fatal(f"entry {self.raftLastApplied + 1} is committed but not in the log")
             self._apply(entry)
-        return False
 
     def _apply(self, entry: Entry) -> None:
         command, index, term = entry

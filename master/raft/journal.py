@@ -3,7 +3,9 @@
 This module writes the table `journal`, and the keys "term" and "commit" of the table `raft`
 (`master.raft.formats` describes both). All changes go into the store's overlay, together with
 changes of the state. `dirty`: an entry, the term or the vote has changed since the last flush
-began. Messages may rely on these, so the caller flushes before it sends them.
+began. Messages may rely on these, so the caller flushes before it sends them. New entries may be
+flushed without the state. Entries may be deleted only together with it, since the state on disk
+needs the log from its applied index on.
 
 pysyncobj's own journal is an mmap that is never synced, is rewritten in place when trimmed, and has
 32-bit lengths (H15). It is trimmed to two entries, so every lagging follower needs a whole snapshot
@@ -37,6 +39,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
         commit = store.get(META, b"commit")
         self._commit = formats.unpack_u64(commit) if commit else 1
         self.dirty = False
+        self.has_only_grown = True  # since the last flush began, nothing but entries were added
         self.on_membership: Callable[[], None] = _nothing  # called when such an entry comes or goes
 
     # -- for this package
@@ -52,6 +55,10 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
     @property
     def last_term(self) -> int:
         return self._entries[-1][2]
+
+    def flush_begins(self) -> None:
+        """The store is about to write all changes of the log, the term and the vote."""
+        self.dirty, self.has_only_grown = False, True
 
     def entry(self, index: int) -> Entry | None:
         """Return the entry with that index, or None if it is not in the log (any more)."""
@@ -93,6 +100,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
             del self._entries[:excess]
 
     def _forget(self, entries: Iterable[Entry]) -> None:
+        self.has_only_grown = False
         for command, index, _ in entries:
             self._store.delete(JOURNAL, formats.pack_u64(index))
             self.size_bytes -= len(command)
@@ -140,7 +148,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
     def setCurrentTerm(self, term: int, votedForNodeId: int | None) -> None:
         self._term, self._vote = term, votedForNodeId
         self._store.put(META, b"term", formats.pack_vote(term, votedForNodeId))
-        self.dirty = True
+        self.dirty, self.has_only_grown = True, False
 
     def getCurrentTerm(self) -> int:
         return self._term

@@ -3,11 +3,12 @@
 One round of the loop (it does what `core` demands of its caller):
     handle messages and requests  ->  tick  ->  add entries from the queue  ->  send entries to the
     followers  ->  flush, if log, term or vote changed  ->  send acknowledgements and votes  ->
-    wait for the next message, proposal or deadline
+    as a follower, apply entries  ->  wait for the next message, proposal or deadline
 
 During a flush the event loop goes on: messages queue in a bounded inbox, reads under the lease are
 answered, and proposals are collected for the next entry. Applied state alone needs no flush at
-once, since the log has it. It is written with the next flush, or after `apply_flush_s`.
+once, since the log has it. It is written after `apply_flush_s`, so most flushes write nothing but new
+entries.
 
 What operators request, such as another member or leader, is in `changes`. It runs between two
 flushes. A master with an empty disk takes part once it knows the founding members (`founding`). A
@@ -47,7 +48,7 @@ from master.raft.reach import Reach
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values
 from master.state.commands import ApplyOperations
 from master.state.level import level_of
-from master.store import META, Store
+from master.store import JOURNAL, META, Store
 
 log = logging.getLogger(__name__)
 
@@ -344,6 +345,7 @@ class RaftNode:
         await self._flush(core)
         if core is not None:
             core.transport.release()
+            core.apply_deferred()
         self._stepped.set()
         self._stepped = trio.Event()
 
@@ -377,29 +379,29 @@ class RaftNode:
         self._may_have_moved = False
 
     def _begin_entries(self, core: Core) -> None:
-        began = core.is_leader() and not self.handing_over and self.proposals.ready()
-        if began:
+        if core.is_leader() and not self.handing_over and self.proposals.ready():
             self.proposals.begin(core.append, core.raftCurrentTerm, self.clock.now_ns())
-        if began or core.behind():
-            core.replicate()
+        core.replicate_in_turn()
 
     async def _flush(self, core: Core | None) -> None:
         """Flush what must be durable before messages are sent, and what has waited long enough."""
-        must = self._flush_wanted or self._store.full or (core is not None and core.journal.dirty)
-        if not must and not self._flush_overdue():
+        whole = self._flush_wanted or self._store.full or self._flush_overdue()
+        if not whole and (core is None or not core.journal.dirty):
             return
         last_index = core.journal.last_index if core is not None else 0
         wanted, self._flush_wanted = self._flush_wanted, False
         if core is not None:
-            core.journal.dirty = False
+            whole = whole or not core.journal.has_only_grown
+            core.journal.flush_begins()
         try:
-            await self._store.flush(self._env)
+            await self._store.flush(self._env, None if whole else JOURNAL)
         except (OSError, Failure) as error:
             self._env.fatal(
                 f"the disk refused the Raft log: {error}; what was acknowledged is safe: "
                 f"see to the disk of {self._config.data_dir} and start this master again"
             )
-        self._dirty_since = None
+        if whole:
+            self._dirty_since = None
         if core is not None:
             core.flushed(last_index)
         if wanted:
@@ -417,11 +419,13 @@ class RaftNode:
     async def _rest(self) -> None:
         """Wait until there is something to do."""
         core = self._core
-        if core is not None and (core.backlog() or core.self_sufficient()):
+        if core is not None and (core.has_work() or self._store.full):
             await trio.lowlevel.checkpoint()
             return
         now = self._env.clock.monotonic()
         due = core.next_deadline() if core is not None else now + self.limits.link_timeout_s
+        if self._dirty_since is None and self._store.dirty:
+            self._dirty_since = now
         if self._dirty_since is not None:
             due = min(due, self._dirty_since + self.limits.apply_flush_s)
         self._rests = True
@@ -562,6 +566,7 @@ class RaftNode:
 
     def _start_core(self) -> None:
         self._core = self.core_class(self._env, self.id, self.limits, self._store, self, self.meter)
+        self._core.defers = True  # acknowledgements do not wait for earlier entries to be applied
         for peer in self._links.up():
             self._core.transport.link_up(peer)
         self._links.want(self._wanted(self._core))

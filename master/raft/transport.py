@@ -87,7 +87,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         if node is not None:
             self._onNodeDisconnected(node)
 
-    def _pause(self, node: NumberedNode) -> None:
+    def pause(self, node: NumberedNode) -> None:
         """Send no more to that master in this step. This ends pysyncobj's loop over entries."""
         self._paused[node.id] = node
         self._onNodeDisconnected(node)
@@ -132,7 +132,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
     def _outgoing_snapshot(self, node: NumberedNode, message: Message) -> None:
         if message["serialized"] is None:  # H7
             self.post(node.id, self._bare_heartbeat(message))
-            self._pause(node)
+            self.pause(node)
             return
         first = self._core.journal.first_index
         offer = {k: message[k] for k in ("term", "commit_index", "stamp")}
@@ -160,7 +160,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         if message["entries"]:
             self._core.set_next_index(node, message["prevLogIdx"] + 1)
             self.post(node.id, {**message, "entries": []})
-        self._pause(node)
+        self.pause(node)
 
     def _outgoing_acknowledgement(self, node: NumberedNode, message: Message) -> Message:
         message["term"] = self._core.raftCurrentTerm  # H2

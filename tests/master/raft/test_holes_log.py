@@ -225,7 +225,7 @@ def test_h20_parts_of_an_entry_are_refused_explicitly(remedied: bool) -> None:
 class SpinsForEver(PeerTransport):
     busy = 0
 
-    def _pause(self, node: NumberedNode) -> None:
+    def pause(self, node: NumberedNode) -> None:
         self.busy += 1
         if self.busy > 1000:
             raise OverflowError("pysyncobj spins")
