@@ -8,8 +8,8 @@ file there are two layers of changes that are not on disk yet:
     KeyValue         the durable data, which has a log in front of its file (`ahead`)
 
 Reads look into the three in that order. A flush is one `KeyValue.write`: everything written before
-it (log, term, vote, applied index and state) becomes durable together or not at all. A flush may also
-take a single table, and leave the others in the active overlay.
+it (log, term, vote, applied index and state) becomes durable together or not at all. A flush may
+also take a single table, and leave the others in the active overlay.
 
 Invariants: there is only one flush at a time. A scan shows the state at the moment of its call,
 however much of it was flushed, so it is the same on every master. The store does not know the
@@ -23,13 +23,12 @@ from functools import partial
 from itertools import islice
 
 import trio
-from sortedcontainers import SortedDict
 
 from dfs.config import Raft
 from dfs.errors import Failure
 from dfs.instruments import Timings
 from dfs.runtime import Env, KeyValue, WriteBatch
-from dfs.runtime.ahead import LoggedKeyValue, merged
+from dfs.runtime.ahead import LoggedKeyValue, Overlay, in_order, merged
 from master.tables import STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log
@@ -43,7 +42,6 @@ _ENTRY_OVERHEAD_BYTES = 200  # estimated, per key and value in an overlay
 _FIRST_PAGE, _MAX_PAGE = 8, 1024  # pairs that a scan reads at a time; most scans are short
 _SMOOTHING = 0.2  # weight of the newest flush in the moving average
 
-Overlay = dict[str, dict[bytes, bytes | None]]  # a table's changes are sorted once it was scanned
 Pair = tuple[bytes, bytes]
 
 
@@ -129,7 +127,7 @@ class Store:
         self, table: str, start: bytes, end: bytes | None
     ) -> list[tuple[bytes, bytes | None]]:
         """Return the pending changes of the range, in key order."""
-        layers = [_in_order(o, table) for o in (self._sealed, self._active) if table in o]
+        layers = [in_order(o, table) for o in (self._sealed, self._active) if table in o]
         ranges = [
             [(key, layer[key]) for key in layer.irange(start, end, (True, False))]
             for layer in layers
@@ -156,13 +154,26 @@ class Store:
         Writes made meanwhile wait for the next flush. Raises OSError or Failure when the disk
         refuses. Then none of them is durable, and this master must end.
         """
-        if not self._active or (only is not None and only not in self._active):
-            return
-        work = partial(self._write_timed, env, self._seal(only))
-        if self._recent_flush_s < self._limits.inline_flush_below_s:
-            took_s = work()
-        else:
-            took_s = await env.run_blocking(work, "raft")
+        if self.is_quick:
+            self.flush_now(env, only)
+        elif self._has_changes(only):
+            work = partial(self._write_timed, env, self._seal(only))
+            self._flushed(await env.run_blocking(work, "raft"))
+
+    def flush_now(self, env: Env, only: str | None = None) -> None:
+        """Like `flush`, but blocks the event loop. For a disk that `is_quick`."""
+        if self._has_changes(only):
+            self._flushed(self._write_timed(env, self._seal(only)))
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether recent flushes took so little time that a thread would not pay."""
+        return self._recent_flush_s < self._limits.inline_flush_below_s
+
+    def _has_changes(self, only: str | None) -> bool:
+        return bool(self._active) if only is None else only in self._active
+
+    def _flushed(self, took_s: float) -> None:
         self.flush_timings.observe(took_s)
         self._recent_flush_s += _SMOOTHING * (took_s - self._recent_flush_s)
         self._sealed = {}
@@ -231,14 +242,6 @@ def _is_refused(file: KeyValue) -> bool:
     """
     stored = file.get(META, b"format")
     return stored is not None and int.from_bytes(stored[4:6], "big") > LOG_LEVEL
-
-
-def _in_order(overlay: Overlay, table: str) -> SortedDict[bytes, bytes | None]:
-    """Return the table's changes as a sorted dictionary. Most tables are never scanned."""
-    changes = overlay[table]
-    if not isinstance(changes, SortedDict):
-        changes = overlay[table] = SortedDict(changes)
-    return changes
 
 
 def _nothing(failure: Failure) -> None:

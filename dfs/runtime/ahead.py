@@ -45,6 +45,7 @@ EPOCH_KEY = b"ahead"
 _HEADER, _CHECKSUM, _EPOCH = struct.Struct(">4sQII"), struct.Struct(">Q"), struct.Struct(">Q")
 _OVERHEAD = _HEADER.size + _CHECKSUM.size
 
+Overlay = dict[str, dict[bytes, bytes | None]]  # a table's changes are sorted once it was scanned
 Pair = tuple[bytes, bytes]
 
 
@@ -70,7 +71,7 @@ class LoggedKeyValue:
         self._log: File | None = None
         self._writing = threading.Lock()  # held by a write or a checkpoint, in any thread
         self._guard = threading.Lock()  # held while `_changes` is read or changed
-        self._changes: dict[str, SortedDict[bytes, bytes | None]] = {}
+        self._changes: Overlay = {}
         self._at = self._number = 0  # where the next record goes, and its number
         self._may_log = False
         self._epoch = self._stored_epoch() + 1
@@ -92,7 +93,7 @@ class LoggedKeyValue:
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
         with self._guard:
-            changes = self._changes.get(table)
+            changes = in_order(self._changes, table) if table in self._changes else None
             over = (
                 []
                 if changes is None
@@ -143,9 +144,7 @@ class LoggedKeyValue:
     def _take(self, batch: WriteBatch) -> None:
         with self._guard:
             for table, changes in batch.tables.items():
-                if table not in self._changes:
-                    self._changes[table] = SortedDict()
-                self._changes[table].update(changes)
+                self._changes.setdefault(table, {}).update(changes)
 
     def _checkpoint(self, batch: WriteBatch | None = None) -> None:
         """Write all changes to the file, with those of a batch. The log is empty then."""
@@ -153,7 +152,8 @@ class LoggedKeyValue:
             self._take(batch)
         if not self._changes:
             return
-        tables = {table: dict(changes) for table, changes in self._changes.items()}
+        with self._guard:
+            tables = {table: dict(changes) for table, changes in self._changes.items()}
         tables.setdefault(self._table, {})[EPOCH_KEY] = _EPOCH.pack(self._epoch)
         self._file.write(WriteBatch(tables))
         self._epoch, self._at, self._number = self._epoch + 1, 0, 0
@@ -244,6 +244,14 @@ def records(
 
 def _digest(header: bytes, body: bytes) -> int:
     return xxhash.xxh3_64_intdigest(body, seed=xxhash.xxh3_64_intdigest(header) & 0xFFFFFFFF)
+
+
+def in_order(overlay: Overlay, table: str) -> SortedDict[bytes, bytes | None]:
+    """Return the table's changes as a sorted dictionary. Most tables are never scanned."""
+    changes = overlay[table]
+    if not isinstance(changes, SortedDict):
+        changes = overlay[table] = SortedDict(changes)
+    return changes
 
 
 def merged(below: Iterator[Pair], over: list[tuple[bytes, bytes | None]]) -> Iterator[Pair]:

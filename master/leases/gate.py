@@ -176,10 +176,9 @@ class Gate:
             rehearse(self._tables, command, self._raft.clock.now_ns())
         except Failure as failure:
             return (self._refusal(failure),) * len(operations)
-        waiter = self._raft.submit(command)
         created = [n.number for n in operations if self._is_new(n)]
-        waiter.on_done = partial(self._leases.enter_created, session, created)
-        return _answers(await waiter.wait())
+        enter = partial(self._leases.enter_created, session, created)
+        return _answers(await self._raft.propose_at_once(command, enter))
 
     def _is_new(self, numbered: Numbered) -> bool:
         """Whether the operation creates an inode. A repeated operation does not do so again."""

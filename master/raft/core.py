@@ -4,7 +4,7 @@ It is synchronous and uses no sockets, files or tasks. Messages come in through 
 lets time pass, `append` adds entries, and all output goes to the `Host`. The caller
 (`master.raft.node`) must:
 
-    1. call from one task, with `dfs.runtime.current` set to this master's Env;
+    1. run one step at a time, with `dfs.runtime.current` set to this master's Env;
     2. after a step, when `journal.dirty`: flush the store, then `flushed()`, and only then
        `transport.release()`;
     3. deliver no message and no tick while the flush runs (so a leader never counts its own
@@ -192,7 +192,9 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self.turns.rank({n.id: matched[n] for n in members & linked}, (len(members) + 1) // 2)
         now = self.env.clock.monotonic()
         waiting = self.turns.waiting(now)
-        if any(node.id not in waiting for node in self._lacking()):
+        waits = [node.id in waiting for node in self._lacking()]
+        self.turns.is_owed = any(waits)
+        if not all(waits):
             for peer in waiting:
                 self.transport.pause(NumberedNode(peer))
             self.replicate()
@@ -244,9 +246,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             election_at = self._election_at()
             return min(election_at, self._apply_at) if self.backlog() else election_at
         heartbeat_at = float(self._SyncObj__newAppendEntriesTime)
-        if any(node.id in self.turns.spare for node in self._lacking()):
-            return min(heartbeat_at, self.turns.spare_at)
-        return heartbeat_at
+        return min(heartbeat_at, self.turns.spare_at) if self.turns.is_owed else heartbeat_at
 
     def _election_at(self) -> float:
         if not self.may_stand():
@@ -300,6 +300,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def _lacking(self) -> list[NumberedNode]:
         """The followers that have not been sent all entries, and can take more. In any order."""
+        if not self.is_leader():
+            return []
         followers = self._SyncObj__otherNodes | self._SyncObj__readonlyNodes
         linked = self._SyncObj__connectedNodes & followers
         return [node for node in linked if self._could_take_more(node)]
@@ -406,13 +408,14 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         """Drop the oldest log entries. The state on disk is the snapshot (H16).
 
         The deletion is flushed together with the applied index, so deleted entries are always
-        applied on disk.
+        applied on disk. Entries that a spare follower is about to be sent are kept.
         """
         limits, journal = self.limits, self.journal
         if len(journal) > limits.compact_entries or journal.size_bytes > limits.compact_bytes:
             self._trimming = True
         if self._trimming:
-            oldest_kept = self._oldest_kept()
+            unsent = (self.next_index(node) - 1 for node in self._lacking())
+            oldest_kept = min([self._oldest_kept(), *unsent])
             journal.trim(oldest_kept)
             self._trimming = journal.first_index < oldest_kept
 

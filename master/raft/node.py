@@ -7,8 +7,11 @@ One round of the loop (it does what `core` demands of its caller):
 
 During a flush the event loop goes on: messages queue in a bounded inbox, reads under the lease are
 answered, and proposals are collected for the next entry. Applied state alone needs no flush at
-once, since the log has it. It is written after `apply_flush_s`, so most flushes write nothing but new
+once, since the log has it. It is written after `apply_flush_s`, so most flushes write only new
 entries.
+
+While the loop rests and the disk is quick, the usual steps of a commit run in the task that has the
+proposal or the message (`_short_step`). They never wait, so steps still follow one another.
 
 What operators request, such as another member or leader, is in `changes`. It runs between two
 flushes. A master with an empty disk takes part once it knows the founding members (`founding`). A
@@ -19,8 +22,10 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -53,6 +58,7 @@ from master.store import JOURNAL, META, Store
 log = logging.getLogger(__name__)
 
 _EPSILON_S = 1e-6  # pysyncobj acts after a deadline, not at it
+_ROUTINE = ("append_entries", "next_node_idx")
 
 
 class RaftNode:
@@ -94,6 +100,7 @@ class RaftNode:
         self._dirty_since: float | None = None
         self._wake, self._stepped = trio.Event(), trio.Event()
         self._rests = False  # the loop waits, and is not within a step
+        self._rests_until = 0.0  # monotonic
         self.nursery: trio.Nursery | None = None
 
     # -- for the rest of the master
@@ -108,13 +115,26 @@ class RaftNode:
 
     def submit(self, command: object) -> Waiter:
         """Like `propose`, but without waiting. Commands are applied in the order given."""
+        waiter = self._queue(command)
+        self._wake.set()
+        return waiter
+
+    async def propose_at_once(self, command: object, on_done: Callable[[], None]) -> Any:
+        """Like `propose`, with `Waiter.on_done`. An idle leader adds the entry in this task."""
+        waiter, core = self._queue(command), self._core
+        waiter.on_done = on_done
+        if core is not None and not self.proposals.under_way and self._may_cut_short():
+            self._short_step(core, partial(self._begin_entries, core))
+        else:
+            self._wake.set()
+        return await waiter.wait()
+
+    def _queue(self, command: object) -> Waiter:
         if not self.is_leader() or self.handing_over:
             raise self.not_leader()
         if not isinstance(command, ApplyOperations):
             self.rehearse(command)
-        waiter = self.proposals.submit(command)
-        self._wake.set()
-        return waiter
+        return self.proposals.submit(command)
 
     def is_leader(self) -> bool:
         return self._core is not None and self._core.is_leader()
@@ -346,8 +366,36 @@ class RaftNode:
         if core is not None:
             core.transport.release()
             core.apply_deferred()
+        self._tell_of_step()
+
+    def _tell_of_step(self) -> None:
         self._stepped.set()
         self._stepped = trio.Event()
+
+    def _may_cut_short(self) -> bool:
+        """Whether the loop has nothing to do, and a flush would not leave the event loop."""
+        return self._rests and self._store.is_quick and not self._wake.is_set()
+
+    def _short_step(self, core: Core, work: Callable[[], None]) -> None:
+        """Do the work in the calling task while the loop rests, and flush and answer after it.
+
+        To wake the loop costs as much as the work for a small entry. The loop is woken if it has
+        something to do earlier than it has planned.
+        """
+        current_env.set(self._env)  # this task belongs to a connection
+        try:
+            work()
+            if core.journal.dirty:
+                with self._flushing(core, whole=False) as only:
+                    self._store.flush_now(self._env, only)
+            core.transport.release()
+        except Exception as error:  # noqa: BLE001 -- the loop raises it, not the calling task
+            self._requests.append(partial(_raise, error))
+            self._wake.set()
+            return
+        self._tell_of_step()
+        if self._due(core, self._env.clock.monotonic()) < self._rests_until:
+            self._wake.set()
 
     def _see_guests_off(self, core: Core) -> None:
         for id in self._guests.overdue():
@@ -388,13 +436,21 @@ class RaftNode:
         whole = self._flush_wanted or self._store.full or self._flush_overdue()
         if not whole and (core is None or not core.journal.dirty):
             return
-        last_index = core.journal.last_index if core is not None else 0
         wanted, self._flush_wanted = self._flush_wanted, False
+        with self._flushing(core, whole=whole) as only:
+            await self._store.flush(self._env, only)
+        if wanted:
+            self._stepped.set()
+
+    @contextmanager
+    def _flushing(self, core: Core | None, *, whole: bool) -> Iterator[str | None]:
+        """Surround a flush of the store. Yields the only table that it has to write, or None."""
+        last_index = core.journal.last_index if core is not None else 0
         if core is not None:
             whole = whole or not core.journal.has_only_grown
             core.journal.flush_begins()
         try:
-            await self._store.flush(self._env, None if whole else JOURNAL)
+            yield None if whole else JOURNAL
         except (OSError, Failure) as error:
             self._env.fatal(
                 f"the disk refused the Raft log: {error}; what was acknowledged is safe: "
@@ -404,8 +460,6 @@ class RaftNode:
             self._dirty_since = None
         if core is not None:
             core.flushed(last_index)
-        if wanted:
-            self._stepped.set()
 
     def _flush_overdue(self) -> bool:
         if not self._store.dirty:
@@ -418,26 +472,32 @@ class RaftNode:
 
     async def _rest(self) -> None:
         """Wait until there is something to do."""
-        core = self._core
-        if core is not None and (core.has_work() or self._store.full):
+        now = self._env.clock.monotonic()
+        self._rests_until = self._due(self._core, now)
+        if self._rests_until == -math.inf:
             await trio.lowlevel.checkpoint()
             return
-        now = self._env.clock.monotonic()
+        self._rests = True
+        try:
+            await self._env.clock.wait(self._wake, max(0.0, self._rests_until - now) + _EPSILON_S)
+        finally:
+            self._rests = False
+
+    def _due(self, core: Core | None, now: float) -> float:
+        """The `monotonic` time of the loop's next step, unless it is woken; -inf: at once."""
+        if core is not None and (core.has_work() or self._store.full):
+            return -math.inf
         due = core.next_deadline() if core is not None else now + self.limits.link_timeout_s
         if self._dirty_since is None and self._store.dirty:
             self._dirty_since = now
         if self._dirty_since is not None:
             due = min(due, self._dirty_since + self.limits.apply_flush_s)
-        self._rests = True
-        try:
-            await self._env.clock.wait(self._wake, max(0.0, due - now) + _EPSILON_S)
-        finally:
-            self._rests = False
+        return due
 
     # -- messages
 
     def _received(self, request: Request) -> None:
-        """Handle RaftMessage: only queue it, since a flush may be under way."""
+        """Handle RaftMessage. It is queued unless the loop rests: a flush may be under way."""
         connection = request.connection
         try:
             if connection.peer.role != "master":
@@ -451,8 +511,25 @@ class RaftNode:
             current_env.set(self._env)  # this task belongs to the connection
             self._process(connection, message)  # no reason to wake the loop
             return
-        if len(self._inbox) < self.limits.max_inbox:  # otherwise it is lost, which Raft tolerates
+        core = self._core
+        if core is not None and self._is_routine(core, message) and self._may_cut_short():
+            self._short_step(core, partial(self._process_routine, core, connection, message))
+        elif len(self._inbox) < self.limits.max_inbox:  # otherwise it is lost, which Raft tolerates
             self._inbox.append((connection, message))
+            self._wake.set()
+
+    def _is_routine(self, core: Core, message: Message) -> bool:
+        """Whether these are entries or an acknowledgement of this term, and nothing else waits."""
+        if message["type"] not in _ROUTINE or message["term"] != core.raftCurrentTerm:
+            return False
+        return not (len(self.proposals) or (self._may_have_moved and core.is_leader()))
+
+    def _process_routine(self, core: Core, connection: Connection, message: Message) -> None:
+        changing = core.change_pending()
+        self._process(connection, message)
+        core.tick()
+        core.replicate_in_turn()
+        if changing or core.change_pending():  # links follow the members
             self._wake.set()
 
     def _is_no_news(self, peer: int, message: Message) -> bool:
@@ -656,6 +733,10 @@ class RaftNode:
         self._dirty_since = None
         log.info("%s: installed a snapshot at %d", self._env.name, index)
         self._start_core()
+
+
+def _raise(error: Exception) -> None:
+    raise error
 
 
 def _ignore(_: object) -> None:

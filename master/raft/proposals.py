@@ -83,6 +83,11 @@ class Proposals:
         self._queue.append((encoded, waiter))
         return waiter
 
+    @property
+    def under_way(self) -> int:
+        """How many entries with waiting callers are in the log, and not applied yet."""
+        return len(self._in_flight)
+
     def ready(self) -> bool:
         """Whether there are commands for a new entry, and it may be added."""
         return bool(self._queue) and len(self._in_flight) < self._limits.max_batches_in_flight

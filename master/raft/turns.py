@@ -25,6 +25,7 @@ class Turns:
         self._order: list[int] = []  # the follower that has acknowledged the most comes first
         self.spare: list[int] = []
         self.spare_at = -math.inf  # when the spare followers are sent entries again
+        self.is_owed = False  # a follower that waits has not been sent all entries
 
     def rank(self, matched: Mapping[int, int], needed: int) -> None:
         """Choose the spare followers.

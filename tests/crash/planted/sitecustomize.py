@@ -72,6 +72,7 @@ def master_answers_early() -> None:
             core.flushed(core.journal.last_index)
 
     RaftNode._flush = flush  # type: ignore[method-assign]
+    RaftNode._may_cut_short = lambda self: False  # type: ignore[method-assign]
 
 
 def chunkserver_skips_fsync() -> None:

@@ -55,7 +55,6 @@ class Storm:
         chance = self.chance
         compact = chance.choice([40, 400, 20_000])
         return Raft(
-            inline_flush_below_s=0.0,
             compact_entries=compact,
             keep_entries=compact // chance.choice([2, 8]),
             max_commands_per_batch=chance.choice([1, 3, 1024]),
@@ -65,6 +64,7 @@ class Storm:
             overlay_bytes=chance.choice([4 << 10, 32 << 20]),
             apply_flush_s=chance.choice([0.0, 0.25, 5.0]),
             max_batches_in_flight=chance.choice([1, 2, 8]),
+            inline_flush_below_s=chance.choice([0.0, 1.0]),
         )
 
     async def client(self, id: int) -> None:
