@@ -74,11 +74,11 @@ class Store:
     # -- Tables
 
     def get(self, table: str, key: bytes) -> bytes | None:
-        for overlay in (self._active, self._sealed):
-            changes = overlay.get(table)
-            if changes is not None and key in changes:
-                value: bytes | None = changes[key]
-                return value
+        changes = self._active.get(table)
+        if changes is not None and key in changes:
+            return changes[key]
+        if self._sealed and key in self._sealed.get(table, ()):
+            return self._sealed[table][key]
         try:
             return self._key_value.get(table, key)
         except Failure as failure:

@@ -70,7 +70,7 @@ class LoggedKeyValue:
         self._is_refused = may_log
         self._log: File | None = None
         self._writing = threading.Lock()  # held by a write or a checkpoint, in any thread
-        self._guard = threading.Lock()  # held while `_changes` is read or changed
+        self._guard = threading.Lock()  # held while `_changes` is scanned or changed
         self._changes: Overlay = {}
         self._at = self._number = 0  # where the next record goes, and its number
         self._may_log = False
@@ -84,11 +84,9 @@ class LoggedKeyValue:
     # -- reading
 
     def get(self, table: str, key: bytes) -> bytes | None:
-        with self._guard:
-            changes = self._changes.get(table)
-            if changes is not None and key in changes:
-                value: bytes | None = changes[key]
-                return value
+        changes = self._changes.get(table)  # no lock: a key that is there is never taken out
+        if changes is not None and key in changes:
+            return changes[key]
         return self._file.get(table, key)
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:

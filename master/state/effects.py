@@ -36,7 +36,8 @@ def carry_out(transaction: Transaction, rows: Rows) -> None:
     trash.follow(transaction, changes)
     feed.follow(transaction, changes)
     _follow_inodes(transaction, changes.get(INODES, {}))
-    _follow_extents(transaction, changes.get(EXTENTS, {}))
+    if EXTENTS in changes:
+        _follow_extents(transaction, changes[EXTENTS])
     for inode_key, after in changes.get(CONTENTS, {}).items():
         before = transaction.tables.get(CONTENTS, inode_key) or b""
         transaction.counters.contents_bytes += len(after or b"") - len(before)

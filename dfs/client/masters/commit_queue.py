@@ -162,12 +162,20 @@ class CommitQueue:
         """Send changes until cancelled."""
         while True:
             await self._work.wait()
-            self._work = trio.Event()
-            while self._waiting:
-                if not (self._hurry.is_set() or self._is_batch()):
-                    await self._env.clock.wait(self._hurry, self._limits.gather_s)
-                self._hurry = trio.Event()
+            while await self._gather():
                 await self._send(self._next_batch())
+            self._work = trio.Event()
+
+    async def _gather(self) -> bool:
+        """Wait until the next batch is due. Returns whether there is one.
+
+        This begins right after a batch, so the changes of a busy program wake this task only once.
+        """
+        if not (self._hurry.is_set() or self._is_batch()):
+            await self._env.clock.wait(self._hurry, self._limits.gather_s)
+        if self._waiting:  # otherwise a wish to hurry counts for the next change
+            self._hurry = trio.Event()
+        return bool(self._waiting)
 
     def _is_batch(self) -> bool:
         """Whether enough changes wait: most of a batch's cost does not depend on its size."""

@@ -50,6 +50,7 @@ def send_before_flush(taps: Taps) -> None:
         await original(node, core)
 
     taps.around(RaftNode, "_flush", flush)
+    taps.replace(RaftNode, "_may_cut_short", lambda self: False)
 
 
 @mutant("namespace", "raft.", seeds=2)
