@@ -390,6 +390,7 @@ class RaftNode:
                     self._store.flush_now(self._env, only)
             core.transport.release()
         except Exception as error:  # noqa: BLE001 -- the loop raises it, not the calling task
+            log.error("%s: a step of Raft has failed: %r", self._env.name, error)
             self._requests.append(partial(_raise, error))
             self._wake.set()
             return
