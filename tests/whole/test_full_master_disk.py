@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -45,14 +44,23 @@ def small(local: Local) -> Iterator[Local]:
     subprocess.run(["umount", directory], check=True)
 
 
+def has_log_after_a_change(local: Local) -> bool:
+    """A new master allocates its log with the first change after its level has risen.
+
+    An idle cluster makes such a change only once a minute.
+    """
+    os.utime(local.mount)
+    logs = (local.root / "master-1").glob(f"*{SUFFIX}")
+    return any(log.stat().st_size >= LOG_BYTES for log in logs)
+
+
 def fill(local: Local) -> Path:
     """Make a file that takes nearly all room on the master's disk.
 
-    A new master allocates its log some seconds after its start. The room is measured after that.
+    The room is measured after the master has allocated its log.
     """
     ballast = local.root / "master-1" / "ballast"
-    logs = partial(ballast.parent.rglob, f"*{SUFFIX}")
-    local.until(lambda: any(log.stat().st_size >= LOG_BYTES for log in logs()))
+    local.until(lambda: has_log_after_a_change(local))
     status = os.statvfs(ballast.parent)
     with ballast.open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, status.f_bavail * status.f_frsize - LEFT_BYTES)
