@@ -304,7 +304,8 @@ class ClientLimits:
     sequence_window: int = 1024
     probe_timeout_s: float = 0.25  # time for a server that has just failed to show that it is alive
     sign_of_life_s: float = 1.0  # interval of signs of life; a fifth of `lease_ttl_s`
-    leased_inodes: int = 100_000  # inodes whose rows are cached
+    leased_inodes: int = 50_000  # inodes whose rows are cached
+    small_files_bytes: int = 16 << 20  # data of small files that is cached with these rows
     contents_along: int = 32  # small files that are read ahead together with a requested one
     places: int = 64  # new chunks reserved at a time
     place_s: float = 10.0  # how long a reserved chunk may be used

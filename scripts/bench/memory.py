@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What a mount keeps in memory: while programs are busy, and after a minute of rest.
 
-    memory.py [--files 50000] [--gib 2] [--removed 20000]
+    memory.py [--files 300000] [--small 20000] [--gib 2]
 
 Starts a local cluster. Another client makes the files, so that the mount meets them for the first
 time. Prints the mount's anonymous memory in MiB for each kind of work: the most that was seen
@@ -25,6 +25,7 @@ from directory import REGULAR, local, resident_mib
 
 from dfs import config
 from dfs.client import Client, open_client
+from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeDirectory, MakeNode
 from dfs.runtime.real import RealEnv
@@ -37,9 +38,9 @@ MIB = 1 << 20
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--files", type=int, default=50_000)
+    parser.add_argument("--files", type=int, default=300_000)
+    parser.add_argument("--small", type=int, default=20_000)
     parser.add_argument("--gib", type=int, default=2)
-    parser.add_argument("--removed", type=int, default=20_000)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="dfs-memory-") as name:
         root, mount = Path(name) / "root", Path(name) / "mnt"
@@ -48,8 +49,8 @@ def main() -> None:
             trio.run(fill, root, options.files)
             work = {
                 f"list and stat {options.files} files": lambda: look_at_all(mount),
+                f"write, read, remove {options.small} files": lambda: churn(mount, options.small),
                 f"write and read {options.gib} GiB": lambda: stream(mount / "large", options.gib),
-                f"create and remove {options.removed} files": lambda: churn(mount, options.removed),
             }
             measure(mount_pid(root), work)
         finally:
@@ -109,11 +110,14 @@ def stream(path: Path, gib: int) -> None:
 
 
 def churn(mount: Path, count: int) -> None:
+    """The files are the largest that the masters store themselves."""
     place = mount / "churn"
     place.mkdir()
     paths = [place / f"{number}" for number in range(count)]
     for path in paths:
-        path.write_bytes(b"some bytes")
+        path.write_bytes(os.urandom(CONTENTS_MAX_BYTES))
+    for path in paths:
+        path.read_bytes()
     for path in paths:
         path.unlink()
 

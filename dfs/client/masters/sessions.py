@@ -498,7 +498,8 @@ class Sessions:
 
     async def _sign_of_life(self, connection: Connection) -> Registered:
         registered = await self._register(connection)
-        await self._leases.return_some(connection)
+        while await self._leases.return_some(connection):
+            pass  # a listing gets more leases in a second than one request returns
         return registered
 
 

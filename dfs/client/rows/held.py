@@ -441,6 +441,15 @@ class HeldRows:
             for name in names:
                 known.names.forget(name)
 
+    def contents_bytes(self, inode: int) -> int:
+        """The size of the record with a small file's bytes; 0 if none is here."""
+        return len(self._inodes.get(inode, UNKNOWN).contents or b"")
+
+    def forget_contents(self, inode: int) -> None:
+        """Forget a small file's bytes, and nothing else of it."""
+        if inode in self._inodes:
+            self._inodes[inode].contents = None
+
     def drop(self, inode: int) -> None:
         """Forget all of the inode."""
         self._inodes.pop(inode, None)

@@ -27,6 +27,7 @@ from dfs.client.meter import ClientMeter
 from dfs.client.rows.caches import Caches, NoCaches
 from dfs.client.rows.held import HeldRows
 from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, InodeStates
+from dfs.client.rows.small_files import SmallFiles
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
@@ -39,7 +40,7 @@ from dfs.runtime import Env
 from dfs.runtime.news import News
 
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
-RETURNED_AT_ONCE = 10_000  # leases, with each sign of life: the leader has other things to do
+RETURNED_AT_ONCE = 10_000  # leases in one request: the leader has other things to do
 
 
 class Leases:
@@ -67,6 +68,7 @@ class Leases:
         self._others_may_write = others_may_write
         self._boottime = env.clock.boottime  # every answer asks for it
         self.held = HeldRows()
+        self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
         self._written = News()  # the last write to a file has ended
@@ -126,6 +128,8 @@ class Leases:
             inode, state = told.inode, self._states.get(told.inode, NO_STATE)
             if told.leased and not (state.requests or state.uncommitted):
                 self.held.take(told)
+                if told.contents:
+                    self._contents.count(inode)
             elif self.owns(inode):
                 self.held.learn_names(told)
                 state.last_used = self._boottime()
@@ -133,16 +137,16 @@ class Leases:
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
 
-    async def return_some(self, connection: Connection) -> None:
+    async def return_some(self, connection: Connection) -> bool:
         """Give leases back if there are too many, least recently used first.
 
         Inodes that are in use stay. The client takes no rows of the others until the leader has
-        answered, because rows that it sent before may be on their way.
+        answered, because rows that it sent before may be on their way. Returns whether to go on.
         """
         most = self._limits.leased_inodes
         count = len(self.held) - min(most, self._share or most)
         if count <= 0:
-            return
+            return False
         oldest = self.held.oldest(min(count, RETURNED_AT_ONCE))
         unused = [i for i in oldest if not (self._is_in_use(i) or self.caches.holds(i))]
         for inode in unused:
@@ -154,6 +158,7 @@ class Leases:
             await connection.call(message, timeout_s=self._limits.metadata_timeout_s)
         finally:
             self._end_requests(unused)
+        return len(unused) > RETURNED_AT_ONCE // 2
 
     def _is_in_use(self, inode: int) -> bool:
         """Whether the inode is open here, or its changes have to be committed."""
@@ -224,6 +229,7 @@ class Leases:
             state.uncommitted -= 1
             if not state.uncommitted:
                 self.drop_if_gone(inode)
+                self._contents.count(inode)
                 if state.ownership is NONE:
                     self._states.tidy(inode)
 
