@@ -346,7 +346,8 @@ class Mount:
     # Requests of the kernel handled at a time, including those of waiting programs.
     max_tasks: int = 500
     read_ahead_kb: int = 1024  # the kernel's default of 128 KiB would split large reads into eight
-    kernel_trust_s: float = 4.0  # how long the kernel caches attributes; less than a lease
+    # How long the kernel caches attributes; less than a lease. The mount keeps the inode that long.
+    kernel_trust_s: float = 2.0
     # How long it caches names; other clients may have to wait for this long.
     kernel_trust_names_s: float = 2.0
     kernel_trust_absent_s: float = 1.0  # how long it remembers that a name does not exist

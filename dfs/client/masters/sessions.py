@@ -70,6 +70,7 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
+CROWDED_PART = 0.2  # of the time between signs of life, while leases wait to be returned with them
 LEARN_MASTERS_EVERY = 8  # signs of life
 # Operations on a file's data. A recall may wait for one of them, while an operation that was sent
 # before waits for that recall. So they go out at once, each in a request of its own: the answers to
@@ -141,7 +142,8 @@ class Sessions:
     async def keep(self) -> None:
         """Keep the session alive until cancelled."""
         for beat in count(1):
-            await self._env.clock.sleep(self._env.clock.about(self._limits.sign_of_life_s))
+            part = CROWDED_PART if len(self._leases.held) > self._limits.leased_inodes else 1
+            await self._env.clock.sleep(self._env.clock.about(part * self._limits.sign_of_life_s))
             await self._keep_alive()
             if beat % LEARN_MASTERS_EVERY == 0:
                 with suppress(Failure):  # the next sign of life tells that no leader answers

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import stat
 from bisect import bisect_left
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -49,6 +49,7 @@ from dfs.namespace.tables import (
 SPARE = 64  # removed names that may always stay in a directory's order
 SORTED_MAX = 4096  # names of a directory that are sorted to list them by name
 FEW = 256  # names that are sorted faster than a request is answered
+SHOWN_MAX = 16_384  # inodes that keep their decoded attributes, which take more than their rows
 NEAR = 16  # names among which the next directory is looked for
 NO_NAME = b""  # in place of a dentry: there is no such name
 NO_XATTRS: Mapping[bytes, bytes] = MappingProxyType({})  # most inodes share it
@@ -229,6 +230,7 @@ class HeldRows:
 
     def __init__(self) -> None:
         self._inodes: OrderedDict[int, Known] = OrderedDict()
+        self._shown: deque[int] = deque()  # inodes whose attributes were decoded, in that order
         # The chunks of one file, in order, while an operation on it runs.
         self.extents: Mapping[bytes, bytes] | None = None
 
@@ -283,6 +285,9 @@ class HeldRows:
             return None
         self._inodes.move_to_end(inode)
         if known.shown is None:
+            self._shown.append(inode)
+            if len(self._shown) > SHOWN_MAX and (old := self._inodes.get(self._shown.popleft())):
+                old.shown = None
             if isinstance(known.row, Inode):
                 known.shown = known.row.attributes()
             else:

@@ -12,11 +12,12 @@ import pytest
 from dfs.checksums import checksum
 from dfs.client import Client, open_client
 from dfs.client.rows import leases
-from dfs.client.rows.held import HeldRows
+from dfs.client.rows.held import SHOWN_MAX, HeldRows
 from dfs.client.rows.small_files import SmallFiles
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetContents
 from dfs.messages.rows import InodeRows
+from dfs.namespace.records import new_root
 from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
 from tests.simulation.test_whole_cluster import simulate
@@ -85,3 +86,14 @@ def test_more_leases_than_one_request_takes_are_returned_with_one_sign_of_life(
             assert len(client.shared.leases.held) <= 20
 
     simulate(tmp_path, scenario)
+
+
+def test_attributes_that_were_decoded_long_ago_are_decoded_again() -> None:
+    held, row = HeldRows(), new_root(0).encode()
+    for inode in range(1, SHOWN_MAX + 2):
+        held.take(InodeRows(inode, True, row))
+    first, *_, last = [held.attributes(inode) for inode in list(held)]
+    assert held.attributes(SHOWN_MAX + 1) is last
+    again = held.attributes(1)
+    assert again == first
+    assert again is not first
