@@ -308,7 +308,8 @@ class ClientLimits:
     sequence_window: int = 1024
     probe_timeout_s: float = 0.25  # time for a server that has just failed to show that it is alive
     sign_of_life_s: float = 1.0  # interval of signs of life; a fifth of `lease_ttl_s`
-    leased_inodes: int = 100_000  # inodes whose rows are cached
+    leased_inodes: int = 50_000  # inodes whose rows are cached
+    small_files_bytes: int = 16 << 20  # data of small files that is cached with these rows
     contents_along: int = 32  # small files that are read ahead together with a requested one
     places: int = 64  # new chunks reserved at a time
     place_s: float = 10.0  # how long a reserved chunk may be used
@@ -349,7 +350,8 @@ class Mount:
     # Requests of the kernel handled at a time, including those of waiting programs.
     max_tasks: int = 500
     read_ahead_kb: int = 1024  # the kernel's default of 128 KiB would split large reads into eight
-    kernel_trust_s: float = 4.0  # how long the kernel caches attributes; less than a lease
+    # How long the kernel caches attributes; less than a lease. The mount keeps the inode that long.
+    kernel_trust_s: float = 2.0
     # How long it caches names; other clients may have to wait for this long.
     kernel_trust_names_s: float = 2.0
     kernel_trust_absent_s: float = 1.0  # how long it remembers that a name does not exist
