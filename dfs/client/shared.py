@@ -104,12 +104,14 @@ class Shared:
         Unless `clients` is set, it does not wait like that for another client's rows or locks: that
         client may never release them.
         """
-        backoff = Backoff(self.env, self.rpc)
+        backoff = None
 
         async def recover(failure: Failure) -> None:
+            nonlocal backoff
             waits = self.hard and (clients or failure.code is not Code.OVERLOADED)
             if not (waits and failure.retryable):
                 raise failure
+            backoff = backoff or Backoff(self.env, self.rpc)
             await backoff.wait()
 
         return await retry(ask, recover)

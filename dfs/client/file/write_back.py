@@ -203,6 +203,9 @@ class WriteBack:
         due = dict.fromkeys([*chunks, *self._unsynced.chunks()])
         if tells and not due and self._open_end.may_tell():
             return
+        if not due:
+            await self._commit(open_ended=is_often)
+            return
         following = iter(due)
 
         async def sync_some() -> None:
