@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs.client.file.dirty import SCATTERED_MAX
 from dfs.config import ChunkserverLimits, ClientLimits
-from dfs.messages.chunks import SyncChunk, WriteChunk
+from dfs.messages.chunks import SyncChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.client.scene import MIB, Scene, create, pattern, play
@@ -29,25 +28,6 @@ def test_much_data_reaches_the_disks_before_anybody_asks(tmp_path: Path) -> None
             await s.clock.sleep(1.0)
             assert s.stored(synced=True) == [data]
             assert s.doors.count(SyncChunk) == 0
-            await file.close()
-
-    play(tmp_path, main)
-
-
-def test_many_scattered_writes_go_out_before_a_flush(tmp_path: Path) -> None:
-    async def main(s: Scene) -> None:
-        async with s.mount(limits=PATIENT) as client:
-            file, expected = await create(client), bytearray(pattern(MIB))
-            await file.write(0, bytes(expected))
-            await file.sync()
-            before = s.doors.count(WriteChunk)
-            for number in range(SCATTERED_MAX):
-                assert s.doors.count(WriteChunk) == before
-                await file.write(1000 * number, b"new")
-                expected[1000 * number : 1000 * number + 3] = b"new"
-                await s.clock.sleep(0.001)
-            await s.clock.sleep(1.0)
-            assert s.stored() == [expected]
             await file.close()
 
     play(tmp_path, main)

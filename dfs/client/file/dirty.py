@@ -24,7 +24,6 @@ from dfs.runtime.network import Buffer
 
 PIECE_OVERHEAD_BYTES = 256  # what a piece costs besides its data
 UNTOLD = 1 << 62  # above the number of any write
-SCATTERED_MAX = 256  # small writes here and there that are gathered before all go out
 FOLD = 1024  # answered packets, after which those are merged that may be committed together
 
 
@@ -70,7 +69,6 @@ class DirtyBuffer:
         self.due: dict[int, None] = {}  # slots that shall go out
         self._in_flight: dict[int, list[Packet]] = {}  # by slot
         self._syncs: dict[int, int] = {}  # `sync_covers` of chunks with one message to go
-        self._scattered = 0  # small pieces that were added since all was made due
         self.writes = 0  # number of the newest write
         self.in_flight_bytes = 0
         self.in_flight_messages = 0
@@ -86,11 +84,8 @@ class DirtyBuffer:
         if slot is None:
             slot = self._slots[slot_number] = _Slot(self.writes)
         slot.newest = self.writes
-        before, pieces = _charge(slot), len(slot.pieces)
+        before = _charge(slot)
         _insert(slot, start, stop, data)
-        self._scattered += len(slot.pieces) > pieces and len(data) < BLOCK_BYTES
-        if self._scattered >= SCATTERED_MAX:
-            self.make_all_due()  # so the servers work while the program goes on writing
         first, end = self._grid.bounds(slot_number)
         if stop == end or slot.covered_bytes == end - first:
             self.due[slot_number] = None  # a sequential writer is done with the slot
@@ -98,7 +93,6 @@ class DirtyBuffer:
 
     def make_all_due(self) -> None:
         """Let everything that was written go out."""
-        self._scattered = 0
         for slot in self._slots:
             self.due[slot] = None
 
