@@ -14,6 +14,7 @@ import trio
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import Moving
 from chunkserver.disk.store import Store
+from chunkserver.frozen import sync_frozen
 from chunkserver.leader import ControlConnection
 from chunkserver.listing import Listing
 from chunkserver.metrics import ChunkserverMetrics
@@ -27,6 +28,7 @@ from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.keys import Keyring
 from dfs.messages.cluster import FetchReplica, SettleChunk
+from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handlers, Identity, Pool, serve
@@ -98,6 +100,7 @@ class ChunkServer:
                 {
                     SettleChunk: source.handle,
                     FetchReplica: copier.handle,
+                    SyncFrozen: partial(sync_frozen, self.store),
                     **data_path.fence.handlers(),
                 },
                 copier.busy,

@@ -16,6 +16,7 @@ are:
     deletions     has servers delete replicas that no chunk needs
     trash         brings lost names back, and forgets them in time
     feed          tells what has changed
+    snapshots     takes and removes them, as asked or scheduled
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
     upgrade       raises the state's level once all nodes know the next one
@@ -50,6 +51,7 @@ They never check whether this master leads.
 from __future__ import annotations
 
 from array import array
+from functools import partial
 from typing import Any
 
 import trio
@@ -83,6 +85,8 @@ from master.locks.overview import LocksOverview
 from master.locks.service import LockService
 from master.operators import Upkeep
 from master.shared import Shared
+from master.snapshots.service import SnapshotService
+from master.snapshots.taking import Taking
 from master.state import queries
 from master.upgrade import Upgrade
 
@@ -109,6 +113,10 @@ class Leadership:
         self.deletions = Deletions(shared, self.chunkservers)
         self.trash = Trash(shared, self.leases, self.chunkservers)
         self.feed = FeedReader(shared, self.leases)
+        parts = self.sessions, self.leases, self.chunkservers, self.settling
+        taking = partial(Taking, shared, *parts)
+        self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
+        self.trash.snapshots_give_way = self.snapshots.has_scheduled
         self.upkeep = Upkeep(shared, self.chunkservers, self.settling, self.repair, self.deletions)
         self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
@@ -139,6 +147,7 @@ class Leadership:
             **self.locks.handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
+            **self.snapshots.handlers(),
             **Accesses(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_book).handlers(),
@@ -170,6 +179,7 @@ class Leadership:
                 nursery.start_soon(self.deletions.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)
+                nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._drain.run, pool)
                 nursery.start_soon(self._census.run, pool)

@@ -101,6 +101,10 @@ class Damage:
         """Handle -> bitmap of its damaged blocks."""
         return dict(self._known)
 
+    def differing(self) -> list[tuple[int, int]]:
+        """Handle and version of the replicas that may differ from the others of their chunk."""
+        return [(handle, due.version) for handle, due in self._due.items() if not due.damaged]
+
     def blocks(self, handle: int) -> int:
         """The bitmap of a replica's damaged blocks."""
         return self._known.get(handle, 0)

@@ -93,6 +93,7 @@ class Store:
         self._open: OrderedDict[int, None] = OrderedDict()
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
+        self._resting: dict[int, None] = {}  # no longer in use, and being synced
         self._used = trio.Event()  # set when a replica is in use
         # Handle -> disks with an older replica of the chunk.
         self._spares: dict[int, list[DataDir]] = {}
@@ -237,6 +238,10 @@ class Store:
     @property
     def in_use_count(self) -> int:
         return len(self._in_use)
+
+    def in_use(self) -> list[int]:
+        """Return the replicas that may have data which is not synced."""
+        return [*self._in_use, *self._resting]
 
     def is_changing(self, handle: int) -> bool:
         """Whether the replica was written recently."""
@@ -565,12 +570,15 @@ class Store:
 
     async def _rest(self, handle: int) -> None:
         del self._in_use[handle]
+        self._resting[handle] = None
         try:
             await self.sync(handle, clean=True)
         except Failure as error:
             # The next write, or the next start, puts it in use again.
             text, extra = "%s: replica %x not synced: %s", {"chunk": f"{handle:x}"}
             log.error(text, self._env.name, handle, error, extra=extra)
+        finally:
+            del self._resting[handle]
 
     async def sync(self, handle: int, *, clean: bool = False) -> None:
         """Make the replica durable: data, header, and the name of a new file.

@@ -35,6 +35,7 @@ from dfs.namespace import queries
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
+from dfs.runtime.through import see_through
 
 log = logging.getLogger(__name__)
 
@@ -173,6 +174,29 @@ class Files:
         history = self._history_of(inode)
         if history is not None:
             history.version, history.others_synced = None, False
+
+    # -- for snapshots
+
+    async def hand_over(self) -> bool:
+        """Commit all that was written and changed so far. Returns whether nothing is left.
+
+        This goes on if the leader stops waiting: a flush that is cancelled has to be repeated.
+        """
+        await see_through(self.shared.nursery, self._commit_all)
+        files_are_clean = all(file.is_clean for file in self._files.values())
+        return files_are_clean and not self.shared.sessions.commits.uncommitted
+
+    async def _commit_all(self) -> None:
+        async with trio.open_nursery() as nursery:
+            for file in list(self._files.values()):
+                nursery.start_soon(file.flush)
+        await self.shared.sessions.commits.drained(math.inf)
+
+    def forget_chunks(self) -> None:
+        """All chunks that exist, or have a place, are frozen now."""
+        self.shared.places.forget()
+        for file in self._files.values():
+            file.forget_chunks()
 
     # -- writing out and syncing
 

@@ -20,6 +20,7 @@ from dfs.client.file.read_cache import ReadCache
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.sessions import Sessions
 from dfs.client.meter import ClientMeter
+from dfs.client.pause import Pause
 from dfs.client.rows.leases import Leases
 from dfs.client.rows.listings import Listings
 from dfs.client.rows.local import LocalChanges
@@ -78,6 +79,8 @@ class Shared:
             nursery,
             files.lose_files,
         )
+        sessions.pause = Pause(self.leases, files.hand_over, files.forget_chunks, sessions.keep_now)
+        handlers.update(sessions.pause.handlers())
         self.locking = sessions.locking
         handlers.update(self.locking.handlers())
         self.rows = RowReader(env, rpc, leader, self.leases, meter)

@@ -69,6 +69,8 @@ class Registered(Message, tag=62):
     leases are scarce; 0: no limit. `full`: the masters have no room for more names; the client
     leaves operations that need room to the leader, which refuses them. `level`: that of the state
     (`dfs.levels`), which all chunkservers know, so the client may send them messages of it.
+    `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
+    client must not write (`dfs.client.pause`).
     """
 
     introduced: bool
@@ -79,6 +81,8 @@ class Registered(Message, tag=62):
     leases: int = 0
     full: bool = False
     level: int = 0
+    snapshots: int = 0
+    paused: bool = False
 
 
 class ReportAccess(Message, tag=75):

@@ -34,7 +34,7 @@ from master.clients.room import Room
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import queries, quota_use, trash
+from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
 
@@ -114,7 +114,8 @@ class Clients:
         now_ns = self._raft.clock.now_ns()
         small_files, full = self._room.has_for_contents(), not self._room.has_for_names()
         about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
-        return Registered(introduced, holds, self._limits.lease_ttl_s, *about)
+        pause = snapshots.catalog(self._tables).last, self._leases.is_pausing
+        return Registered(introduced, holds, self._limits.lease_ttl_s, *about, *pause)
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

@@ -14,7 +14,7 @@ import errno
 import logging
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import compress, groupby, islice
 from typing import Any
 
@@ -73,6 +73,7 @@ class Trash:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._leases, self._chunkservers, self._room = leases, chunkservers, Room(shared)
         self._limits, self._room_until = shared.limits, -math.inf  # boottime
+        self.snapshots_give_way: Callable[[], bool] = lambda: False  # once the trash is empty
         chunkservers.makes_room = self.makes_room
 
     def handlers(self) -> Handlers:
@@ -292,7 +293,7 @@ class Trash:
         """Forget a few records that are due. Returns whether there may be more."""
         if recovering(self._tables) is not None:
             return False
-        are_too_many, is_short = trash.count(self._tables) > NAMES_MAX, self._lacks_room()
+        are_too_many, is_short = trash.count(self._tables) > NAMES_MAX, self.lacks_room()
         until_ns = TIME_MAX_NS if are_too_many or is_short else self._raft.clock.now_ns()
         due = trash.ending(self._tables, until_ns, AT_ONCE)
         if due:
@@ -300,7 +301,7 @@ class Trash:
         # Freed room shows only some seconds later. Until then no more than needed should go.
         return len(due) == AT_ONCE and (are_too_many or not is_short)
 
-    def _lacks_room(self) -> bool:
+    def lacks_room(self) -> bool:
         """Whether the chunkservers or the masters' disks are nearly full."""
         if not self._room.has_for_names():
             return True
@@ -313,7 +314,7 @@ class Trash:
         Chunkservers delete what was forgotten after a grace.
         """
         now = self._env.clock.boottime()
-        if trash.count(self._tables):
+        if trash.count(self._tables) or self.snapshots_give_way():
             self._room_until = now + self._limits.deletion_grace_s + DELETED_S
         return now < self._room_until
 

@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
+from dfs.namespace import history
+
 
 class LeaseBook:
     """The leases that one leadership has given, or that clients have reported to it."""
@@ -96,6 +98,11 @@ class LeaseBook:
         """The sessions that hold a lease on the inode."""
         holders = self._holders.get(inode, ())
         return (holders,) if isinstance(holders, int) else holders
+
+    def in_slot(self, slot: int) -> list[int]:
+        """The inodes of that snapshot on which there are leases; none for slot 0."""
+        first, end = history.in_slot(slot, 0), history.in_slot(slot, 0) + history.INODE_END
+        return [inode for inode in self._holders if first <= inode < end] if slot else []
 
     def owner(self, inode: int) -> int:
         """The session that owns the inode; 0 for none."""

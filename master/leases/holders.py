@@ -68,6 +68,10 @@ class LeaseHolders:
         """Whether the session may have a lease, as far as is known."""
         return session in self._heard
 
+    def sessions(self) -> list[int]:
+        """All sessions that may have a lease."""
+        return list(self._heard)
+
     def all_told(self) -> bool:
         """Whether all sessions have reported their leases."""
         return len(self._told) == len(self._heard)

@@ -81,6 +81,11 @@ class Keeper:
     def __contains__(self, inode: int) -> bool:
         return inode in self._kept
 
+    @property
+    def count(self) -> int:
+        """How many files are kept."""
+        return len(self._kept)
+
     def is_stuck(self, inode: int) -> bool:
         """Whether nobody can tell the file's end for now."""
         kept = self._kept.get(inode)

@@ -15,7 +15,7 @@ import logging
 import math
 from array import array
 from bisect import bisect_right
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
 from sys import byteorder
 from typing import Any, NoReturn
@@ -28,6 +28,7 @@ from dfs.messages.common import Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Changing, GetRows, Recall, Recalled, ReturnLeases, Rows
+from dfs.namespace import history
 from dfs.namespace.records import decode_entry, key
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Connection, Handlers, Request
@@ -78,6 +79,8 @@ class Leases:
         self.keeper = Keeper(shared, self.book)
         self._taken: deque[tuple[int, int, int]] = deque(maxlen=RANGES_REMEMBERED)
         self._busy: dict[int, int] = {}  # inode -> number of changes on their way; no new leases
+        self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
+        self.is_pausing = False  # a snapshot is being taken: clients must not write
         self._put_off = PutOff()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
@@ -167,6 +170,8 @@ class Leases:
         That is so while a change of the inode is on its way, and while the inode is reserved for
         another session.
         """
+        if history.is_history(inode) and self.closed_slots[history.slot_of(inode)]:
+            return True
         return inode in self._busy or self._put_off.is_busy(inode, session, self._now())
 
     @property

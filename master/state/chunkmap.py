@@ -13,7 +13,7 @@ from dfs.namespace import extents
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key
 from dfs.namespace.refusals import refusal
 from master import tables as names
-from master.state import records
+from master.state import records, snapshots
 from master.state.records import Chunk
 from master.tables import Tables
 
@@ -47,9 +47,10 @@ def chunk_behind(tables: Tables, inode: Inode, index: int, extent: Extent) -> Ch
 def describe(tables: Tables, inode: Inode, first: int, count: int) -> ChunkMap:
     """Return the chunk map of that range. Raises as `chunk_behind`."""
     addresses: dict[int, str] = {}
-    locations = []
+    locations, frontier = [], snapshots.catalog(tables).frontier
     for index, extent in extents.between(tables, inode.number, first, count):
         chunk = chunk_behind(tables, inode, index, extent)
+        chunk.shared = chunk.shared or chunk.handle < frontier  # a snapshot may have it
         locations.append(_location(tables, index, extent, chunk, addresses))
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(locations))
 

@@ -19,7 +19,7 @@ from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
 from master import tables as names
 from master.chunks.redundancy import PIECES_MAX, Redundancy
-from master.state import chunkmap, effects, open_ends, replicas
+from master.state import chunkmap, effects, open_ends, replicas, snapshots
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 
@@ -135,7 +135,12 @@ def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -
 
 
 def _note_written(transaction: Transaction, handle: int) -> None:
+    """A frozen chunk stays as snapshots have it. Its writer has been told that the data is lost."""
     chunk = chunkmap.find_chunk(transaction.tables, handle)
-    if chunk is not None and chunk.fresh:
+    if (
+        chunk is not None
+        and chunk.fresh
+        and handle >= snapshots.catalog(transaction.tables).frontier
+    ):
         chunk.fresh = False
         transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())

@@ -1,4 +1,4 @@
-"""The commands of the replicated log that change the state. Wire ids 211 to 217 and 220 to 249.
+"""The commands of the replicated log. Wire ids 211 to 217, 220 to 249 and 300 to 309.
 
 The leader decides everything that is not a function of the state (ids, times, placement) and writes
 it into the command; applying one is then the same on every master (C7). One log entry, a
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from dfs.messages.common import Credentials
 from dfs.messages.metadata import Numbered
+from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.rpc.codec import Message
 
 
@@ -338,6 +339,35 @@ class PruneFeed(Message, tag=217):
     limit: int = 0
 
 
+class TakeSnapshot(Message, tag=300):
+    """Keep the rows as they are now, in a hidden snapshot. Answers `Snapshot`.
+
+    `every_s` names its schedule, and `token` the request for it; 0 for none.
+    """
+
+    name: bytes
+    every_s: int
+    token: int
+
+
+class ShowSnapshot(Message, tag=301):
+    """The snapshot's data is durable, so clients may see it. Answers Done."""
+
+    number: int
+
+
+class DropSnapshot(Message, tag=302):
+    """Remove a snapshot, if it exists. `SweepPast` frees what it had. Answers Done."""
+
+    number: int
+
+
+class SweepPast(Message, tag=303):
+    """Deal with up to `limit` records of a removed snapshot (`master.state.past`). Answers Done."""
+
+    limit: int
+
+
 Command = (
     ApplyOperations
     | BeginSession
@@ -366,4 +396,10 @@ Command = (
     | KeepLost
     | SetFeed
     | PruneFeed
+    | TakeSnapshot
+    | ShowSnapshot
+    | DropSnapshot
+    | SweepPast
+    | SetSchedule
+    | SetAccess
 )

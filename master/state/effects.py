@@ -11,6 +11,7 @@ same step, so they are the same on every master:
     a small file has other bytes             the room that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
     a name, or a file's contents, are lost   a record in the trash (`trash`)
+    a row that a snapshot has                its old value goes to the past (`past`)
     anything                                 an entry in the feed, if that is on (`feed`)
 """
 
@@ -18,15 +19,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from itertools import islice
 
 from dfs.layout import ROOT_INODE
+from dfs.messages.common import Done
 from dfs.namespace.records import Extent, Inode, key, key2, key_number
-from dfs.namespace.rows import Rows, write
+from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, quota_use, records, trash
+from master.state import feed, quota_use, records, snapshots, trash
+from master.state.commands import SweepPast
+from master.state.past import Past
 from master.state.records import Chunk, Orphan, OrphanKind
 from master.state.transaction import Transaction
+
+SWEPT_MAX = 65536  # records per command, whatever the command asks for
 
 
 def carry_out(transaction: Transaction, rows: Rows) -> None:
@@ -35,9 +42,10 @@ def carry_out(transaction: Transaction, rows: Rows) -> None:
     changes = rows.changes()
     trash.follow(transaction, changes)
     feed.follow(transaction, changes)
+    references = _follow_snapshots(transaction, changes)
     _follow_inodes(transaction, changes.get(INODES, {}))
-    if EXTENTS in changes:
-        _follow_extents(transaction, changes[EXTENTS])
+    if references or EXTENTS in changes:
+        _follow_extents(transaction, changes.get(EXTENTS, {}), Counter(references))
     for inode_key, after in changes.get(CONTENTS, {}).items():
         before = transaction.tables.get(CONTENTS, inode_key) or b""
         transaction.counters.contents_bytes += len(after or b"") - len(before)
@@ -45,6 +53,26 @@ def carry_out(transaction: Transaction, rows: Rows) -> None:
     for inode in touched:
         if inode.quota == inode.number != ROOT_INODE and inode.nlink:
             quota_use.follow_move(transaction, rows, inode)
+
+
+def _follow_snapshots(transaction: Transaction, changes: Changes) -> Mapping[int, int]:
+    """Keep the old rows for snapshots. Returns the references to chunks that this adds."""
+    catalog = snapshots.catalog(transaction.tables)
+    if not catalog.newest:
+        return {}
+    past = Past(transaction.tables, catalog)
+    past.follow(changes)
+    return past.references
+
+
+def sweep_past(transaction: Transaction, command: SweepPast) -> Done:
+    """See `SweepPast`."""
+    tables = transaction.tables
+    for going in list(islice(snapshots.going(tables), 1)):
+        past = Past(tables, snapshots.catalog(tables))
+        past.sweep(going, max(1, min(command.limit, SWEPT_MAX)))
+        _follow_extents(transaction, {}, past.references)
+    return Done()
 
 
 def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | None]) -> None:
@@ -67,9 +95,13 @@ def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | Non
             transaction.tables.delete(names.ORPHANS, inode_key)
 
 
-def _follow_extents(transaction: Transaction, changed: Mapping[bytes, bytes | None]) -> None:
-    """Count references. A chunk may move to another file in one step, and must not go then."""
-    references = Counter[int]()
+def _follow_extents(
+    transaction: Transaction, changed: Mapping[bytes, bytes | None], references: Counter[int]
+) -> None:
+    """Add up the changes of references, beginning with those of the past, and then apply them.
+
+    A chunk may move to another file or to a snapshot in one step, and must not go then.
+    """
     for extent_key, after in changed.items():
         before = transaction.tables.get(EXTENTS, extent_key)
         if before is not None:

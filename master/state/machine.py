@@ -13,8 +13,9 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
-from dfs.messages.common import Credentials, Refused
+from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
+from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
@@ -36,6 +37,7 @@ from master.state import (
     replicas,
     restoring,
     sessions,
+    snapshots,
     trash,
 )
 from master.state.commands import (
@@ -48,6 +50,7 @@ from master.state.commands import (
     ChangeReplicas,
     CloseEnd,
     CommandBatch,
+    DropSnapshot,
     EndRecovery,
     EndSession,
     ForgetDeletions,
@@ -65,8 +68,11 @@ from master.state.commands import (
     SetFeed,
     SetMode,
     SetServer,
+    ShowSnapshot,
     StrikeServer,
+    SweepPast,
     TakeNumbers,
+    TakeSnapshot,
 )
 from master.state.transaction import Transaction
 from master.tables import Tables
@@ -114,6 +120,14 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
 
 
+def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
+    had_snapshots = level.level_at_least(transaction.tables, snapshots.LEVEL)
+    answer = level.raise_level(transaction, command)
+    if not had_snapshots and command.level >= snapshots.LEVEL:
+        snapshots.begin(transaction)
+    return answer
+
+
 _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     ApplyOperations: _apply_operations,
     BeginSession: sessions.begin_session,
@@ -135,13 +149,19 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     AdjustInode: mending.adjust_inode,
     AttachInode: mending.attach_inode,
     AdjustCounts: mending.adjust_counts,
-    RaiseLevel: level.raise_level,
+    RaiseLevel: _raise_level,
     CloseEnd: open_ends.close_end,
     RestoreName: restoring.restore_name,
     ForgetLost: trash.forget_lost,
     KeepLost: trash.keep_lost,
     SetFeed: feed.set_feed,
     PruneFeed: feed.prune_feed,
+    TakeSnapshot: snapshots.take_snapshot,
+    ShowSnapshot: snapshots.show_snapshot,
+    DropSnapshot: snapshots.drop_snapshot,
+    SweepPast: effects.sweep_past,
+    SetSchedule: snapshots.set_schedule,
+    SetAccess: snapshots.set_access,
 }
 
 

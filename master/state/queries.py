@@ -19,7 +19,7 @@ from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number
 from dfs.namespace.refusals import check_regular
 from master import tables as names
 from master.chunks.redundancy import Redundancy
-from master.state import chunkmap, digest, records
+from master.state import chunkmap, digest, records, snapshots
 from master.state.records import Chunk, Counters, Mode, Session
 from master.tables import STATE_TABLES, Tables
 
@@ -128,9 +128,10 @@ def next_handle(tables: Tables) -> int:
 
 
 def contents_bytes(tables: Tables) -> int:
-    """The total size of the contents of small files."""
+    """The total size of the contents of small files, with those that only snapshots have."""
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
-    return 0 if stored is None else Counters.decode(stored).contents_bytes
+    present = 0 if stored is None else Counters.decode(stored).contents_bytes
+    return present + snapshots.catalog(tables).contents_bytes
 
 
 def sessions(tables: Tables) -> tuple[int, ...]:

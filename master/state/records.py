@@ -21,6 +21,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
                   "feed …"       see `master.state.feed`
+                  "snap …"       see `master.state.snapshots` and `master.state.past`
                   "open end", # inode   two numbers (see `master.state.open_ends`)
 """
 

@@ -36,6 +36,12 @@ class Places:
         self._env, self._leader, self._limits = env, leader, limits
         self._nursery, self._sessions = nursery, sessions
         self._taking = False
+        self._forgotten = 0  # raised to refuse answers to questions asked before
+
+    def forget(self) -> None:
+        """Give up all places: a snapshot has frozen their handles."""
+        self._sessions.current.places.clear()
+        self._forgotten += 1
 
     def take(self, avoid: Collection[int]) -> Place | None:
         """Return a place without those servers; None where the leader has to make the chunk."""
@@ -71,9 +77,12 @@ class Places:
             self._taking = False
 
     async def _ask(self, session: Session, count: int, avoid: tuple[int, ...]) -> list[Place]:
-        taken = await self._leader.ask(
-            lambda: TakeChunks(session.number, count, avoid), ChunksTaken
-        )
+        forgotten = -1
+        while forgotten != self._forgotten:
+            forgotten = self._forgotten
+            taken = await self._leader.ask(
+                lambda: TakeChunks(session.number, count, avoid), ChunksTaken
+            )
         until = self._env.clock.monotonic() + self._limits.place_s
         return [
             Place(taken.first_handle + number, chain, taken.wanted, until)

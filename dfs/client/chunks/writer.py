@@ -292,7 +292,7 @@ class ChunkWriter:
             # with something else at its end.
             location = await self._locations.committed(location)
             self._must_go_on()
-            if location.cut_bytes is None:
+            if location.cut_bytes is None or location.shared:
                 return location
             message = CutChunk(**self._about(location), length_bytes=location.cut_bytes)
             # The replicas answer once the cut is durable, so the master may forget it then.

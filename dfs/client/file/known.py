@@ -141,6 +141,10 @@ class KnownFile:
         self.history.version = row.data_version
         return False
 
+    def forget_chunks(self) -> None:
+        """The file's data is the same, but its chunks may be shared now."""
+        self._locations.forget()
+
     def _forget(self) -> None:
         self._small.forget()
         self._locations.forget()

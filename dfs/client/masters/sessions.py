@@ -29,6 +29,7 @@ from dfs.client.masters.commit_queue import CommitQueue, Loss
 from dfs.client.masters.leader import Attempts, Leader
 from dfs.client.masters.session import Session, expired
 from dfs.client.meter import ClientMeter
+from dfs.client.pause import Pause
 from dfs.client.rows.caches import Attempt
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits, Rpc
@@ -125,6 +126,7 @@ class Sessions:
         self._submits = 0  # requests under way with operations that have waited
         self._introductions = 0
         self._ends = False
+        self.pause: Pause  # `Shared` sets it
         self.level = 0  # of the state; all chunkservers know it
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.other_cluster = ""  # one line, if the configuration names another one
@@ -148,6 +150,11 @@ class Sessions:
             if beat % LEARN_MASTERS_EVERY == 0:
                 with suppress(Failure):  # the next sign of life tells that no leader answers
                     await self._leader.learn_masters()
+
+    def keep_now(self) -> None:
+        """Give a sign of life at once."""
+        if not self._ends:
+            self._nursery.start_soon(self._keep_alive)
 
     async def end(self) -> None:
         """Tell the leader that the session is over; if that cannot be told, it expires."""
@@ -446,6 +453,7 @@ class Sessions:
         opens = session.opens.tell_all()
         message = RegisterOpens(session.number, opens, number, owned, locks, OURS)
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
+        turn = self.pause.asking()
         answer = await connection.call(message, [held], timeout_s=timeout_s)
         registered: Registered = answer.message
         session.must_not_be_over()
@@ -453,6 +461,7 @@ class Sessions:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
+        self.pause.told(registered, turn)
         self._leases.confirmed(registered, sent_at)
         if introduces and registered.introduced:
             self._leases.introduced(connection)

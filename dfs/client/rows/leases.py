@@ -72,6 +72,8 @@ class Leases:
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
         self._written = News()  # the last write to a file has ended
+        self._writes = 0  # that have begun and not ended, of all files
+        self.writes_are_held = False  # for a snapshot: `dfs.client.pause`
         self._cut = News()  # a request has ended that may have taken chunks from a file
         self._pauses = 0  # tasks that need that nothing is changed here
         self._resumed = News()  # the last pause has ended, or another client wants an inode
@@ -200,9 +202,10 @@ class Leases:
         program has given up on it: they would take away the chunk that is written to.
         """
         state = self._states.get(inode, NO_STATE)
-        if state.ownership is not OWNED or state.cuts or not self.valid():
+        if state.ownership is not OWNED or state.cuts or self.writes_are_held or not self.valid():
             return False
         state.writes += 1
+        self._writes += 1
         state.last_used = self._boottime()
         return True
 
@@ -210,9 +213,25 @@ class Leases:
         """The client has the data."""
         state = self._states[inode]
         state.writes -= 1
+        self._writes -= 1
         if not state.writes:
             self._states.tidy(inode)
             self._written.tell()
+
+    def hold_writes(self, holds: bool) -> None:
+        """Let no write begin, or let them begin again."""
+        self.writes_are_held = holds
+        self._written.tell()
+
+    async def until_writes_end(self) -> None:
+        """Return when no write is under way."""
+        while self._writes:
+            await self._written.wait()
+
+    async def until_writes_may_begin(self) -> None:
+        """Return when writes are not held."""
+        while self.writes_are_held:
+            await self._written.wait()
 
     def changed(self, inodes: Iterable[int]) -> None:
         """This client has changed rows of these inodes, and has to commit that."""

@@ -49,6 +49,7 @@ from dfs.namespace.rows import Rows
 from dfs.namespace.tables import EXTENTS
 
 OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls may wait for these
+OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
 REMOVING = (Unlink, RemoveDirectory)
 _FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota)  # needs more than rows
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
@@ -126,6 +127,8 @@ class LocalChanges:
                 if not await self._leases.until_resumed(inode):
                     return None
             if not self._leases.valid():
+                return None
+            if self._leases.writes_are_held and not isinstance(operation, OF_WRITES):
                 return None
             if session is not None:
                 session.must_not_be_over()

@@ -123,6 +123,7 @@ class RowReader:
     async def begin_write(self, inode: int) -> None:
         """Return once this client may write to the file, until `Leases.end_write`."""
         for attempt in count():
+            await self._leases.until_writes_may_begin()
             if self._leases.begin_write(inode):
                 return
             if attempt > 1:  # another client is changing it, for a moment only

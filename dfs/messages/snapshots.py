@@ -1,0 +1,118 @@
+"""Snapshots of the whole file system. Wire ids 280 to 299. Known from level 2 on.
+
+`master.snapshots.taking` describes how one is taken, and `master.state.snapshots` their records.
+"""
+
+from __future__ import annotations
+
+from dfs.rpc.codec import Message
+
+# -- operators and the leader
+
+
+class Snapshot(Message, tag=280):
+    """One snapshot. Numbers rise. `every_s` names the schedule that has made it; 0: a person."""
+
+    number: int
+    name: bytes
+    taken_ns: int
+    every_s: int
+    root: int  # its root directory (`dfs.namespace.history`)
+
+
+class CreateSnapshot(Message, tag=281):
+    """Take a snapshot. Answers `Creating`, and is repeated until that has the snapshot.
+
+    `token` is a random number above 0; requests with the same one mean the same snapshot. Without a
+    `name` the snapshot is named after its time. Raises EEXIST, EINVAL, ENOSPC, and EBUSY with the
+    reason why no snapshot can be taken now.
+    """
+
+    token: int
+    name: bytes = b""
+
+
+class Creating(Message, tag=282):
+    """`step` says what the leader waits for. `silent` are clients that have not handed over."""
+
+    step: str
+    snapshot: Snapshot | None = None
+    silent: tuple[str, ...] = ()
+
+
+class ListSnapshots(Message, tag=283):
+    """Answers `Snapshots`: a page of those with numbers below `before`; 0: from the newest on."""
+
+    before: int = 0
+
+
+class Schedule(Message, tag=284):
+    """A snapshot every so many seconds, of which the newest `keep` stay. `due_ns`: the next one."""
+
+    every_s: int
+    keep: int
+    due_ns: int = 0
+
+
+class Snapshots(Message, tag=285):
+    """Snapshots, the newest first. `going`: so many removed ones still take room."""
+
+    snapshots: tuple[Snapshot, ...]
+    ends: bool
+    schedules: tuple[Schedule, ...]
+    root_only: bool
+    going: int
+
+
+class RemoveSnapshot(Message, tag=286):
+    """Remove the snapshot with that number. Answers Done, also if it is gone already."""
+
+    number: int
+
+
+class SetSchedule(Message, tag=287):
+    """Add or change a schedule, or end it with `keep` 0. Its snapshots stay then. Answers Done.
+
+    It is a command of the log, too. Raises EINVAL.
+    """
+
+    schedule: Schedule
+
+
+class SetAccess(Message, tag=288):
+    """Say whether only root gets into snapshots. Answers Done. It is a command of the log, too."""
+
+    root_only: bool
+
+
+# -- the leader and clients
+
+
+class HandOver(Message, tag=290):
+    """Commit all that was written and changed so far. Answers Done when that is so.
+
+    With `pauses` the client first stops to write, until the answer to a later sign of life says
+    that the pause is over.
+    """
+
+    session: int
+    pauses: bool
+
+
+class Resume(Message, tag=291):
+    """A notice: the pause is over, so give a sign of life now."""
+
+
+# -- the leader and chunkservers
+
+
+class SyncFrozen(Message, tag=292):
+    """Make the replicas with handles below `frontier` durable. Answers `Frozen`."""
+
+    frontier: int
+
+
+class Frozen(Message, tag=293):
+    """`doubtful` are replicas that may differ from others of their chunk: handle and version."""
+
+    doubtful: tuple[tuple[int, int], ...]

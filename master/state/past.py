@@ -1,0 +1,232 @@
+"""The past: old values of rows, kept for the snapshots that have them.
+
+**Recording.** Before a row changes, its value is recorded under the number of its *holder*: the
+newest snapshot in which the row's inode has a name. That is skipped if the row has a record with
+this number or a higher one. A row that did not exist is recorded as absent, until it is absent
+again. Inodes without a holder cannot be reached in any snapshot, so nothing is recorded of them.
+Only an inode's own row is recorded whenever the inode gets a name, since it tells the holder.
+
+**Reading.** A row as of snapshot s is its first record numbered s or higher. Without one, it is the
+row as it is now.
+
+**Sweeping.** Each record stands in an index under the newest snapshot that needs it. When that
+snapshot is removed, the record goes to its next holder t, unless the row has another record from t
+on with a lower number: that one serves t and all older snapshots. Otherwise it is dropped.
+
+An extent in the past refers to its chunk like one in the present. Access times are written past
+this module (`accesses`), so they mean nothing in a snapshot.
+
+Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number of its table in
+`ROW_TABLES` (one byte), its key, and NUL:
+
+    "snap p", row, # number               the byte of the format, 1, then the value; none: absent
+    "snap i", # holder, row, # number     the byte of the format
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Iterator
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import NamedTuple
+
+from dfs.namespace.records import FORMAT, Extent, Inode, check_format, key, key_number
+from dfs.namespace.rows import Changes
+from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable
+from master.state import snapshots
+from master.tables import SETTINGS, Tables
+
+PAST, INDEX = b"snap p", b"snap i"
+_CODES = {table: bytes([code]) for code, table in enumerate(ROW_TABLES)}
+_ABSENT = bytes([FORMAT])
+
+Pair = tuple[bytes, bytes]
+
+
+class Old(NamedTuple):
+    """Names one record: a row, and the number under which its value was recorded."""
+
+    table: str
+    row_key: bytes
+    number: int
+
+    def encode(self) -> bytes:
+        return _CODES[self.table] + self.row_key + b"\0" + key(self.number)
+
+    @staticmethod
+    def decode(encoded: bytes) -> Old:
+        return Old(ROW_TABLES[encoded[0]], encoded[1:-9], key_number(encoded, len(encoded) - 8))
+
+
+def value_of(stored: bytes) -> bytes | None:
+    """Return the value of the row in a record; None if the row was absent."""
+    check_format(stored, "settings")
+    return stored[1:] or None
+
+
+# -- reading
+
+
+class AsOf:
+    """A `Readable`: the rows as a snapshot has them. Only what its root leads to is reliable."""
+
+    def __init__(self, tables: Readable, number: int) -> None:
+        self._tables, self._number = tables, number
+
+    def get(self, table: str, key: bytes) -> bytes | None:
+        for _, value in _records(self._tables, table, key, self._number):
+            return value
+        return self._tables.get(table, key)
+
+    def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
+        present = ((k, 1, value) for k, value in self._tables.scan(table, start, end))
+        both = heapq.merge(self._recorded(table, start, end), present, key=itemgetter(0, 1))
+        for row_key, values in groupby(both, key=itemgetter(0)):
+            value = next(values)[2]
+            if value is not None:
+                yield row_key, value
+
+    def _recorded(
+        self, table: str, start: bytes, end: bytes | None
+    ) -> Iterator[tuple[bytes, int, bytes | None]]:
+        prefix = PAST + _CODES[table]
+        stop = prefix + (b"\xff" if end is None else end)
+        for at, stored in self._tables.scan(SETTINGS, prefix + start, stop):
+            old = Old.decode(at[len(PAST) :])
+            if old.number >= self._number and old.row_key >= start:
+                yield old.row_key, 0, value_of(stored)
+
+
+def _records(
+    tables: Readable, table: str, row_key: bytes, first: int
+) -> Iterator[tuple[int, bytes | None]]:
+    """Yield number and value of a row's records from that number on, in rising order."""
+    row = PAST + _CODES[table] + row_key + b"\0"
+    for at, stored in tables.scan(SETTINGS, row + key(first), row + b"\xff"):
+        yield key_number(at, len(row)), value_of(stored)
+
+
+def held_by(tables: Readable, holder: int, after: bytes = b"") -> Iterator[Old]:
+    """Yield the records that stand under that snapshot, from those after an encoded one on."""
+    start = INDEX + key(holder)
+    found = tables.scan(SETTINGS, start + after + b"\0" * bool(after), INDEX + key(holder + 1))
+    return (Old.decode(at[len(start) :]) for at, _ in found)
+
+
+def _has_name(row: bytes | None) -> bool:
+    return row is not None and Inode.links_of(row) > 0
+
+
+def _holder_before(tables: Readable, inode: int, number: int) -> int:
+    """Return the newest snapshot before that one in which the inode has a name; 0 for none."""
+    records = _records(tables, INODES, key(inode), 0)
+    last = max((at for at, row in records if at < number and _has_name(row)), default=0)
+    holder = next(snapshots.up_to(tables, last), None) if last else None
+    return 0 if holder is None or inode >= holder.next_inode else holder.number
+
+
+# -- changing
+
+
+class Past:
+    """Changes the past in one step. `references` is by how much those of chunks have changed."""
+
+    def __init__(self, tables: Tables, catalog: snapshots.Catalog) -> None:
+        self._tables, self._catalog = tables, catalog
+        self._holders: dict[int, int] = {}  # inode -> its holder
+        self._contents_bytes = 0
+        self.references = Counter[int]()
+
+    def follow(self, changes: Changes) -> None:
+        """Record what an operation's changes replace. They are not written yet."""
+        for table, rows in changes.items():
+            for row_key, after in rows.items():
+                inode = key_number(row_key)
+                if inode < self._catalog.next_inode:
+                    self._follow_row(table, row_key, after, self._holder(inode))
+        self._count_contents()
+
+    def _holder(self, inode: int) -> int:
+        if inode not in self._holders:
+            newest = self._catalog.newest
+            stored = self._from(Old(INODES, key(inode), newest))
+            row = self._tables.get(INODES, key(inode)) if stored is None else value_of(stored)
+            is_named = _has_name(row)
+            holder = newest if is_named else _holder_before(self._tables, inode, newest)
+            self._holders[inode] = holder
+        return self._holders[inode]
+
+    def _from(self, old: Old) -> bytes | None:
+        """Return the row's first record with that number or a higher one, as it is stored."""
+        if old.number == self._catalog.last:  # so there is no higher one
+            return self._tables.get(SETTINGS, PAST + old.encode())
+        for _, value in _records(self._tables, *old):
+            return _ABSENT + (value or b"")
+        return None
+
+    def _follow_row(self, table: str, row_key: bytes, after: bytes | None, holder: int) -> None:
+        if table == INODES and (after is None or _has_name(after)):
+            holder = self._catalog.newest
+        if not holder:
+            return
+        old = Old(table, row_key, holder)
+        stored = self._from(old)
+        if stored is None:
+            before = self._tables.get(table, row_key)
+            is_needed = table != INODES or _has_name(before) or _has_name(after)
+            if before != after and is_needed:
+                self._record(old, before)
+        elif after is None and stored == _ABSENT and old.number == self._catalog.last:
+            self._drop(old, holder)  # what programs make and remove again leaves nothing
+
+    def _record(self, old: Old, value: bytes | None) -> None:
+        self._tables.put(SETTINGS, PAST + old.encode(), _ABSENT + (value or b""))
+        self._tables.put(SETTINGS, INDEX + key(old.number) + old.encode(), _ABSENT)
+        self._count(old.table, value, 1)
+
+    def _drop(self, old: Old, holder: int) -> None:
+        stored = self._tables.get(SETTINGS, PAST + old.encode())
+        self._tables.delete(SETTINGS, PAST + old.encode())
+        self._tables.delete(SETTINGS, INDEX + key(holder) + old.encode())
+        self._count(old.table, stored and value_of(stored), -1)
+
+    def _count(self, table: str, value: bytes | None, change: int) -> None:
+        if value and table == EXTENTS:
+            self.references[Extent.decode(value).handle] += change
+        elif value and table == CONTENTS:
+            self._contents_bytes += change * len(value)
+
+    def _count_contents(self) -> None:
+        if self._contents_bytes:
+            contents_bytes = max(0, self._catalog.contents_bytes + self._contents_bytes)
+            self._catalog = self._catalog._replace(contents_bytes=contents_bytes)
+            snapshots.put_catalog(self._tables, self._catalog)
+            self._contents_bytes = 0
+
+    def sweep(self, going: int, limit: int) -> None:
+        """Hand on or drop up to `limit` records of a removed snapshot. It ends with the last."""
+        tables = self._tables
+        found = list(islice(held_by(tables, going), limit))
+        older = next(snapshots.up_to(tables, going), None)
+        for old in found:
+            holder = 0 if older is None else self._next_holder(old, older)
+            if holder and next(_records(tables, old.table, old.row_key, holder))[0] == old.number:
+                tables.delete(SETTINGS, INDEX + key(going) + old.encode())
+                tables.put(SETTINGS, INDEX + key(holder) + old.encode(), _ABSENT)
+            else:
+                self._drop(old, going)
+        if len(found) < limit:
+            tables.delete(SETTINGS, snapshots.GOING + key(going))
+        self._count_contents()
+
+    def _next_holder(self, old: Old, older: snapshots.Record) -> int:
+        inode = key_number(old.row_key)
+        if inode >= older.next_inode:
+            return 0
+        if old.table == INODES or _has_name(
+            AsOf(self._tables, older.number).get(INODES, key(inode))
+        ):
+            return older.number
+        return _holder_before(self._tables, inode, older.number)

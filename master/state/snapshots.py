@@ -1,0 +1,272 @@
+"""The catalog of snapshots, and their schedules. `past` keeps what the snapshots contain.
+
+A snapshot is the rows as they were when `TakeSnapshot` was applied. It is *hidden* until its data
+is durable (`ShowSnapshot`). A removed one is *going* until `past` has dropped what only it needed.
+
+Chunks with handles below the newest snapshot's *frontier* are frozen: the chunk map calls them
+shared, so a writer makes a copy first. The frontier falls when that snapshot is removed.
+
+Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits:
+
+    "snap c"                      the fields of `Catalog`, fixed layout
+    "snap s", # 2^63 - number     the fields of `Record`, fixed layout, then its name
+    "snap n", name                # number
+    "snap l", # slot              # number
+    "snap g", # number            nothing: it is going
+    "snap e", # seconds           # how many are kept, # when the next one is due (ns)
+"""
+
+from __future__ import annotations
+
+import errno
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
+from dfs.messages.common import Done
+from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule, Snapshot
+from dfs.namespace import history, queries
+from dfs.namespace.records import FORMAT, NUMBER_END, TIME_MAX_NS, check_format, key, key_number
+from dfs.namespace.refusals import refusal
+from dfs.namespace.tables import Readable
+from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
+from master.state.records import decode_number, encode_number
+from master.state.transaction import Transaction
+from master.tables import SETTINGS, Tables
+
+LEVEL = 2  # from here on there are snapshots
+SNAPSHOTS_MAX = 10_000
+SCHEDULES_MAX = 16
+DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9
+EVERY_MIN_S, EVERY_MAX_S = 60, 3660 * 86_400
+
+CATALOG, BY_NUMBER, BY_NAME, BY_SLOT = b"snap c", b"snap s", b"snap n", b"snap l"
+GOING, SCHEDULES = b"snap g", b"snap e"
+_CATALOG, _RECORD = struct.Struct(">B6Q?"), struct.Struct(">BQq4Q?")
+_SCHEDULE = struct.Struct(">BQq")
+
+
+class Catalog(NamedTuple):
+    """What applies to all snapshots. `newest` is 0 while there is none."""
+
+    last: int = 0  # the highest number that a snapshot has had
+    count: int = 0
+    newest: int = 0
+    next_inode: int = 0  # of the newest one: it has no inode from here on
+    frontier: int = 0  # of the newest one
+    contents_bytes: int = 0  # of small files that only snapshots have
+    root_only: bool = False
+
+
+class Record(NamedTuple):
+    """One snapshot."""
+
+    number: int
+    taken_ns: int
+    next_inode: int
+    frontier: int
+    every_s: int
+    token: int
+    shown: bool
+    name: bytes
+
+    @property
+    def slot(self) -> int:
+        return slot_for(self.number)
+
+    def told(self) -> Snapshot:
+        """Return what operators see of it."""
+        root = history.in_slot(self.slot, ROOT_INODE)
+        return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root)
+
+    def encode(self) -> bytes:
+        return _RECORD.pack(FORMAT, *self[:-1]) + self.name
+
+    @staticmethod
+    def decode(value: bytes) -> Record:
+        check_format(value, "settings")
+        return Record._make((*_RECORD.unpack_from(value)[1:], value[_RECORD.size :]))
+
+
+def slot_for(number: int) -> int:
+    """Return the slot of the snapshot with that number (`dfs.namespace.history`)."""
+    return 1 + (number - 1) % history.SLOTS
+
+
+# -- looking
+
+
+def catalog(tables: Readable) -> Catalog:
+    """Return the catalog."""
+    stored = tables.get(SETTINGS, CATALOG)
+    if stored is None:
+        return _EMPTY
+    check_format(stored, "settings")
+    return Catalog(*_CATALOG.unpack(stored)[1:])
+
+
+_EMPTY = Catalog()
+
+
+def up_to(tables: Readable, number: int = NUMBER_END - 1) -> Iterator[Record]:
+    """Yield the snapshots with that number or a lower one, the newest first; hidden ones, too."""
+    found = tables.scan(SETTINGS, _at(number), _at(0))
+    return (Record.decode(value) for _, value in found)
+
+
+def by_number(tables: Readable, number: int) -> Record | None:
+    """Return that snapshot, or None."""
+    stored = tables.get(SETTINGS, _at(number)) if 0 < number < NUMBER_END else None
+    return None if stored is None else Record.decode(stored)
+
+
+def by_name(tables: Readable, name: bytes) -> Record | None:
+    """Return that snapshot, or None."""
+    return _by(tables, BY_NAME + name) if len(name) <= NAME_MAX_BYTES else None
+
+
+def by_slot(tables: Readable, slot: int) -> Record | None:
+    """Return that snapshot, or None."""
+    return _by(tables, BY_SLOT + key(slot))
+
+
+def _by(tables: Readable, at: bytes) -> Record | None:
+    stored = tables.get(SETTINGS, at)
+    return None if stored is None else by_number(tables, decode_number(stored))
+
+
+def _at(number: int) -> bytes:
+    return BY_NUMBER + key(NUMBER_END - number)
+
+
+def going(tables: Readable) -> Iterator[int]:
+    """Yield the numbers of removed snapshots whose records are not swept yet, the oldest first."""
+    found = tables.scan(SETTINGS, GOING, GOING + b"\xff")
+    return (key_number(at, len(GOING)) for at, _ in found)
+
+
+def schedules(tables: Readable) -> tuple[Schedule, ...]:
+    """Return the schedules, the most frequent one first."""
+    found = tables.scan(SETTINGS, SCHEDULES, SCHEDULES + b"\xff")
+    return tuple(
+        Schedule(key_number(at, len(SCHEDULES)), *_SCHEDULE.unpack(value)[1:])
+        for at, value in found
+    )
+
+
+def check_new(tables: Readable, name: bytes) -> None:
+    """Raise EINVAL, EEXIST or ENOSPC unless another snapshot can have that name."""
+    if name in (b"", b".", b"..") or b"/" in name or b"\0" in name or len(name) > NAME_MAX_BYTES:
+        raise refusal(
+            errno.EINVAL, f"a snapshot's name is a file name of 1 to {NAME_MAX_BYTES} bytes"
+        )
+    if by_name(tables, name) is not None:
+        raise refusal(errno.EEXIST, f"snapshot {name!r}")
+    if catalog(tables).count >= SNAPSHOTS_MAX:
+        raise refusal(errno.ENOSPC, f"there are {SNAPSHOTS_MAX} snapshots; remove some")
+
+
+# -- commands
+
+
+def put_catalog(tables: Tables, changed: Catalog) -> None:
+    """Store the catalog."""
+    tables.put(SETTINGS, CATALOG, _CATALOG.pack(FORMAT, *changed))
+
+
+def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
+    """See `TakeSnapshot`. Raises as `check_new`."""
+    tables, counters = transaction.tables, transaction.counters
+    check_new(tables, command.name)
+    if counters.next_inode >= history.INODE_END:
+        raise refusal(errno.EOVERFLOW, "inode numbers have become too high for snapshots")
+    before = catalog(tables)
+    number = before.last + 1
+    while by_slot(tables, slot_for(number)) is not None:
+        number += 1
+    borders = counters.next_inode, counters.next_handle
+    about = command.every_s, command.token, False, command.name
+    record = Record(number, transaction.now_ns, *borders, *about)
+    tables.put(SETTINGS, _at(number), record.encode())
+    tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
+    tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
+    put_catalog(tables, _with_newest(before._replace(last=number, count=before.count + 1), record))
+    return record.told()
+
+
+def _with_newest(before: Catalog, record: Record | None) -> Catalog:
+    if record is None:
+        return before._replace(newest=0, next_inode=0, frontier=0)
+    return before._replace(
+        newest=record.number, next_inode=record.next_inode, frontier=record.frontier
+    )
+
+
+def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:
+    """See `ShowSnapshot`. Raises ENOENT."""
+    tables = transaction.tables
+    record = by_number(tables, command.number)
+    if record is None:
+        raise refusal(errno.ENOENT, f"snapshot {command.number}")
+    tables.put(SETTINGS, _at(record.number), record._replace(shown=True).encode())
+    for schedule in schedules(tables):
+        if schedule.every_s == record.every_s:
+            every_ns = schedule.every_s * 10**9
+            passed = max(0, (record.taken_ns - schedule.due_ns) // every_ns + 1)
+            _put_schedule(tables, schedule, schedule.due_ns + passed * every_ns)
+    return Done()
+
+
+def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
+    """See `DropSnapshot`."""
+    tables = transaction.tables
+    record, before = by_number(tables, command.number), catalog(tables)
+    if record is not None:
+        for at in (_at(record.number), BY_NAME + record.name, BY_SLOT + key(record.slot)):
+            tables.delete(SETTINGS, at)
+        tables.put(SETTINGS, GOING + key(record.number), bytes([FORMAT]))
+        newest = next(up_to(tables), None)
+        put_catalog(tables, _with_newest(before._replace(count=before.count - 1), newest))
+    return Done()
+
+
+def set_schedule(transaction: Transaction, command: SetSchedule) -> Done:
+    """See `SetSchedule`. Without `due_ns` the next one is due at a multiple of the interval."""
+    tables, schedule = transaction.tables, command.schedule
+    if not EVERY_MIN_S <= schedule.every_s <= EVERY_MAX_S:
+        raise refusal(errno.EINVAL, "snapshots can be from a minute to ten years apart")
+    if not 0 <= schedule.keep <= SNAPSHOTS_MAX:
+        raise refusal(errno.EINVAL, f"a schedule keeps {SNAPSHOTS_MAX} snapshots at most")
+    due = {one.every_s: one.due_ns for one in schedules(tables)}
+    if not schedule.keep:
+        tables.delete(SETTINGS, SCHEDULES + key(schedule.every_s))
+        return Done()
+    if schedule.every_s not in due and len(due) >= SCHEDULES_MAX:
+        raise refusal(errno.EINVAL, f"there are {SCHEDULES_MAX} schedules; end one first")
+    every_ns = schedule.every_s * 10**9
+    next_ns = due.get(schedule.every_s, (transaction.now_ns // every_ns + 1) * every_ns)
+    _put_schedule(tables, schedule, schedule.due_ns or next_ns)
+    return Done()
+
+
+def begin(transaction: Transaction) -> None:
+    """There can be snapshots from now on. A new cluster gets one a day.
+
+    Others get none until they are asked, since snapshots take room that nobody has planned for.
+    """
+    root = queries.find_inode(transaction.tables, ROOT_INODE)
+    if root is not None and transaction.now_ns - root.btime_ns < NEW_NS:
+        _put_schedule(transaction.tables, DAILY, transaction.now_ns + DAILY.every_s * 10**9)
+
+
+def _put_schedule(tables: Tables, schedule: Schedule, due_ns: int) -> None:
+    value = _SCHEDULE.pack(FORMAT, schedule.keep, max(0, min(due_ns, TIME_MAX_NS)))
+    tables.put(SETTINGS, SCHEDULES + key(schedule.every_s), value)
+
+
+def set_access(transaction: Transaction, command: SetAccess) -> Done:
+    """See `SetAccess`."""
+    tables = transaction.tables
+    put_catalog(tables, catalog(tables)._replace(root_only=command.root_only))
+    return Done()
