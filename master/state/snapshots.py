@@ -51,7 +51,7 @@ class Catalog(NamedTuple):
     """What applies to all snapshots. `newest` is 0 while there is none."""
 
     last: int = 0  # the highest number that a snapshot has had
-    count: int = 0
+    kept: int = 0  # how many there are
     newest: int = 0
     next_inode: int = 0  # of the newest one: it has no inode from here on
     frontier: int = 0  # of the newest one
@@ -163,7 +163,7 @@ def check_new(tables: Readable, name: bytes) -> None:
         )
     if by_name(tables, name) is not None:
         raise refusal(errno.EEXIST, f"snapshot {name!r}")
-    if catalog(tables).count >= SNAPSHOTS_MAX:
+    if catalog(tables).kept >= SNAPSHOTS_MAX:
         raise refusal(errno.ENOSPC, f"there are {SNAPSHOTS_MAX} snapshots; remove some")
 
 
@@ -187,11 +187,11 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
         number += 1
     borders = counters.next_inode, counters.next_handle
     about = command.every_s, command.token, False, command.name
-    record = Record(number, transaction.now_ns, *borders, *about)
+    record = Record._make((number, transaction.now_ns, *borders, *about))
     tables.put(SETTINGS, _at(number), record.encode())
     tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
     tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
-    put_catalog(tables, _with_newest(before._replace(last=number, count=before.count + 1), record))
+    put_catalog(tables, _with_newest(before._replace(last=number, kept=before.kept + 1), record))
     return record.told()
 
 
@@ -227,7 +227,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
             tables.delete(SETTINGS, at)
         tables.put(SETTINGS, GOING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
-        put_catalog(tables, _with_newest(before._replace(count=before.count - 1), newest))
+        put_catalog(tables, _with_newest(before._replace(kept=before.kept - 1), newest))
     return Done()
 
 
