@@ -15,6 +15,7 @@ are:
     drain         has repair move all replicas off disks
     deletions     has servers delete replicas that no chunk needs
     trash         brings lost names back, and forgets them in time
+    names         tells the names of an inode
     feed          tells what has changed
     snapshots     takes and removes them, as asked or scheduled
     recovery      rebuilds the chunk map after a loss of all masters
@@ -71,6 +72,7 @@ from master.chunks.reports import Reports
 from master.chunks.servers import Chunkservers
 from master.chunks.settling import Settling
 from master.clients.feed import FeedReader
+from master.clients.names import NameIndex
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
@@ -112,6 +114,7 @@ class Leadership:
         self.repair = Repair(shared, self.chunkservers, self.settling)
         self.deletions = Deletions(shared, self.chunkservers)
         self.trash = Trash(shared, self.leases, self.chunkservers)
+        self._names = NameIndex(shared, self.leases)
         self.feed = FeedReader(shared, self.leases)
         parts = self.sessions, self.leases, self.chunkservers, self.settling
         taking = partial(Taking, shared, *parts)
@@ -145,6 +148,7 @@ class Leadership:
             **self.upkeep.handlers(),
             **self.checking.handlers(),
             **self.locks.handlers(),
+            **self._names.handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
             **self.snapshots.handlers(),
@@ -177,6 +181,7 @@ class Leadership:
                 nursery.start_soon(self.settling.run, pool)
                 nursery.start_soon(self.repair.run)
                 nursery.start_soon(self.deletions.run)
+                nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)
                 nursery.start_soon(self.snapshots.run)

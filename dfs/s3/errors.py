@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 from dfs.errors import Code, Failure
+from dfs.http.connection import Refusal
 
 _STATUS = {
     "AccessDenied": 403,
@@ -94,12 +95,12 @@ _OF_ERRNO = {
 }
 
 
-class S3Error(Exception):
+class S3Error(Refusal):
     """A refused request. `headers` are added to the answer."""
 
     def __init__(self, code: str, message: str, headers: dict[str, str] | None = None) -> None:
-        super().__init__(message)
-        self.code, self.message, self.headers = code, message, headers or {}
+        super().__init__(code, message)
+        self.headers = headers or {}
 
     @property
     def status(self) -> int:

@@ -10,15 +10,15 @@ import trio
 
 from dfs import config
 from dfs.client import open_client
+from dfs.http.proxies import Proxies
+from dfs.http.tls import Certificate
 from dfs.metrics.monitor import Monitor
 from dfs.runtime import Env
 from dfs.s3.documents import Documents
 from dfs.s3.expiry import DAY_S, Expiry
 from dfs.s3.gateway import Gateway
 from dfs.s3.notices import Delivery
-from dfs.s3.proxies import Proxies
 from dfs.s3.server import Server
-from dfs.s3.tls import Certificate
 from dfs.s3.turns import Holder
 
 log = logging.getLogger(__name__)

@@ -18,16 +18,11 @@ from dataclasses import dataclass
 
 import msgspec
 
+from dfs.files.acting import Stamp as Stamp
+from dfs.files.acting import stamp_of as stamp_of
 from dfs.layout import RECOVERY_JUMP
 from dfs.messages.common import Attributes
 from dfs.s3.sealing import Sealed
-
-Stamp = tuple[int, int]  # inode and data_version, which identify a file with its present bytes
-
-
-def stamp_of(attributes: Attributes) -> Stamp:
-    """The stamp of a file. It changes with the file's bytes."""
-    return attributes.inode, attributes.data_version
 
 
 class Grant(msgspec.Struct, frozen=True):

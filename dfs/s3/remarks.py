@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 
+from dfs.http.proxies import FORWARDED_FOR, FORWARDED_PROTO
 from dfs.s3.access import Policy
 from dfs.s3.conditions import asks_for
 from dfs.s3.http import Request
-from dfs.s3.proxies import FORWARDED_FOR, FORWARDED_PROTO
 
 log = logging.getLogger(__name__)
 

@@ -339,6 +339,12 @@ class PruneFeed(Message, tag=217):
     limit: int = 0
 
 
+class IndexNames(Message, tag=332):
+    """Begin the index of names, or add up to `limit` names that it lacks. Answers Done."""
+
+    limit: int
+
+
 class TakeSnapshot(Message, tag=300):
     """Keep the rows as they are now, in a hidden snapshot. Answers `Snapshot`.
 
@@ -394,6 +400,7 @@ Command = (
     | RestoreName
     | ForgetLost
     | KeepLost
+    | IndexNames
     | SetFeed
     | PruneFeed
     | TakeSnapshot

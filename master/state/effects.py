@@ -10,6 +10,7 @@ same step, so they are the same on every master:
                                              removed and its replicas are to be deleted
     a small file has other bytes             the room that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
+    a name leads to another inode            the index of names, if that is kept (`name_index`)
     a name, or a file's contents, are lost   a record in the trash (`trash`)
     a row that a snapshot has                its old value goes to the past (`past`)
     anything                                 an entry in the feed, if that is on (`feed`)
@@ -27,7 +28,7 @@ from dfs.namespace.records import Extent, Inode, key, key2, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, quota_use, records, snapshots, trash
+from master.state import feed, name_index, quota_use, records, snapshots, trash
 from master.state.commands import SweepPast
 from master.state.past import Past
 from master.state.records import Chunk, Orphan, OrphanKind
@@ -40,6 +41,7 @@ def carry_out(transaction: Transaction, rows: Rows) -> None:
     """Write the rows that an operation has changed, and everything that follows from them."""
     touched = rows.touched()
     changes = rows.changes()
+    name_index.follow(transaction, changes)
     trash.follow(transaction, changes)
     feed.follow(transaction, changes)
     references = _follow_snapshots(transaction, changes)

@@ -20,6 +20,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "epoch", # server, identity      the highest known epoch of that data directory
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
+                  "names …"      see `master.state.name_index`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
                   "open end", # inode   two numbers (see `master.state.open_ends`)

@@ -9,9 +9,9 @@ import logging
 import pytest
 
 from dfs.config import Log
+from dfs.http.access_log import LINES_MAX, AccessLog
 from dfs.logs import LogHandler, formatter
 from dfs.runtime.real import RealEnv
-from dfs.s3.access_log import LINES_MAX, AccessLog
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client.masters.sessions import Sessions
+from dfs.files import acting
 from dfs.messages.metadata import Numbered
 from dfs.s3.files import Files
 from tests.s3.simulated import Program, run
@@ -50,7 +51,7 @@ def test_unfinished_uploads_are_not_read_again_for_each_page(
             return await read_all(files, inode)
 
         read_all = Files.read_all
-        monkeypatch.setattr(Files, "read_all", counted)
+        monkeypatch.setattr(acting.Files, "read_all", counted)
         assert b"<Prefix>3/</Prefix>" in await one.good("GET", f"{page}&marker=1/")
         assert not read
 

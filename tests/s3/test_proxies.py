@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.http.proxies import SIGNATURE, Arrival, Proxies
 from dfs.runtime import Buffer
-from dfs.s3.proxies import SIGNATURE, Arrival, Proxies
 from tests.conftest import ExpectedLogs
 from tests.s3.conftest import Client, Site
 from tests.s3.inside import BUCKET, Inside, play_inside

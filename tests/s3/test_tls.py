@@ -6,10 +6,10 @@ from pathlib import Path
 
 import trio
 
+from dfs.http.tls import Certificate
 from dfs.rpc.encryption import Encryption, _make_certificate
 from dfs.runtime.tls import TlsStream
 from dfs.s3.server import Server
-from dfs.s3.tls import Certificate
 from tests.s3.simulated import BUCKET, Program, run
 from tests.s3.test_http import ADDRESS, exchange_over
 

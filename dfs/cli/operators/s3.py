@@ -16,7 +16,7 @@ from dfs.cli.numbers import Seconds
 from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
-    from dfs.s3.proxies import Network
+    from dfs.http.proxies import Network
 
 LISTEN = "127.0.0.1:9000"
 
@@ -81,13 +81,13 @@ def run_command(
 
     SIGHUP has it read its configuration and its certificate again.
     """
+    from dfs.http.proxies import Proxies
+    from dfs.http.tls import Certificate
     from dfs.process import log_as, run_process
     from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.manager import Ready
     from dfs.s3 import process
-    from dfs.s3.proxies import Proxies
-    from dfs.s3.tls import Certificate
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(

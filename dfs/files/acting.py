@@ -1,0 +1,288 @@
+"""The cluster's files as a gateway uses them: by directory and name, on behalf of a user.
+
+When a change is answered it is durable: `finish` returns when the data is on all replicas, and
+`commit` when the names are. A new file has a hidden name until it is whole.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, suppress
+
+import trio
+
+from dfs.client import Client, OpenFile
+from dfs.client.tree import require
+from dfs.errors import Code, Failure, os_failure
+from dfs.http.connection import Refusal
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.metadata import Answer
+from dfs.messages.operations import (
+    Create,
+    MakeDirectory,
+    MakeLink,
+    Operation,
+    RemoveDirectory,
+    Rename,
+    RenameFlags,
+    SetAttributes,
+    Unlink,
+)
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, sticky_forbids
+from dfs.runtime import Buffer, Env
+
+HIDDEN = b".dfs-s3"  # names that begin like this belong to gateways, in every directory
+TOKEN_BYTES = 8
+CHANGE = WRITE | EXECUTE  # the permission to add and remove names in a directory
+READ_BYTES = 1 << 20
+DISCARD_S = 5.0
+_STAYS = (errno.ENOTEMPTY, errno.ENOENT, errno.EACCES, errno.EPERM, errno.ESTALE)
+
+
+Stamp = tuple[int, int]  # inode and data_version, which identify a file with its present bytes
+
+
+def stamp_of(attributes: Attributes) -> Stamp:
+    """The stamp of a file. It changes with the file's bytes."""
+    return attributes.inode, attributes.data_version
+
+
+def is_errno(failure: Failure, *numbers: int) -> bool:
+    """Whether the file system has answered with this errno. A lost session may look the same."""
+    return failure.code is Code.ERRNO and failure.errno in numbers
+
+
+class Files:
+    """The cluster's files as one user may use them. Errors are `Failure`, as for system calls.
+
+    An instance serves one request, or the whole life of the gateway (`lasts`). In the second case
+    each step counts by itself. For several steps that belong together, use `anew`.
+    """
+
+    def __init__(
+        self,
+        env: Env,
+        client: Client,
+        caller: Credentials,
+        umask: int = 0o022,
+        *,
+        lasts: bool = False,
+    ) -> None:
+        self.env, self.client, self.caller, self._umask = env, client, caller, umask
+        # If the session ends between steps, the first ones may be lost. None: any session will do.
+        self._session = None if lasts else client.shared.sessions.current
+
+    def anew(self) -> Files:
+        """A copy for steps that belong together and begin now."""
+        return Files(self.env, self.client, self.caller, self._umask)
+
+    async def acting(self, directory: int, want: int) -> Credentials:
+        """The user on whose behalf to act in a directory. Raises EACCES."""
+        if self.caller.uid:
+            require(await self.client.attributes(directory), self.caller, want, b"")
+        return self.caller
+
+    async def perform(self, operation: Operation) -> Answer:
+        """Carry out a change. It is committed with the following ones."""
+        return await self.client.perform(operation, session=self._session)
+
+    async def commit(self) -> None:
+        """Return when all changes are committed. Raises Failure if any of them may be lost."""
+        await self.client.commit()
+        if self._session is not None and self._session.is_over:
+            text = "the gateway was cut off from the masters: what was changed last is lost"
+            raise Failure(Code.NO_SESSION, text)
+
+    async def attributes(self, inode: int) -> Attributes:
+        return await self.client.attributes(inode)
+
+    async def child(self, directory: int, name: bytes) -> Attributes | None:
+        """The inode with that name, or None. Symlinks are not followed. Raises EACCES, ENOTDIR."""
+        await self.acting(directory, EXECUTE)
+        try:
+            return await self.client.lookup(directory, name)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return None
+            raise
+
+    async def must_remove(self, directory: int, found: Attributes | None = None) -> None:
+        """Raise EACCES unless the user may remove names in the directory, and this file's name."""
+        caller = await self.acting(directory, CHANGE)
+        above = await self.client.attributes(directory)
+        if found is not None and sticky_forbids(above, found, caller):
+            raise os_failure(errno.EACCES)
+
+    async def change(self, operation: SetAttributes) -> None:
+        """Change a file's attributes, and return when that is durable."""
+        await self.perform(operation)
+        await self.commit()
+
+    async def give(self, inode: int, uid: int, gid: int) -> None:
+        """Change the file's owner and group."""
+        await self.perform(SetAttributes(inode, ROOT, uid=uid, gid=gid))
+
+    def hidden_name(self) -> bytes:
+        """A new hidden name that is not in use."""
+        return HIDDEN + b"-" + self.env.random.token(TOKEN_BYTES).hex().encode()
+
+    async def make_directory(self, parent: int, name: bytes, mode: int = 0o777) -> Attributes:
+        """Make a directory. Raises EEXIST."""
+        caller = await self.acting(parent, CHANGE)
+        answer = await self.perform(MakeDirectory(parent, name, mode, caller, self._umask))
+        assert isinstance(answer, Attributes)
+        return answer
+
+    async def have_directory(self, parent: int, name: bytes, mode: int = 0o777) -> Attributes:
+        """The directory of that name. It is made if it is missing. Raises ENOTDIR."""
+        found = await self.child(parent, name)
+        if found is None:
+            try:
+                return await self.make_directory(parent, name, mode)
+            except Failure as failure:
+                if not is_errno(failure, errno.EEXIST):
+                    raise
+            found = await self.child(parent, name)
+        if found is None or not stat.S_ISDIR(found.mode):
+            raise os_failure(errno.ENOTDIR)
+        return found
+
+    async def remove_directory(
+        self, parent: int, name: bytes, expects: Attributes | None = None
+    ) -> bool:
+        """Remove a directory. Returns False if it is not empty, or not the expected one."""
+        stamp = None if expects is None else (expects.inode, expects.ctime_ns)
+        try:
+            caller = await self.acting(parent, CHANGE)
+            await self.perform(RemoveDirectory(parent, name, caller, stamp))
+        except Failure as failure:
+            if is_errno(failure, *_STAYS):
+                return False
+            raise
+        return True
+
+    async def create(self, directory: int, mode: int = 0o644) -> tuple[bytes, OpenFile]:
+        """Create a file with a hidden name. `give_name` gives it the final one."""
+        name = self.hidden_name()
+        caller = await self.acting(directory, CHANGE)
+        file = await self.client.create_file(
+            Create(directory, name, mode, True, caller, self._umask)
+        )
+        if caller is not self.caller:
+            await self.give(file.inode, self.caller.uid, self.caller.gid)
+        return name, file
+
+    async def touch(self, directory: int, name: bytes) -> bool:
+        """Create an empty file. Returns False if the name exists."""
+        try:
+            caller = await self.acting(directory, CHANGE)
+            await self.perform(Create(directory, name, 0o600, True, caller))
+        except Failure as failure:
+            if is_errno(failure, errno.EEXIST):
+                return False
+            raise
+        return True
+
+    async def finish(self, file: OpenFile) -> Attributes:
+        """Close a written file. Its data is durable now, or will be with the next commit."""
+        await file.flush()
+        if file.is_unsynced:
+            await file.sync()
+        await file.close()
+        return await self.client.attributes(file.inode)
+
+    @contextmanager
+    def clearing_up(self) -> Iterator[None]:
+        """A context for cleaning up after a failure.
+
+        Errors in it are ignored, and it does not take long: the client may be ending, too. What
+        is left is removed later.
+        """
+        with (
+            trio.CancelScope(shield=True),
+            self.env.clock.move_on_after(DISCARD_S),
+            suppress(Failure, Refusal),
+        ):
+            yield
+
+    async def discard(self, directory: int, name: bytes, file: OpenFile) -> None:
+        """Close a file that is no longer wanted, and remove its name.
+
+        With the name b"" it stays.
+        """
+        with self.clearing_up():
+            if name:
+                with suppress(Failure):
+                    await self.unlink(directory, name)
+            with suppress(Failure):
+                await file.close()
+
+    async def give_name(
+        self,
+        directory: int,
+        old: bytes,
+        new_directory: int,
+        new: bytes,
+        *,
+        expects: Stamp | None = None,
+        exclusive: bool = False,
+    ) -> None:
+        """Rename a file, and return when that is committed. Raises ESTALE, EEXIST."""
+        flags = int(RenameFlags.NOREPLACE if exclusive else RenameFlags.NONE)
+        caller = await self.acting(new_directory, CHANGE)
+        await self.perform(Rename(directory, old, new_directory, new, flags, caller, expects))
+        await self.commit()
+
+    async def show(self, directory: int, hidden: bytes, name: bytes) -> None:
+        """Give a hidden file a free name.
+
+        It is committed with the following changes. Raises EEXIST.
+        """
+        caller, flags = await self.acting(directory, CHANGE), int(RenameFlags.NOREPLACE)
+        await self.perform(Rename(directory, hidden, directory, name, flags, caller))
+
+    async def unlink(self, directory: int, name: bytes, expects: Stamp | None = None) -> bool:
+        """Remove a file. Returns whether it existed. Raises ESTALE."""
+        try:
+            caller = await self.acting(directory, CHANGE)
+            await self.perform(Unlink(directory, name, caller, expects))
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return False
+            raise
+        return True
+
+    async def link(self, inode: int, directory: int, name: bytes) -> None:
+        """Add a name for the file. Raises EEXIST, EXDEV."""
+        caller = await self.acting(directory, CHANGE)
+        await self.perform(MakeLink(inode, directory, name, caller))
+
+    async def open(self, inode: int) -> OpenFile:
+        """Open a file for reading. Raises EACCES, ENOENT."""
+        require(await self.client.attributes(inode), self.caller, READ, b"")
+        return await self.client.open_file(inode, self.caller, write=False)
+
+    async def contents(self, inode: int) -> bytes | None:
+        """All bytes of a small file if they are at hand, else None. Raises EACCES, ENOENT."""
+        require(await self.client.attributes(inode), self.caller, READ, b"")
+        return self.client.known_contents(inode)
+
+    async def read_all(self, inode: int) -> bytes:
+        """The bytes of a small file."""
+        file = await self.open(inode)
+        try:
+            return b"".join([bytes(piece) async for piece in pieces(file, 0, file.size_bytes)])
+        finally:
+            await file.close()
+
+
+async def pieces(file: OpenFile, start: int, stop: int) -> AsyncIterator[Buffer]:
+    """The bytes of a file from `start` to `stop`, or to its present end."""
+    while start < stop:
+        piece = await file.read(start, min(READ_BYTES, stop - start))
+        if not len(piece):
+            return
+        start += len(piece)
+        yield piece

@@ -1,0 +1,247 @@
+"""The gateways' own data, as small JSON files that all of them see at once.
+
+They are below `/.dfs-s3`, which only root may enter. `dfs.s3.documents` and the modules of
+`dfs.people` say which there are.
+
+A document is replaced as a whole, and only if it has not changed since the gateway read it.
+Gateways read documents from leased rows. So none uses an old one, and none has to ask for one that
+has not changed.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+import msgspec
+
+from dfs.client import Client
+from dfs.errors import Failure, os_failure
+from dfs.files.acting import HIDDEN, Files, Stamp, is_errno, stamp_of
+from dfs.messages.common import ROOT, Attributes
+from dfs.runtime import Env
+
+T = TypeVar("T")
+
+ATTEMPTS = 50  # attempts to change a document that others change, too
+BUSY = "others change this all the time; try again"
+KEPT = 10_000  # decoded documents that are kept
+
+
+@dataclass(slots=True)
+class _Read(Generic[T]):
+    """A decoded document, and its file's row, which tells whether it is still current."""
+
+    stamp: Stamp
+    value: T
+    row: Attributes | None
+
+
+class Documents(Generic[T]):
+    """Documents of one type. Each is a file `NAME` in a directory, or `NAME/leaf`."""
+
+    def __init__(
+        self, env: Env, client: Client, kind: type[T], folder: str, leaf: str = ""
+    ) -> None:
+        self._files = Files(env, client, ROOT, lasts=True)
+        self._decoder = msgspec.json.Decoder(kind)
+        self._folder, self._leaf = tuple(folder.split("/")), leaf
+        self._known: OrderedDict[str, _Read[T]] = OrderedDict()
+        # Document name -> its directory. A removed directory is empty, so it cannot mislead.
+        self._places: dict[str, int] = {}
+
+    def known(self, name: str) -> T | None:
+        """The document if it is known to be current without asking the masters, else None.
+
+        As long as the document is unchanged this is the same object.
+        """
+        return None if self.row(name) is None else self._known[name].value
+
+    def row(self, name: str) -> Attributes | None:
+        """The row of the document's file if it is known to be current without asking, else None."""
+        known = self._known.get(name)
+        if known is not None and known.row and self._files.client.is_unchanged(known.row):
+            return known.row  # a new document under that name would be another file
+        return None
+
+    async def read(self, name: str) -> T | None:
+        """The document, or None. Do not modify it: use `change`."""
+        known = self.known(name)
+        if known is not None:
+            return known
+        found = await self._find(name)
+        return None if found is None else (await self._parse(name, found))
+
+    async def add(self, name: str, value: T) -> bool:
+        """Write a new document. Returns False if there is one of that name."""
+        try:
+            await self._write(name, value, None)
+        except Failure as failure:
+            if is_errno(failure, errno.EEXIST):
+                return False
+            raise
+        return True
+
+    async def change(self, name: str, change: Callable[[T], T]) -> T | None:
+        """Replace the document by the result of `change`. Returns None if there is no document."""
+        for _ in range(ATTEMPTS):
+            found = await self._find(name)
+            if found is None:
+                return None
+            value = change(await self._parse(name, found))
+            try:
+                await self._write(name, value, stamp_of(found))
+            except Failure as failure:
+                if is_errno(failure, errno.ESTALE, errno.ENOENT):
+                    continue  # another gateway was faster; it may have removed the document
+                raise
+            return value
+        raise self._too_busy()
+
+    async def remove(self, name: str) -> bool:
+        """Remove a document. Returns whether it existed."""
+        folder = await self._directory(name, make=False)
+        is_gone = folder is not None and await self._files.unlink(folder, self._file_name(name))
+        if folder is not None and self._leaf:
+            above = await self._path(self._folder, make=False)
+            assert above is not None
+            await self._files.remove_directory(above, name.encode())
+        await self._files.client.commit()
+        return is_gone
+
+    async def remove_all(self, name: str) -> None:
+        """Remove the document, and everything beside it."""
+        await self.remove(name)
+        await self._clear(name)
+
+    async def remove_meant(self, name: str, is_meant: Callable[[T], bool]) -> None:
+        """Like `remove_all`, unless another document has that name by now."""
+        for _ in range(ATTEMPTS):
+            found, folder = await self._find(name), await self._directory(name, make=False)
+            if found is None or folder is None or not is_meant(await self._parse(name, found)):
+                return
+            try:
+                await self._files.unlink(folder, self._file_name(name), stamp_of(found))
+            except Failure as failure:
+                if not is_errno(failure, errno.ESTALE):
+                    raise
+                continue  # the document was changed
+            await self._clear(name)
+            return
+        raise self._too_busy()
+
+    def _too_busy(self) -> Exception:
+        return os_failure(errno.EBUSY, BUSY)
+
+    async def _clear(self, name: str) -> None:
+        """Remove what is left beside a removed document. A new document stays."""
+        above = await self._path(self._folder, make=False)
+        found = None if above is None else await self._files.child(above, name.encode())
+        if above is not None and found is not None:
+            await self._empty(found.inode, self._file_name(name))
+            await self._files.remove_directory(above, name.encode())
+            await self._files.client.commit()
+
+    async def _empty(self, directory: int, but: bytes = b"") -> None:
+        after, ends = b"", False
+        while not ends:
+            page, ends = await self._files.client.entries_after(directory, after, 1000, b"")
+            after = page[-1].name if page else after
+            for entry in page:
+                if entry.name == but:
+                    continue
+                if stat.S_ISDIR(entry.attributes.mode):
+                    await self._empty(entry.attributes.inode)
+                    await self._files.remove_directory(directory, entry.name)
+                else:
+                    await self._files.unlink(directory, entry.name)
+
+    async def names(self) -> list[str]:
+        """The names of all documents, in order."""
+        folder = await self._path(self._folder, make=False)
+        found: list[str] = []
+        ends = folder is None
+        while not ends and folder is not None:
+            after = found[-1].encode() if found else b""
+            page, ends = await self._files.client.entries_after(folder, after, 1000, b"")
+            found += [entry.name.decode() for entry in page]
+        return [name for name in found if not name.startswith(HIDDEN.decode())]
+
+    async def directory(self, name: str, *below: str) -> int:
+        """The inode of a directory beside a document. It is made if it is missing."""
+        found = await self._path((*self._folder, name, *below), make=True)
+        assert found is not None
+        return found
+
+    def _file_name(self, name: str) -> bytes:
+        return (self._leaf or name).encode()
+
+    async def _directory(self, name: str, *, make: bool) -> int | None:
+        path = (*self._folder, name) if self._leaf else self._folder
+        return await self._path(path, make=make)
+
+    async def _path(self, names: tuple[str, ...], *, make: bool) -> int | None:
+        at = self._files.client.root_inode
+        for name in (HIDDEN, *(name.encode() for name in names)):
+            if make:
+                at = (await self._files.have_directory(at, name, 0o700)).inode
+                continue
+            found = await self._files.child(at, name)
+            if found is None:
+                return None
+            at = found.inode
+        return at
+
+    async def _find(self, name: str) -> Attributes | None:
+        """The document's file, in the directory where it was last time, or else by its path."""
+        if not name.isascii() or "/" in name or not 0 < len(name) < 256 or name in (".", ".."):
+            return None
+        place = name if self._leaf else ""
+        folder = self._places.get(place)
+        found = None if folder is None else await self._child(folder, name)
+        if found is not None:
+            return found
+        folder = await self._directory(name, make=False)
+        if folder is None:
+            return None
+        if len(self._places) > KEPT:
+            self._places.clear()
+        self._places[place] = folder
+        return await self._child(folder, name)
+
+    async def _child(self, folder: int, name: str) -> Attributes | None:
+        return await self._files.child(folder, self._file_name(name))
+
+    async def _parse(self, name: str, found: Attributes) -> T:
+        stamp, known = stamp_of(found), self._known.get(name)
+        row = self._files.client.known_row(found.inode)
+        if row is not None and (stamp_of(row) != stamp or not row.nlink):
+            row = None  # the row was just changed or replaced
+        if known is not None and known.stamp == stamp:
+            self._known.move_to_end(name)
+            known.row = row
+            return known.value
+        value = self._decoder.decode(await self._files.read_all(found.inode))
+        self._known[name] = _Read(stamp, value, row)
+        if len(self._known) > KEPT:
+            self._known.popitem(last=False)
+        return value
+
+    async def _write(self, name: str, value: T, expects: Stamp | None) -> None:
+        folder, files = await self._directory(name, make=True), self._files.anew()
+        assert folder is not None
+        temporary, file = await files.create(folder, 0o600)
+        try:
+            await file.write(0, msgspec.json.encode(value))
+            await files.finish(file)
+            new = self._file_name(name)
+            await files.give_name(
+                folder, temporary, folder, new, expects=expects, exclusive=expects is None
+            )
+        except BaseException:
+            await files.discard(folder, temporary, file)
+            raise

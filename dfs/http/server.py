@@ -1,0 +1,170 @@
+"""Accepts connections, has their requests answered, and writes the access log."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from itertools import count
+from typing import NoReturn
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.http.access_log import AccessLog
+from dfs.http.connection import IDLE_S, Connection, Refusal, Request, Response, about_of
+from dfs.http.proxies import Arrival, Proxies
+from dfs.http.tls import Certificate
+from dfs.runtime import Env, Stream
+from dfs.runtime.tls import TlsStream
+
+log = logging.getLogger(__name__)
+
+CONNECTIONS_MAX = 10_000
+HANDSHAKE_S = 15.0
+WATCH_S = 5.0
+
+
+class Server:
+    """Serves one address.
+
+    Beyond the limit a new connection replaces the one that was idle longest. A subclass has
+    the answers.
+    """
+
+    connection: type[Connection] = Connection
+    access_log = log
+
+    def __init__(
+        self,
+        env: Env,
+        certificate: Certificate | None = None,
+        connections_max: int = CONNECTIONS_MAX,
+        proxies: Proxies | None = None,
+    ) -> None:
+        self._env, self._certificate = env, certificate
+        self._max, self._proxies = connections_max, proxies or Proxies()
+        # Connections between two requests, with the time since when. The longest comes first.
+        self._idle: dict[int, tuple[Stream, float]] = {}
+        self._numbers = count()
+        self._open = 0
+        # Whether it was logged that a proxy does not use the PROXY protocol.
+        self._has_warned = False
+        self._log = AccessLog(env, self.access_log)
+
+    async def run(
+        self, listen: str, *, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED
+    ) -> NoReturn:
+        """Serve until cancelled. The task starts with the address. Raises Failure(CONFIG)."""
+        try:
+            listener = await self._env.network.listen(listen)
+        except OSError as error:
+            raise Failure(Code.CONFIG, f"{error.strerror or error}") from None
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._log.run)
+                nursery.start_soon(self._end_silent)
+                task_status.started(listener.address)
+                while True:
+                    stream = await listener.accept()
+                    if self._open >= self._max and not self._idle:
+                        stream.close()  # all connections are busy
+                        continue
+                    if self._open >= self._max:
+                        self._idle.pop(next(iter(self._idle)))[0].close()
+                    nursery.start_soon(self._serve, stream)
+        finally:
+            listener.close()
+            self._log.write()
+
+    async def _end_silent(self) -> NoReturn:
+        """Close idle connections. One task for all costs less than a timeout for each."""
+        clock = self._env.clock
+        while True:
+            await clock.sleep(WATCH_S)
+            for number, (stream, since_s) in list(self._idle.items()):
+                if since_s > clock.monotonic() - IDLE_S:
+                    break
+                del self._idle[number]
+                stream.close()
+
+    async def _serve(self, stream: Stream) -> None:
+        self._open += 1
+        try:
+            arrival = await self._greet(stream)
+            if self._certificate is not None:
+                stream = secured = await self._secured(stream, self._certificate)
+                arrival = replace(arrival, is_secure=True, tls_version=secured.version)
+            await self._serve_requests(self.connection(self._env, stream), arrival)
+        except (OSError, EOFError) as error:
+            log.debug("%s: %s has left: %s", self._env.name, stream.peer, error)
+        except Exception:  # a bug with one connection must not end the others
+            log.exception("%s: serving %s", self._env.name, stream.peer)
+        finally:
+            self._open -= 1
+            stream.close()
+
+    async def _greet(self, stream: Stream) -> Arrival:
+        """The origin of a connection. Raises OSError, EOFError."""
+        with self._env.clock.move_on_after(HANDSHAKE_S):
+            try:
+                return await self._proxies.greet(stream)
+            except ValueError as error:
+                level = logging.DEBUG if self._has_warned else logging.WARNING
+                self._has_warned = True  # it may concern every connection
+                text = "%s: the trusted proxy %s is not served: %s. Its setting is send-proxy or so"
+                log.log(level, text, self._env.name, stream.peer, error)
+                raise OSError(f"no PROXY protocol: {error}") from None
+        raise OSError("a trusted proxy did not say in time for whom it asks")
+
+    async def _secured(self, stream: Stream, certificate: Certificate) -> TlsStream:
+        secured = TlsStream(stream, certificate.context(), accepts=True)
+        with self._env.clock.move_on_after(HANDSHAKE_S):
+            await secured.begin()
+            return secured
+        raise OSError("no keys were agreed on in time")
+
+    async def _serve_requests(self, connection: Connection, arrival: Arrival) -> None:
+        while True:
+            request = await self._next(connection, arrival)
+            if request is None:
+                return
+            asked = self._proxies.requested(arrival, request.headers)
+            request.is_secure, request.tls_version = asked.is_secure, asked.tls_version
+            request.client, request.is_forwarded = asked.address, asked.is_forwarded
+            response = await self._answer(request)
+            try:
+                await connection.answer(response)
+            finally:
+                about = f"{asked.shown} {self._about(request)} {response.status}"
+                self._note(about, response.sent_bytes, request.id)
+
+    async def _next(self, connection: Connection, arrival: Arrival) -> Request | None:
+        number = next(self._numbers)
+        self._idle[number] = connection.stream, self._env.clock.monotonic()
+        try:
+            await self._answer_again(connection, arrival, number)
+            return await connection.request()
+        except Refusal as error:
+            await connection.answer(self._refused(error))
+        finally:
+            self._idle.pop(number, None)
+        return None
+
+    async def _answer(self, request: Request) -> Response:
+        """Return the answer to a request. Raises nothing but OSError, if the client has left."""
+        raise NotImplementedError
+
+    def _refused(self, error: Refusal) -> Response:
+        """Return the answer to a request that cannot be read."""
+        raise NotImplementedError
+
+    async def _answer_again(self, connection: Connection, arrival: Arrival, number: int) -> None:
+        """Answer requests that need not be read wholly, up to the first other one."""
+
+    def _about(self, request: Request) -> str:
+        """Return what the access log says of a request."""
+        return about_of(request)
+
+    def _note(self, about: str, sent_bytes: int, id_: str) -> None:
+        """Add a line to the access log. Paths contain no secrets."""
+        self._log.add(f"{self._env.name}: {about} {sent_bytes} {id_}")

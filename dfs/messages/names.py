@@ -1,0 +1,20 @@
+"""From an inode to its names. Wire ids 330 to 334. `master.state.name_index` has the records."""
+
+from __future__ import annotations
+
+from dfs.rpc.codec import Message
+
+
+class GetNames(Message, tag=330):
+    """Which names lead to the inode? Answers `Names`. Known from level 2 on.
+
+    The first request has the index made. Until that is whole, requests are refused as OVERLOADED.
+    """
+
+    inode: int
+
+
+class Names(Message, tag=331):
+    """Directory and name of each, as they are committed; only some of very many."""
+
+    names: tuple[tuple[int, bytes], ...]

@@ -1,0 +1,21 @@
+"""Who asks, once that is proven."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dfs.people.accounts import Account
+
+
+@dataclass(frozen=True, slots=True)
+class Visitor:
+    """A person, and what the token or the session that he has shown allows.
+
+    `top` is the directory to which a token is limited; 0 for none. `session` names the session of
+    a browser; "" for a token.
+    """
+
+    account: Account
+    may_change: bool = True
+    top: int = 0
+    session: str = ""

@@ -1,0 +1,119 @@
+"""One request as its handler sees it, and the table's entry that leads to the handler."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import msgspec
+
+from dfs.files.acting import Files
+from dfs.files.rights import Finder, Node
+from dfs.http.connection import Request, Response
+from dfs.messages.common import Credentials
+from dfs.people.visitor import Visitor
+from dfs.web.errors import WebError, invalid, not_found
+from dfs.web.parts import Parts
+
+T = TypeVar("T")
+
+API = "/api/v1"
+JSON_MAX_BYTES = 4 << 20
+ID_DIGITS = 19
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """One entry of the table of calls. OpenAPI is made from these.
+
+    `path` has `{name}` for one segment, and `{name*}` for the rest. The handler returns a
+    `Response`, or a value of the type `answer`, which is sent as JSON with `status`. `body` is the
+    type of the request's JSON, or `bytes`. `query` has the type of each parameter; all are
+    optional. A route that `is_open` needs no login. One without a `summary` is a page, and no part
+    of the REST interface.
+    """
+
+    method: str
+    path: str
+    handler: Callable[[Call], Awaitable[Any]]
+    summary: str = ""
+    answer: Any = None
+    body: Any = None
+    query: Mapping[str, type] = field(default_factory=dict)
+    status: int = 200
+    is_open: bool = False
+
+
+@dataclass(slots=True)
+class Call:
+    """One request. `segments` are the parts of its path that the route names, decoded."""
+
+    parts: Parts
+    request: Request
+    segments: dict[str, str]
+    known: Visitor | None  # None only for a route that is open
+
+    @property
+    def visitor(self) -> Visitor:
+        assert self.known is not None, "the route needs a login"
+        return self.known
+
+    @property
+    def finder(self) -> Finder:
+        return self.parts.finder(self.visitor)
+
+    async def node(self, id: str | None = None) -> Node:
+        """Return the file with that id; by default the one of the segment `file_id`."""
+        return await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+
+    def files(self, caller: Credentials) -> Files:
+        """Return the cluster's files on behalf of that user, for this request."""
+        return Files(self.parts.env, self.parts.client, caller)
+
+    async def json(self, kind: type[T]) -> T:
+        """Return the request's body, checked against its type."""
+        try:
+            return msgspec.json.decode(await self.data(JSON_MAX_BYTES), type=kind)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise invalid(f"The body is not as expected: {error}.") from None
+
+    async def data(self, most_bytes: int) -> bytes:
+        """Return the whole body of a small request."""
+        body, found = self.request.body, bytearray()
+        is_too_long = (body.length_bytes or 0) > most_bytes
+        while not is_too_long and len(piece := await body.read()):
+            found += piece
+            is_too_long = len(found) > most_bytes
+        if is_too_long:
+            raise WebError(413, "too_large", "The body is too long.", f"Send {most_bytes} bytes.")
+        return bytes(found)
+
+    def number(self, name: str, default: int, most: int) -> int:
+        """Return a parameter of the query that counts something, and is `most` at most."""
+        text = self.request.query.get(name)
+        if text is None:
+            return default
+        if not (text.isascii() and text.isdecimal() and len(text) <= ID_DIGITS):
+            raise invalid(f"The parameter {name} is no number.")
+        return min(int(text), most)
+
+
+def number_of(id: str) -> int:
+    """Return the inode of an id. Raises 404 for what is no id."""
+    if not (id.isascii() and id.isdecimal() and len(id) <= ID_DIGITS):
+        raise not_found()
+    return int(id)
+
+
+def bytes_of(text: str) -> bytes:
+    """Return the bytes of a name or a path from a request."""
+    return os.fsencode(text)
+
+
+def json_response(value: object, status: int = 200, **headers: str) -> Response:
+    """Return an answer with the value as JSON."""
+    return Response(
+        status, {"Content-Type": "application/json", **headers}, msgspec.json.encode(value)
+    )

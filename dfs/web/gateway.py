@@ -1,0 +1,105 @@
+"""Answers one request: finds its route and its visitor, calls the handler, adds the headers.
+
+Every answer has the headers of `ALWAYS`, and a policy that lets nothing run unless its handler has
+chosen another one.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from dfs.client import Client
+from dfs.errors import Code, Failure
+from dfs.http import server
+from dfs.http.connection import Refusal, Request, Response
+from dfs.http.proxies import Proxies
+from dfs.http.tls import Certificate
+from dfs.runtime import Env
+from dfs.web import admission, errors
+from dfs.web.api.shapes import Error
+from dfs.web.call import Call, json_response
+from dfs.web.errors import WebError
+from dfs.web.parts import Parts
+from dfs.web.routes import ROUTES, Router
+
+log = logging.getLogger(__name__)
+
+ALWAYS = {
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "private, no-cache",
+}
+
+
+class Gateway:
+    """The answers of one process."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env, self.parts, self._router = env, Parts(env, client), Router(ROUTES)
+
+    async def answer(self, request: Request) -> Response:
+        """Return the answer. Raises only OSError, if the client has left."""
+        try:
+            response = await self._answer(request)
+        except Refusal as refusal:
+            response = refused(errors.of_refusal(refusal))
+        except Failure as failure:
+            if failure.code is not Code.ERRNO:
+                log.warning("%s: %s: %s", self._env.name, request.operation, failure.message)
+            response = refused(errors.of_failure(failure))
+        except OSError:
+            raise
+        except Exception:  # a bug in one answer must not end the others
+            log.exception("%s: answering %s", self._env.name, request.operation)
+            response = refused(errors.internal())
+        response.headers = ALWAYS | response.headers
+        return response
+
+    async def _answer(self, request: Request) -> Response:
+        route, segments = self._router.find(request)
+        request.operation = f"{route.method} {route.path}"
+        visitor = await admission.visitor_of(self.parts, request)
+        if visitor is not None:
+            request.who = str(visitor.account.uid)
+        elif not route.is_open:
+            raise admission.unknown()
+        answer = await route.handler(Call(self.parts, request, segments, visitor))
+        if isinstance(answer, Response):
+            return answer
+        return Response(204) if answer is None else json_response(answer, route.status)
+
+
+def refused(error: WebError) -> Response:
+    """Return the answer that tells an error."""
+    told = Error(error.code, error.message, error.help, error.file_id)
+    return json_response(told, error.status, **error.headers)
+
+
+class Server(server.Server):
+    """Passes the requests of one address to a gateway."""
+
+    access_log = logging.getLogger("dfs.web.access")
+
+    def __init__(
+        self,
+        env: Env,
+        gateway: Gateway,
+        certificate: Certificate | None = None,
+        proxies: Proxies | None = None,
+    ) -> None:
+        super().__init__(env, certificate, proxies=proxies)
+        self._gateway = gateway
+
+    async def _answer(self, request: Request) -> Response:
+        return await self._gateway.answer(request)
+
+    def _refused(self, error: Refusal) -> Response:
+        response = refused(errors.of_refusal(error))
+        response.headers = ALWAYS | response.headers
+        return response
+
+    def _about(self, request: Request) -> str:
+        """The route, and not the path: that may contain the secret of a link."""
+        return f"{request.who} {request.operation}"

@@ -1,0 +1,45 @@
+"""What all requests of one gateway share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dfs.client import Client
+from dfs.files.names import Way, Ways
+from dfs.files.rights import Finder, Right
+from dfs.people.accounts import Accounts
+from dfs.people.tokens import Tokens
+from dfs.people.visitor import Visitor
+from dfs.runtime import Env
+
+
+class Parts:
+    """The client of the cluster, and what stands on it. None of it is state of the gateway."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self.env, self.client = env, client
+        self.ways = Ways(client)
+
+        # -- people
+        self.accounts = Accounts(env, client)
+        self.tokens = Tokens(env, client)
+
+        # -- shares
+
+        # -- uploads
+
+        # -- jobs and news
+
+    def finder(self, visitor: Visitor) -> Finder:
+        """Return what finds files for the visitor."""
+
+        async def rights_on(way: Way) -> Sequence[Right]:
+            return self._own(visitor)
+
+        return Finder(self.client, self.ways, rights_on)
+
+    def _own(self, visitor: Visitor) -> list[Right]:
+        if visitor.account.role == "guest":
+            return []
+        top = visitor.top or self.client.root_inode
+        return [Right(top, visitor.account.credentials, visitor.may_change)]

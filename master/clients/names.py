@@ -1,0 +1,55 @@
+"""Tells clients the names of an inode, and has the index of names made when it is first needed."""
+
+from __future__ import annotations
+
+import logging
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.messages.names import GetNames, Names
+from dfs.rpc import Handlers, Request
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import name_index
+from master.state.commands import IndexNames
+from master.state.level import level_at_least
+
+log = logging.getLogger(__name__)
+
+NAMES_TOLD = 64
+INDEXED_AT_ONCE = 1000
+WAIT_S = 0.5  # for the index, until a request is refused for now
+
+
+class NameIndex:
+    """The handler of `GetNames`, and the task that makes the index."""
+
+    def __init__(self, shared: Shared, leases: Leases) -> None:
+        self._env, self._tables, self._leases = shared.env, shared.tables, leases
+        self._wanted, self._whole = trio.Event(), trio.Event()
+
+    def handlers(self) -> Handlers:
+        return {GetNames: self._tell}
+
+    async def _tell(self, request: Request) -> Names:
+        message: GetNames = request.message
+        if not level_at_least(self._tables, name_index.LEVEL):
+            text = "there is no index of names until all nodes run dfs 0.3.0 (docs/upgrading.md)"
+            raise Failure(Code.UNAVAILABLE, text)
+        if not name_index.is_whole(self._tables):
+            self._wanted.set()
+            if not await self._env.clock.wait(self._whole, WAIT_S):
+                raise Failure(Code.OVERLOADED, "the index of names is being made")
+        return Names(name_index.names_of(self._tables, message.inode, NAMES_TOLD))
+
+    async def run(self) -> None:
+        """Make the index once it is wanted."""
+        await self._wanted.wait()
+        while not name_index.is_whole(self._tables):
+            try:
+                await self._leases.propose(IndexNames(INDEXED_AT_ONCE))
+            except Failure as failure:
+                log.info("%s: the index of names waits: %s", self._env.name, failure.message)
+                await self._env.clock.sleep(WAIT_S)
+        self._whole.set()

@@ -1,0 +1,28 @@
+"""An id is no right: a file exists only for those who could reach it by its path."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeLink, Rename
+from tests.web.site import ANN, BOB, GUEST, Site, on_site
+
+
+def test_an_id_follows_its_file_and_the_permissions_of_its_place(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob, guest = [await site.user(one) for one in (ANN, BOB, GUEST)]
+        home = (await ann.good("GET", "files?path=/ann"))["file_id"]
+        public = await site.folder(ANN, "/public")
+        id = await site.put(ANN, "/ann/secret", b"text")
+        assert (await ann.good("GET", f"files/{id}"))["path"] == "/ann/secret"
+        for other, status in ((bob, 404), (guest, 404), (site.stranger(), 401)):
+            assert (await other.ask("GET", f"files/{id}")).status == status
+        await site.mount.perform(Rename(int(home), b"secret", int(public), b"told", 0, ROOT))
+        assert (await bob.good("GET", f"files/{id}"))["may"] == ["read", "share"]
+        await site.mount.perform(Rename(int(public), b"told", int(home), b"again", 0, ROOT))
+        assert (await bob.ask("GET", f"files/{id}")).status == 404
+        await site.mount.perform(MakeLink(int(id), int(public), b"link", ROOT))
+        assert (await bob.good("GET", f"files/{id}"))["path"] == "/public/link"
+
+    on_site(tmp_path, work)
