@@ -314,7 +314,7 @@ def test_too_many_names_go_at_once_and_a_full_disk_takes_few(
             monkeypatch.setattr(master.clients.trash, "NAMES_MAX", 20)
             await cluster.world.clock.sleep(2 * LOOK_S)
             assert count(tables) == 20
-            monkeypatch.setattr(Trash, "_lacks_room", lambda _: True)
+            monkeypatch.setattr(Trash, "lacks_room", lambda _: True)
             for _ in range(50):  # clients that ask again and again for room
                 assert cluster.leadership().trash.makes_room()
                 await cluster.world.clock.sleep(LOOK_S / 25)
