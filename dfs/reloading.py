@@ -41,6 +41,7 @@ CHANGEABLE = frozenset(
         "deletion_grace_full_s",
         "deletion_grace_s",
         "dump_bytes_per_s",
+        "dumps_kept",
         "max_sessions",
         "min_replicas",
         "names_reserve_bytes",
@@ -52,7 +53,6 @@ CHANGEABLE = frozenset(
         "repair_floor_bytes_per_s",
         "repair_grace_s",
         "repair_share",
-        "snapshots_kept",
         # chunkservers
         "drain_bytes_per_s",
         "max_open_replicas",

@@ -128,6 +128,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Programs have waited {{ $value }} s for a client to let go of a file"
+      - alert: DfsSnapshotLate
+        expr: max(dfs_master_snapshot_late_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A scheduled snapshot has been due for {{ $value }} s"
 
   - name: dfs-disks
     rules:

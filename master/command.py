@@ -157,8 +157,17 @@ def transfer(target: Target, id: int) -> int:
 
 @master.command()
 @cluster_options
+def compact(target: Target) -> int:
+    """Have the leader write its state to disk and shorten its log."""
+    from dfs.messages.cluster import CreateSnapshot
+
+    return _ask(target, CreateSnapshot(), "log shortened")
+
+
+@master.command(hidden=True)
+@cluster_options
 def snapshot(target: Target) -> int:
-    """Have the leader write a snapshot and shorten its log."""
+    """The earlier name of `dfs master compact`. For snapshots of files see `dfs snapshot`."""
     from dfs.messages.cluster import CreateSnapshot
 
     return _ask(target, CreateSnapshot(), "snapshot written")

@@ -23,6 +23,7 @@ from master.leases.leases import Leases
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
+from master.snapshots.summary import summary
 from master.state import queries
 
 log = logging.getLogger(__name__)
@@ -58,6 +59,7 @@ class MasterMetrics:
             yield from self._servers(leadership.chunkservers)
             yield from self._repair(leadership.upkeep.repair_status())
             yield from self._leases(leadership.leases)
+            yield from self._history()
 
     # -- Raft
 
@@ -216,6 +218,19 @@ class MasterMetrics:
             status.unreadable,
         )
 
+    def _history(self) -> Iterator[Metric]:
+        found = summary(self._store, self._raft.clock.now_ns())
+        yield gauge("dfs_master_snapshots", "On the leader: snapshots.", found.snapshots)
+        yield gauge(
+            "dfs_master_newest_snapshot_age_seconds",
+            "On the leader: time since the newest snapshot was taken; absent without snapshots.",
+            found.newest_age_s if found.snapshots else None,
+        )
+        about = "On the leader: for how long a scheduled snapshot has been due."
+        yield gauge("dfs_master_snapshot_late_seconds", about, found.late_s)
+        about = "On the leader: names in the trash."
+        yield gauge("dfs_master_trash_names", about, found.trash_names)
+
     def _leases(self, leases: Leases) -> Iterator[Metric]:
         book, now = leases.book, leases.attendance.now()
         about = "On the leader: sessions that hold any lease."
@@ -253,7 +268,7 @@ def reasons(raft: RaftNode) -> list[str]:
     if silence_s > raft.limits.election_timeout_max_s:
         return [f"no leader has been heard for {silence_s:.1f} s"]
     if core.installing:
-        return ["a snapshot is on its way from the leader"]
+        return ["a copy of the state is on its way from the leader"]
     behind = max(core.leader_commit, raft.commit_index) - raft.applied_index
     if behind > raft.limits.ready_lag_entries:
         return [f"{behind} committed entries are not applied here yet"]

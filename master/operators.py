@@ -45,7 +45,8 @@ from master.chunks.repair_queue import Assessment
 from master.chunks.servers import Chunkservers, statuses
 from master.chunks.settling import Settling
 from master.shared import Shared
-from master.state import queries, recovery
+from master.snapshots.summary import summary
+from master.state import queries, recovery, snapshots
 from master.state.commands import SetMode, StrikeServer
 from master.state.level import level_of
 
@@ -90,6 +91,8 @@ class Operators:
         alive = heard.alive() if heard is not None else []
         absences = heard.absences if heard is not None else Absences()
         lacks = absences.lacks(queries.replica_sets(self._tables), [live.id for live in alive])
+        level = level_of(self._tables)
+        history = summary(self._tables, raft.clock.now_ns())
         return ClusterStatus(
             cluster=self._cluster,
             master=raft.id,
@@ -112,8 +115,9 @@ class Operators:
             encrypted=encryption.disk,
             swap_encrypted=encryption.swap,
             release=OURS,
-            level=level_of(self._tables),
+            level=level,
             level_awaits=self._level_awaits(),
+            history=history if level >= snapshots.LEVEL else None,
         )
 
     def _masters(self) -> tuple[MasterStatus, ...]:

@@ -1,34 +1,93 @@
 """Snapshots as programs manage them: take, list, remove, schedule (`docs/snapshots.md`).
 
-A snapshot's files are read like others, from `Snapshot.root` on. Every function raises Failure.
+A snapshot's files are read like others, from `Snapshot.root` on. `dfs.client.diff` compares
+snapshots. Every function raises Failure.
 """
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
+from typing import Any
 
 from msgspec.structs import replace
 
 from dfs.client import Client
-from dfs.messages.snapshots import CreateSnapshot, Creating, ListSnapshots, Snapshots
+from dfs.errors import Code, Failure, quoted
+from dfs.messages.cluster import ClusterStatus, GetClusterStatus
+from dfs.messages.snapshots import (
+    LEVEL,
+    TOO_EARLY,
+    CreateSnapshot,
+    Creating,
+    ListSnapshots,
+    RemoveSnapshot,
+    Schedule,
+    SetAccess,
+    SetSchedule,
+    Snapshot,
+    Snapshots,
+)
+from dfs.rpc.codec import Message
 
 
 async def create(
     client: Client, name: bytes = b"", on_step: Callable[[str], None] = lambda _: None
 ) -> Creating:
     """Take a snapshot, and return the answer that has it. `on_step` hears what takes long."""
-    token = 1 + (int.from_bytes(client.shared.env.random.token(8)) >> 2)
+    token, step = 1 + (int.from_bytes(client.shared.env.random.token(8)) >> 2), ""
     while True:
-        answer: Creating = await client.cluster_call(CreateSnapshot(token, name))
+        answer: Creating = await _change(client, CreateSnapshot(token, name))
         if answer.snapshot is not None:
             return answer
-        on_step(answer.step)
+        if answer.step != step:
+            on_step(step := answer.step)
 
 
 async def listed(client: Client) -> Snapshots:
     """Return all snapshots, the newest first, with the schedules."""
+    if not await _are_possible(client):
+        return Snapshots((), True, (), False, 0)
     found: Snapshots = await client.cluster_call(ListSnapshots())
     while not found.ends:
         more: Snapshots = await client.cluster_call(ListSnapshots(found.snapshots[-1].number))
         found = replace(more, snapshots=found.snapshots + more.snapshots)
     return found
+
+
+def named(found: Snapshots, name: bytes) -> Snapshot:
+    """Return the snapshot with that name. Raises ENOENT."""
+    for snapshot in found.snapshots:
+        if snapshot.name == name:
+            return snapshot
+    text = f"there is no snapshot {quoted(name)}; `dfs snapshot list` shows all"
+    raise Failure(Code.ERRNO, text, errno=errno.ENOENT)
+
+
+async def remove(client: Client, snapshot: Snapshot) -> None:
+    """Remove a snapshot. Its room is freed later."""
+    await _change(client, RemoveSnapshot(snapshot.number))
+
+
+async def schedule(client: Client, every_s: int, keep: int) -> None:
+    """Add or change the schedule with that interval. `keep` 0 ends it."""
+    await _change(client, SetSchedule(Schedule(every_s, keep)))
+
+
+async def set_access(client: Client, *, root_only: bool) -> None:
+    """Say whether only root gets into snapshots."""
+    await _change(client, SetAccess(root_only))
+
+
+async def _change(client: Client, message: Message) -> Any:
+    if not await _are_possible(client):
+        raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+    return await client.cluster_call(message)
+
+
+async def _are_possible(client: Client) -> bool:
+    """Whether the cluster has the level of snapshots. Older masters do not know the messages."""
+    if client.shared.sessions.level >= LEVEL:
+        return True
+    status: ClusterStatus = await client.cluster_call(GetClusterStatus())
+    return status.level >= LEVEL

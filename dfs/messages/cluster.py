@@ -299,6 +299,16 @@ class ServerStatus(Message, tag=172):
     problem: str = ""  # if it sends heartbeats but is not alive: why it cannot be reached
 
 
+class History(Message, tag=316):
+    """What the cluster remembers: snapshots, and the trash."""
+
+    snapshots: int
+    newest_age_s: float  # 0 without snapshots
+    schedules: int
+    late_s: float  # for how long a scheduled snapshot has been due
+    trash_names: int
+
+
 class ClusterStatus(Message, tag=173):
     cluster: str
     master: int  # the master that answers
@@ -327,6 +337,7 @@ class ClusterStatus(Message, tag=173):
     # The servers that keep the level from rising, as text. Empty when none does, or no leader
     # answers.
     level_awaits: tuple[str, ...] = ()
+    history: History | None = None  # None before the level of snapshots
 
 
 class GetStateDigest(Message, tag=174):

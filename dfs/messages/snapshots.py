@@ -1,4 +1,4 @@
-"""Snapshots of the whole file system. Wire ids 280 to 299. Known from level 2 on.
+"""Snapshots of the whole file system. Wire ids 280 to 299, and 315. Known from level 2 on.
 
 `master.snapshots.taking` describes how one is taken, and `master.state.snapshots` their records.
 """
@@ -6,6 +6,9 @@
 from __future__ import annotations
 
 from dfs.rpc.codec import Message
+
+LEVEL = 2
+TOO_EARLY = "snapshots begin when all masters and chunkservers run dfs 0.3.0; see `dfs status`"
 
 # -- operators and the leader
 
@@ -83,6 +86,72 @@ class SetAccess(Message, tag=288):
     """Say whether only root gets into snapshots. Answers Done. It is a command of the log, too."""
 
     root_only: bool
+
+
+# -- comparing (`dfs.client.diff`). Snapshot 0 is the present. ENOENT: a snapshot is gone.
+
+
+class Entry(Message, tag=315):
+    """A name in a directory, and the inode that it leads to. Numbers are those of the present."""
+
+    directory: int
+    name: bytes
+    inode: int
+    mode: int
+
+
+class ListTouched(Message, tag=294):
+    """Answers `Touched`: a page of what differs. `holder` and `after` are from the page before."""
+
+    older: int
+    newer: int
+    holder: int = 0
+    after: bytes = b""
+
+
+class Touched(Message, tag=295):
+    """Entries that only the older or only the newer snapshot has, and inodes that differ.
+
+    Several pages may have the same one. `holder` is 0 on the last page.
+    """
+
+    lost: tuple[Entry, ...]
+    gained: tuple[Entry, ...]
+    changed: tuple[int, ...]
+    holder: int
+    after: bytes
+
+
+class ReadEntries(Message, tag=296):
+    """Answers `Entries`: a page of a directory, or of all directories (0).
+
+    `start` is from the page before. With `wanted`, only entries that lead to these inodes are told.
+    """
+
+    snapshot: int
+    directory: int
+    start: bytes = b""
+    wanted: tuple[int, ...] = ()
+
+
+class Entries(Message, tag=297):
+    """A page may have no entries. `start` is empty on the last one."""
+
+    entries: tuple[Entry, ...]
+    start: bytes
+
+
+class GetParents(Message, tag=298):
+    """Answers `Parents`, for the first ones if there are many."""
+
+    snapshot: int
+    directories: tuple[int, ...]
+
+
+class Parents(Message, tag=299):
+    """The parent of each directory; 0 for what is no directory in that snapshot."""
+
+    parents: tuple[int, ...]
 
 
 # -- the leader and clients

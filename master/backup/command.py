@@ -1,6 +1,6 @@
 """`dfs meta`: makes dumps of the metadata, and loads them.
 
-`dump`, `snapshots` and `recovered` talk to running masters. `load`, `check` and `dump --offline`
+`dump`, `dumps` and `recovered` talk to running masters. `load`, `check` and `dump --offline`
 work on files of this machine and need no running master. `dfs master recover` recovers the cluster
 from one surviving master. docs/operations-metadata.md says when to use which.
 """
@@ -36,10 +36,16 @@ def meta() -> None:
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--offline", metavar="MASTER.TOML", help="Of this stopped master's data directory.")
 @click.option("--master", metavar="HOST:PORT", help="Of this running master, not of the leader.")
-@click.option("--snapshot", metavar="NAME", help="Fetch this one (see `dfs meta snapshots`).")
+@click.option("--name", metavar="NAME", help="Fetch this one (see `dfs meta dumps`).")
+@click.option("--snapshot", hidden=True, help="The earlier name of --name.")
 @cluster_options
 def dump(
-    target: Target, file: str, offline: str | None, master: str | None, snapshot: str | None
+    target: Target,
+    file: str,
+    offline: str | None,
+    master: str | None,
+    name: str | None,
+    snapshot: str | None,
 ) -> int:
     """Write the whole metadata, of one moment, to FILE (- for standard output).
 
@@ -50,14 +56,15 @@ def dump(
 
     if file != STDOUT and os.path.exists(file) and not os.path.isfile(file):
         raise click.UsageError(f"{file} is no regular file, where a dump could be verified.")
-    if offline and (master or snapshot):
+    name = name or snapshot
+    if offline and (master or name):
         raise click.UsageError("--offline needs no running master.")
     if offline:
         config = _master_config(offline)
         report = _run(lambda env: meta_work.dump_offline(env, config, file))
     else:
         settings, timeout_s = target.settings(), target.timeout_s
-        fetch = meta_work.Fetch(settings, timeout_s, master or "", snapshot or "", _tell)
+        fetch = meta_work.Fetch(settings, timeout_s, master or "", name or "", _tell)
         report = _run(lambda env: meta_work.dump_online(env, fetch, file))
     _tell(report)
     return Exit.OK
@@ -125,7 +132,7 @@ _NEXT = """next:
 @meta.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 @cluster_options
-def snapshots(target: Target, as_json: bool) -> int:
+def dumps(target: Target, as_json: bool) -> int:
     """List the dumps that each master keeps, with their sizes.
 
     Exit code 4 when some master could not be asked, or has one that cannot be used.
@@ -139,6 +146,12 @@ def snapshots(target: Target, as_json: bool) -> int:
     else:
         output.lines(meta_work.listed(found))
     return Exit.PARTIAL if any(map(meta_work.has_problem, found)) else Exit.OK
+
+
+_EARLIER = "The earlier name of `dfs meta dumps`. For snapshots of files see `dfs snapshot`."
+meta.add_command(
+    click.Command("snapshots", None, dumps.callback, dumps.params, _EARLIER, hidden=True)
+)
 
 
 @meta.command()

@@ -10,13 +10,15 @@ with its digest, and gets its name. Reading the whole state also finds damage on
 
 In DATA_DIR/snapshots/, times in UTC:
 
-    snapshot-20240131T235959.123Z.dump   made regularly; the newest `snapshots_kept` stay
+    snapshot-20240131T235959.123Z.dump   made regularly; the newest `dumps_kept` stay
     asked-20240131T235959.123Z.dump      made by `dfs meta dump`; the newest two stay, since
                                          one may still be fetched when the next is there
+    after-20240131T235959.123Z.dump      made by the leader after a snapshot of the file system;
+                                         the newest two stay
     copying.mdb, *.dump.new              unfinished; deleted at the next start
 
 Space: a dump is about a quarter as large as its keys and values. While it is made, there is also a
-copy of the state file. A dump is not started if it would leave less than `snapshot_reserve_bytes`
+copy of the state file. A dump is not started if it would leave less than `dump_reserve_bytes`
 free, which the log needs.
 """
 
@@ -50,10 +52,11 @@ log = logging.getLogger(__name__)
 
 DIRECTORY = "snapshots"
 SUFFIX, PARTIAL = ".dump", ".dump.new"
-BY_CLOCK, ASKED = "snapshot", "asked"
+BY_CLOCK, ASKED, AFTER = "snapshot", "asked", "after"
+AFTER_APART_S = 300.0  # the least time between two dumps that follow snapshots
 COPY = "copying.mdb"
 _ASKED_KEPT = 2
-_FIRST_FRACTION = 1 / 12  # of the interval, until the first snapshot
+_FIRST_FRACTION = 1 / 12  # of the interval, until the first dump
 _RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed attempt
 
 
@@ -68,24 +71,38 @@ class Dumps:
         self._making: DumpFile | None = None
         self._asked: DumpFile | None = None  # the requested dump that waits for its turn
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
+        self._snapshot_taken = trio.Event()  # since the last dump that follows one began
         self._nursery: trio.Nursery | None = None
 
     def handlers(self) -> Handlers:
         return {FindDump: self._find, FetchDump: self._fetch}
 
     async def run(self) -> None:
-        """Make a snapshot whenever one is due, until cancelled."""
+        """Make a dump whenever one is due, until cancelled."""
         try:
             await self._env.run_blocking(self._prepare, "dump")
         except OSError as error:  # an error of the disk: the next dump reports it again
             log.error("%s: %s cannot be tidied: %s", self._env.name, self._directory, error)
         async with trio.open_nursery() as self._nursery:
-            interval_s = self._limits.snapshot_interval_s
+            interval_s = self._limits.dump_interval_s
+            if interval_s:
+                self._nursery.start_soon(self._follow_snapshots)
             while interval_s:
                 await self._env.clock.sleep(self._due_in_s())
                 if not await self._make_one(BY_CLOCK):
                     await self._env.clock.sleep(interval_s * _RETRY_FRACTION)
             await trio.sleep_forever()
+
+    def follow_snapshot(self) -> None:
+        """Make a dump soon, unless dumps are off. A snapshot survives all masters only in one."""
+        self._snapshot_taken.set()
+
+    async def _follow_snapshots(self) -> None:
+        while True:
+            await self._snapshot_taken.wait()
+            self._snapshot_taken = trio.Event()
+            await self._make_one(AFTER)
+            await self._env.clock.sleep(AFTER_APART_S)
 
     def _prepare(self) -> None:
         self._env.disk.make_directory(self._directory)
@@ -95,7 +112,7 @@ class Dumps:
                 self._env.disk.unlink(f"{self._directory}/{name}")
 
     def _due_in_s(self) -> float:
-        interval_s = self._limits.snapshot_interval_s
+        interval_s = self._limits.dump_interval_s
         mine = [name for name in self._names() if name.startswith(f"{BY_CLOCK}-")]
         if not mine:
             return interval_s * _FIRST_FRACTION
@@ -232,7 +249,7 @@ class Dumps:
         log.info(text, self._env.name, name, header.applied, total_bytes)
 
     def _check_space(self) -> None:
-        needed = self._store.used_bytes() * 2 + self._limits.snapshot_reserve_bytes
+        needed = self._store.used_bytes() * 2 + self._limits.dump_reserve_bytes
         free = self._env.disk.space(self._directory).free_bytes
         if free < needed:
             text = (
@@ -277,7 +294,7 @@ class Dumps:
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
 
     def _prune(self, kind: str) -> None:
-        kept = self._limits.snapshots_kept if kind == BY_CLOCK else _ASKED_KEPT
+        kept = self._limits.dumps_kept if kind == BY_CLOCK else _ASKED_KEPT
         mine = [name for name in self._names() if name.startswith(f"{kind}-")]
         for name in mine[:-kept]:
             self._env.disk.unlink(f"{self._directory}/{name}")

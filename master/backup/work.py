@@ -264,7 +264,7 @@ async def _list(connection: Connection) -> list[DumpFile]:
 
 
 def listed(masters: list[dict[str, Any]]) -> list[str]:
-    """Return the table of `dfs meta snapshots`."""
+    """Return the table of `dfs meta dumps`."""
     rows = [["master", "name", "made", "state at", "size", "problem"]]
     for master in masters:
         for about in master["dumps"]:

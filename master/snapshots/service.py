@@ -9,6 +9,7 @@ it changes, and a snapshot's rows before it is removed: its chunks may be writte
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
@@ -17,9 +18,10 @@ from itertools import count, islice
 
 import trio
 
-from dfs.errors import Failure
+from dfs.errors import Code, Failure, quoted
 from dfs.messages.common import Done
 from dfs.messages.snapshots import (
+    TOO_EARLY,
     CreateSnapshot,
     Creating,
     ListSnapshots,
@@ -33,11 +35,14 @@ from dfs.namespace import history
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.runtime.lock import Lock
+from dfs.runtime.news import News
 from master.clients.trash import Trash
 from master.leases.leases import Leases
 from master.shared import Shared
+from master.snapshots import diff
+from master.snapshots.surplus import Surplus
 from master.snapshots.taking import Taking, busy, commit
-from master.state import snapshots, trash
+from master.state import snapshots
 from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
 from master.state.level import level_at_least
 from master.state.recovery import recovering
@@ -48,7 +53,6 @@ PAGE = 1000  # snapshots in an answer
 ANSWER_S = 0.5  # until a request is told that its snapshot is not finished
 LOOK_S = 5.0
 RETRY_S = 60.0  # until a scheduled snapshot that has failed is tried again
-FREED_S = 15.0  # until the room of a removed snapshot shows as free on full servers
 JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetched
 
 
@@ -71,9 +75,10 @@ class SnapshotService:
         self._limits, self._leases, self._trash, self._taking = shared.limits, leases, trash, taking
         self._turn = Lock()  # held while a snapshot is taken
         self._jobs: dict[int, _Job] = {}  # by token
-        self._wake = trio.Event()
+        self._news = News()  # of schedules and snapshots
+        self._surplus = Surplus(shared, trash.lacks_room)
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
-        self._retry_at = self._freed_at = 0.0  # monotonic
+        self._retry_at = 0.0  # monotonic
         self.on_shown: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
@@ -83,12 +88,15 @@ class SnapshotService:
             RemoveSnapshot: self._remove,
             SetSchedule: self._set_schedule,
             SetAccess: self._set_access,
+            **diff.handlers(self._tables),
         }
 
     # -- requests
 
     async def _create(self, request: Request) -> Creating:
         message: CreateSnapshot = request.message
+        if not 0 < message.token < NUMBER_END:
+            raise busy(f"{message.token} is no token")
         job = self._jobs.get(message.token)
         if job is None:
             for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
@@ -103,8 +111,6 @@ class SnapshotService:
 
     def _begin(self, message: CreateSnapshot) -> _Job:
         self._must_be_possible()
-        if not 0 < message.token < NUMBER_END:
-            raise busy(f"{message.token} is no token")
         if len(self._jobs) >= JOBS_MAX:
             self._jobs = {token: job for token, job in self._jobs.items() if job.outcome is None}
         if len(self._jobs) >= JOBS_MAX:
@@ -115,9 +121,10 @@ class SnapshotService:
 
     def _must_be_possible(self) -> None:
         if not level_at_least(self._tables, snapshots.LEVEL):
-            raise busy("snapshots begin when all nodes run dfs 0.3.0 (docs/upgrading.md)")
+            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
-            raise busy("the masters are being recovered (docs/operations-metadata.md)")
+            text = "snapshots wait for the end of the recovery: see `dfs meta recovered`"
+            raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
 
     def _list(self, request: Request) -> Snapshots:
         message: ListSnapshots = request.message
@@ -140,7 +147,7 @@ class SnapshotService:
     async def _set_schedule(self, request: Request) -> Done:
         self._must_be_possible()
         await commit(self._leases, request.message)
-        self._wake.set()
+        self._news.tell()
         return Done()
 
     async def _set_access(self, request: Request) -> Done:
@@ -154,13 +161,20 @@ class SnapshotService:
         async with self._turn:
             await self._drop_hidden()
             name = command.name or self._name_for_now()
-            snapshots.check_new(self._tables, name)
+            self._check_name(name)
             command = TakeSnapshot(name, command.every_s, command.token)
             snapshot = await taking.run(command, patience_s)
             await self._change_list(ShowSnapshot(snapshot.number))
         log.info("%s: snapshot %r is taken", self._env.name, name.decode(errors="replace"))
+        self._news.tell()
         self.on_shown()
         return snapshot
+
+    def _check_name(self, name: bytes) -> None:
+        if snapshots.by_name(self._tables, name) is not None:
+            text = f"snapshot {quoted(name)} exists already: choose another name, or remove it"
+            raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
+        snapshots.check_new(self._tables, name)
 
     def _name_for_now(self) -> bytes:
         now = datetime.fromtimestamp(self._raft.clock.now_ns() // 10**9, UTC)
@@ -190,7 +204,7 @@ class SnapshotService:
     async def _drop(self, record: snapshots.Record) -> None:
         await self._change_list(DropSnapshot(record.number), record.slot)
         log.info("%s: snapshot %r is removed", self._env.name, record.name.decode(errors="replace"))
-        self._wake.set()
+        self._news.tell()
 
     # -- the tasks
 
@@ -212,24 +226,26 @@ class SnapshotService:
 
     async def _repeat(self, step: Callable[[], Awaitable[bool]], pause_s: float) -> None:
         """Take steps as long as they find work, and then look again after a while."""
+        await self._env.clock.sleep(pause_s)  # chunkservers have told their room by then
         while True:
-            await self._env.clock.wait(self._wake, pause_s)
-            if self._wake.is_set():
-                self._wake = trio.Event()
+            news = self._news.next()
             try:
                 while self._raft.may_read() and recovering(self._tables) is None and await step():
                     pass
             except Failure as failure:
                 log.info("%s: snapshots wait: %s", self._env.name, failure.message)
+            await self._env.clock.wait(news, pause_s)
 
     async def _take_due(self) -> bool:
         """Take a scheduled snapshot. It waits for a silent client until its session expires."""
         now_ns = self._raft.clock.now_ns()
         due = [one for one in snapshots.schedules(self._tables) if one.due_ns <= now_ns]
-        if not due or self._env.clock.monotonic() < self._retry_at or self._trash.lacks_room():
+        if not due or self._env.clock.monotonic() < self._retry_at:
             return False
-        command = TakeSnapshot(b"", due[0].every_s, 0)
+        command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
         try:
+            if self._trash.lacks_room():
+                raise busy("chunkservers or masters are nearly full")
             await self._take(self._taking(), command, self._limits.session_ttl_s)
         except Failure as failure:
             self._leases.check_leading()
@@ -247,25 +263,12 @@ class SnapshotService:
         if not self._turn.locked():
             async with self._turn:
                 await self._drop_hidden()
-        surplus = self._surplus()
+        surplus = self._surplus.next()
         if surplus is not None:
             await self._drop(surplus)
         return surplus is not None
 
-    def _surplus(self) -> snapshots.Record | None:
-        """Return a scheduled snapshot that has to go: there are too many, or room is short."""
-        scheduled = [record for record in self._shown() if record.every_s]
-        for schedule in snapshots.schedules(self._tables):
-            its = [record for record in scheduled if record.every_s == schedule.every_s]
-            if len(its) > schedule.keep:
-                return its[-1]
-        is_short = scheduled and not trash.count(self._tables) and self._trash.lacks_room()
-        if not is_short or self._env.clock.monotonic() < self._freed_at:
-            return None
-        self._freed_at = self._env.clock.monotonic() + FREED_S
-        return scheduled[-1]
-
     def has_scheduled(self) -> bool:
         """Whether there are snapshots that go when room is short, or are going."""
         is_going = next(snapshots.going(self._tables), 0) > 0
-        return is_going or any(record.every_s for record in self._shown())
+        return is_going or bool(self._surplus.scheduled())

@@ -59,11 +59,13 @@ def test_damage_is_told_in_one_line(dfs: Dfs, tmp_path: Path) -> None:
 
 def test_dumps_are_listed_and_fetched_by_name(dfs: Dfs, tmp_path: Path) -> None:
     assert dfs("meta", "dump", tmp_path / "new") == 0
-    (master,) = dfs.json("meta", "snapshots")
+    (master,) = dfs.json("meta", "dumps")
     names = [about["name"] for about in master["dumps"]]
     asked = [name for name in names if name.startswith("asked-")][-1]
     assert dfs("meta", "dump", tmp_path / "again", "--snapshot", asked) == 0
     assert (tmp_path / "again").read_bytes() == (tmp_path / "new").read_bytes()
+    assert dfs("meta", "dump", tmp_path / "named", "--name", asked) == 0
+    assert (tmp_path / "named").read_bytes() == (tmp_path / "new").read_bytes()
     assert any(asked in line for line in dfs.ok("meta", "snapshots"))
     assert dfs("meta", "dump", tmp_path / "none", "--snapshot", "snapshot-x.dump") == 2
     assert "has no dump" in dfs.err

@@ -150,22 +150,27 @@ def show(found: list[LostPath], *, as_json: bool, nothing: str) -> None:
     if not found:
         output.remark(nothing)
         return
-    rows = [["id", "lost", "how", "by", "size", "kept until", "path"]]
-    for one in found:
-        lost = one.lost
-        is_directory = stat.S_ISDIR(lost.mode)
-        rows.append(
-            [
-                str(lost.id),
-                output.timestamp(lost.lost_ns),
-                HOW[lost.how],
-                user_name(lost.uid),
-                "-" if is_directory else output.human_bytes(lost.size_bytes),
-                output.timestamp(lost.ends_ns),
-                output.shown(one.path) + "/" * is_directory,
-            ]
-        )
-    output.lines(output.table(rows, right=frozenset({0, 4})))
+    output.lines(as_table([as_row(one) for one in found]))
+
+
+def as_table(rows: list[list[str]]) -> list[str]:
+    """Return the lines of a listing with these rows."""
+    titles = ["id", "lost", "how", "by", "size", "kept until", "path"]
+    return output.table([titles, *rows], right=frozenset({0, 4}))
+
+
+def as_row(one: LostPath) -> list[str]:
+    """Return one lost name for `as_table`."""
+    lost, is_directory = one.lost, stat.S_ISDIR(one.lost.mode)
+    return [
+        str(lost.id),
+        output.timestamp(lost.lost_ns),
+        HOW[lost.how],
+        user_name(lost.uid),
+        "-" if is_directory else output.human_bytes(lost.size_bytes),
+        output.timestamp(lost.ends_ns),
+        output.shown(one.path) + "/" * is_directory,
+    ]
 
 
 def as_dict(one: LostPath) -> dict[str, Any]:

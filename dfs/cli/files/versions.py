@@ -1,43 +1,138 @@
-"""`dfs versions`: what a file has contained before."""
+"""`dfs versions`: what a file has contained before, according to the trash and to snapshots."""
 
 from __future__ import annotations
 
 import errno
 import os
+from typing import Any
 
 import click
 
+from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.files.trash import show
+from dfs.cli.files import trash
+from dfs.cli.files.cluster_side import ClusterSide, clone, node_of
+from dfs.cli.files.manner import Manner
+from dfs.cli.files.transfer import Transfer
 from dfs.cli.numbers import COUNT
+from dfs.cli.outcome import Outcome
+from dfs.cli.progress import Silent
 from dfs.cli.target import Session, Target, cluster_options
-from dfs.client.trash import TrashCan
-from dfs.errors import os_failure, quoted
+from dfs.client import versions
+from dfs.client.trash import LostPath, TrashCan
+from dfs.client.versions import Frozen
+from dfs.errors import Failure, os_failure, quoted
+
+Version = LostPath | Frozen
+
+
+def _id(context: click.Context, parameter: click.Parameter, value: str | None) -> int | str | None:
+    if value is None or value.startswith("@"):
+        return value
+    if not value.lstrip("-").isdecimal():
+        raise click.BadParameter(f"{value!r} is neither a number nor @SNAPSHOT.")
+    return int(COUNT.convert(value, parameter, context))
 
 
 @click.command("versions")
 @cluster_options
 @click.argument("path", metavar="FILE")
-@click.option("--restore", "id", type=COUNT, metavar="ID", help="Bring this version back.")
+@click.option(
+    "--restore", "id", callback=_id, metavar="ID", help="Bring it back: a number, or @SNAPSHOT."
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def command(target: Target, path: str, id: int | None, as_json: bool) -> int:
+def command(target: Target, path: str, id: int | str | None, as_json: bool) -> int:
     """List the earlier contents of a file, the newest first, and bring one back.
 
-    There is a version for each time that the file was removed, replaced or cut to nothing, as most
-    programs do when they save. What was written in place is not kept. The present file becomes a
-    version itself when another one is brought back.
+    The trash has a version for each time that the file was removed, replaced or cut to nothing, as
+    most programs do when they save. Snapshots also have what was overwritten in place. The present
+    file goes to the trash when another version is brought back.
     """
 
     async def work(session: Session) -> int:
-        name, can = os.fsencode(path), TrashCan(session.client, session.caller)
-        found = await can.versions(name)
+        name = os.fsencode(path)
         if id is None:
-            show(found, as_json=as_json, nothing="no earlier contents of this file are kept")
-            return Exit.OK
-        for one in found:
-            if one.lost.id == id:
-                await can.bring_back(one, replaces=True)
-                return Exit.OK
-        raise os_failure(errno.ENOENT, f"{quoted(name)}: version {id}")
+            _show(name, await all_versions(session, name), as_json=as_json)
+        elif isinstance(id, str):
+            await restore_frozen(session, name, os.fsencode(id[1:]))
+        else:
+            await _restore_lost(session, name, id)
+        return Exit.OK
 
     return target.run(work)
+
+
+async def all_versions(session: Session, path: bytes) -> list[Version]:
+    """Return the versions that the user may see, the newest first."""
+    found = list[Version](await versions.in_snapshots(session.client, session.caller, path))
+    try:
+        found += await TrashCan(session.client, session.caller).versions(path)
+    except Failure as failure:  # snapshots may have what is gone, or closed to the user, by now
+        if not found or failure.errno not in (errno.ENOENT, errno.EACCES):
+            raise
+    return sorted(found, key=lambda one: -_as_dict(path, one)["lost_ns"])
+
+
+async def _restore_lost(session: Session, path: bytes, id: int) -> None:
+    can = TrashCan(session.client, session.caller)
+    for one in await can.versions(path):
+        if one.lost.id == id:
+            await can.bring_back(one, replaces=True)
+            return
+    raise os_failure(errno.ENOENT, f"{quoted(path)}: version {id}")
+
+
+async def restore_frozen(session: Session, path: bytes, snapshot: bytes) -> None:
+    """Clone the file from that snapshot. If there is a file now, its owner and permissions stay."""
+    node = node_of(path, (await _frozen(session, path, snapshot)).attributes)
+    side = ClusterSide(session)
+    manner = Manner(preserve=await side.find(path) is None, sync=True).bounded(session.settings)
+    source = await side.open(node)
+    try:
+        transfer = Transfer(side, side, manner, Silent(), Outcome(), clone)
+        await transfer.pour(source, path, node.permissions, like=node)
+    finally:
+        await source.close()
+
+
+async def _frozen(session: Session, path: bytes, name: bytes) -> Frozen:
+    client, caller = session.client, session.caller
+    for snapshot in await versions.open_to(client, caller):
+        if snapshot.name == name and (
+            found := await versions.in_snapshot(client, caller, snapshot, path)
+        ):
+            return found
+    raise os_failure(errno.ENOENT, f"{quoted(path)}: version @{quoted(name)}")
+
+
+def _show(path: bytes, found: list[Version], *, as_json: bool) -> None:
+    if as_json:
+        output.emit_json([_as_dict(path, one) for one in found])
+    elif found:
+        output.lines(trash.as_table([_as_row(path, one) for one in found]))
+    else:
+        output.remark("no earlier contents of this file are kept")
+
+
+def _as_row(path: bytes, one: Version) -> list[str]:
+    if isinstance(one, LostPath):
+        return trash.as_row(one)
+    id, taken = f"@{output.shown(one.snapshot.name)}", output.timestamp(one.snapshot.taken_ns)
+    size = output.human_bytes(one.attributes.size_bytes)
+    return [id, taken, "snapshot", "-", size, "-", output.shown(path)]
+
+
+def _as_dict(path: bytes, one: Version) -> dict[str, Any]:
+    if isinstance(one, LostPath):
+        return trash.as_dict(one)
+    return {
+        "path": os.fsdecode(path),
+        "id": f"@{os.fsdecode(one.snapshot.name)}",
+        "how": "snapshot",
+        "kind": output.kind(one.attributes.mode),
+        "size_bytes": one.attributes.size_bytes,
+        "mtime_ns": one.attributes.mtime_ns,
+        "lost_ns": one.snapshot.taken_ns,
+        "ends_ns": None,
+        "uid": None,
+    }

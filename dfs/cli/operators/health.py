@@ -29,6 +29,7 @@ from dfs.messages.cluster import ClusterStatus, RepairStatus, ServerMode
 
 DISK_FULL_PERCENT = 95
 CLOCK_OFF_S = 10.0
+LATE_S = 300.0  # a scheduled snapshot may take that long
 AWAITED_MAX = 6  # nodes named in a sentence
 
 _LINES = {  # the meaning of each state, in one line
@@ -92,7 +93,7 @@ def judge(answers: Sequence[Answer]) -> Health:
     else:
         status, repair = leader.status, leader.repair
         found += [*_missed(answers, status), *_clocks(status), *_recovering(status)]
-        found += _upgrade(status)
+        found += [*_upgrade(status), *_schedules(status)]
         found += [*_repair(leader), *_chunks(status, repair)]
         for server in chunkservers.joined(status, repair):
             found += _server(server)
@@ -147,6 +148,13 @@ def _upgrade(status: ClusterStatus) -> Iterator[Finding]:
         more = f" and {len(awaited) - AWAITED_MAX} more" if len(awaited) > AWAITED_MAX else ""
         text = f"an upgrade is not finished: it waits for {', '.join(awaited[:AWAITED_MAX])}{more}"
         yield Finding(State.SAFE, "UPGRADE", text)
+
+
+def _schedules(status: ClusterStatus) -> Iterator[Finding]:
+    if status.history is not None and status.history.late_s >= LATE_S:
+        late = duration(status.history.late_s)
+        text = f"a scheduled snapshot is {late} late: the leader's log says why"
+        yield Finding(State.SAFE, "SNAPSHOT_LATE", text)
 
 
 def _master(answer: Answer, view: ClusterStatus | None) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ from dfs.cli.operators.health import Finding, Health, State
 from dfs.cli.output import counted, duration, human_bytes
 from dfs.client.masters.asking import Answer, best_view, is_member, leader_among
 from dfs.errors import printable
-from dfs.messages.cluster import ClusterStatus, RepairStatus
+from dfs.messages.cluster import ClusterStatus, History, RepairStatus
 
 FINDINGS_MAX = 16
 SERVERS_MAX = 16
@@ -47,6 +47,7 @@ def report(
         *(repair_lines(leader.repair) if leader.repair is not None else ()),
         scrub_line(servers, now_ns),
         encryption_line(answers, servers),
+        *history_lines(leader.status.history),
         "",
         "masters",
         *_indented(_masters(answers)),
@@ -123,6 +124,18 @@ def scrub_line(servers: Sequence[Chunkserver], now_ns: int) -> str:
         percent = int(100 * sum(running) / len(running))
         said.append(f"{len(running)} of {counted(len(disks), 'disk')} being read, {percent}% done")
     return f"scrub: {'; '.join(said) or 'no disk is known'}"
+
+
+def history_lines(history: History | None) -> list[str]:
+    """Return what snapshots and trash hold; nothing for a cluster of an older level."""
+    if history is None:
+        return []
+    newest = f"{history.snapshots}, the newest {duration(history.newest_age_s)} old"
+    schedules = counted(history.schedules, "schedule") if history.schedules else "no schedule"
+    return [
+        f"snapshots: {newest if history.snapshots else 'none'}; {schedules}",
+        f"trash: {counted(history.trash_names, 'name')}",
+    ]
 
 
 # -- machines

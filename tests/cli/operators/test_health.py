@@ -9,7 +9,7 @@ import pytest
 from dfs.cli.operators.chunkservers import joined
 from dfs.cli.operators.health import Health, State, judge
 from dfs.client.masters.asking import Answer, leader_among
-from dfs.messages.cluster import RepairStatus, ServerMode
+from dfs.messages.cluster import History, RepairStatus, ServerMode
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
 SAFE, DEGRADED, ENDANGERED = State.SAFE, State.DEGRADED, State.ENDANGERED
@@ -62,6 +62,13 @@ def test_an_upgrade_that_is_not_finished_is_a_note_with_whom_it_waits_for() -> N
     assert found(health) == [(SAFE, "UPGRADE")]
     assert "waits for chunkserver 1 (0.1), chunkserver 2 (0.1)" in texts(health)
     assert texts(health).endswith("and 3 more")
+
+
+def test_a_late_schedule_is_a_note() -> None:
+    assert found(judge(answers(status(history=History(3, 9e3, 1, 20.0, 0))))) == []
+    health = judge(answers(status(history=History(3, 9e3, 1, 600.0, 0))))
+    assert found(health) == [(SAFE, "SNAPSHOT_LATE")]
+    assert "10 min late" in texts(health)
 
 
 def test_without_a_leader_nothing_works_and_it_is_told_how_many_masters_lack() -> None:

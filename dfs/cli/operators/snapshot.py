@@ -1,0 +1,259 @@
+"""`dfs snapshot`: takes, lists, compares and removes snapshots, and sets their schedules."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.numbers import Seconds
+from dfs.cli.outcome import Outcome
+from dfs.cli.target import Session, Target, cluster_options
+from dfs.errors import Code, Failure
+from dfs.layout import NAME_MAX_BYTES
+
+if TYPE_CHECKING:
+    from dfs.messages.snapshots import Schedule, Snapshot, Snapshots
+
+EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
+SIGNS = {"added": "+", "removed": "-", "changed": "M"}
+
+json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+
+
+@click.group("snapshot")
+def command() -> None:
+    """Keep the whole file system as it is at one moment.
+
+    A snapshot is read-only, and stands in /.snapshots/NAME on every mount. Copy from there to
+    restore. It takes room only for what changes afterwards. Everybody may list snapshots; the rest
+    is for root.
+    """
+
+
+def _new_name(_context: click.Context, _parameter: click.Parameter, value: str | None) -> bytes:
+    name = os.fsencode(value or "")
+    if value in ("", ".", "..") or b"/" in name or len(name) > NAME_MAX_BYTES:
+        raise click.BadParameter(f"it has to be a file name: 1 to {NAME_MAX_BYTES} bytes, no `/`.")
+    return name
+
+
+@command.command("create")
+@cluster_options
+@click.argument("name", required=False, callback=_new_name)
+@json_option
+def create_command(target: Target, name: bytes, as_json: bool) -> int:
+    """Take a snapshot, and print its name. Without NAME it is named after the time in UTC.
+
+    It has all that programs had written before, on any mount, synced or not. Writers pause for a
+    moment. A client that does not answer loses its session, and is named.
+    """
+
+    async def work(session: Session) -> int:
+        from dfs.client import snapshots
+
+        _must_be_root(session, "takes snapshots")
+        made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
+        assert made.snapshot is not None
+        for client in made.silent:
+            output.remark(f"warning: {client} did not answer; its last changes may be missing")
+        if as_json:
+            output.emit_json({**_as_dict(made.snapshot), "silent": made.silent})
+        else:
+            output.line(output.shown(made.snapshot.name))
+        return Exit.OK
+
+    return target.run(work)
+
+
+@command.command("list")
+@cluster_options
+@json_option
+def list_command(target: Target, as_json: bool) -> int:
+    """List the snapshots, the oldest first."""
+
+    async def work(session: Session) -> int:
+        found = await _listed(session)
+        if as_json:
+            output.emit_json([_as_dict(one) for one in reversed(found.snapshots)])
+        elif found.snapshots:
+            rows = [_as_row(one) for one in reversed(found.snapshots)]
+            output.lines(output.table([["name", "taken", "by"], *rows]))
+        else:
+            output.remark("there are no snapshots")
+        if found.going and not as_json:
+            output.remark(f"the room of {output.counted(found.going, 'snapshot')} is being freed")
+        return Exit.OK
+
+    return target.run(work)
+
+
+def _as_row(one: Snapshot) -> list[str]:
+    by = f"schedule {_interval(one.every_s)}" if one.every_s else "command"
+    return [output.shown(one.name), output.timestamp(one.taken_ns), by]
+
+
+def _as_dict(one: Snapshot) -> dict[str, Any]:
+    return {
+        "name": os.fsdecode(one.name),
+        "number": one.number,
+        "taken_ns": one.taken_ns,
+        "every_s": one.every_s or None,
+    }
+
+
+@command.command("remove")
+@cluster_options
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+def remove_command(target: Target, names: tuple[str, ...]) -> int:
+    """Remove snapshots for good. What only they have is freed in the background."""
+
+    async def work(session: Session) -> int:
+        from dfs.client import snapshots
+
+        _must_be_root(session, "removes snapshots")
+        outcome, found = Outcome(), await _listed(session)
+        for name in dict.fromkeys(names):
+            try:
+                await snapshots.remove(session.client, snapshots.named(found, os.fsencode(name)))
+                outcome.succeed()
+            except Failure as error:
+                outcome.fail(error)
+        return outcome.exit_code()
+
+    return target.run(work)
+
+
+@command.command("schedule")
+@cluster_options
+@click.option(
+    "--every",
+    type=Seconds(EVERY_MIN_S, EVERY_MAX_S),
+    metavar="TIME",
+    help="The interval, such as 15m, 1h or 7d. It names the schedule.",
+)
+@click.option("--keep", type=click.IntRange(1, KEEP_MAX), metavar="N", help="The newest N stay.")
+@click.option("--off", is_flag=True, help="End that schedule. Its snapshots stay.")
+@json_option
+def schedule_command(
+    target: Target, every: float | None, keep: int | None, off: bool, as_json: bool
+) -> int:
+    """Add, change or end a schedule, and show all of them.
+
+    `--every 1h --keep 24` takes a snapshot at each full hour, and removes the oldest one of 25.
+    When room is short, scheduled snapshots are removed earlier.
+    """
+    if (keep is not None) + off != (every is not None):
+        raise click.UsageError("Say --every TIME with either --keep N or --off.")
+
+    async def work(session: Session) -> int:
+        if every is not None:
+            await _set_schedule(session, round(every), keep or 0)
+        _show_schedules((await _listed(session)).schedules, as_json=as_json)
+        return Exit.OK
+
+    return target.run(work)
+
+
+async def _set_schedule(session: Session, every_s: int, keep: int) -> None:
+    from dfs.client import snapshots
+
+    _must_be_root(session, "changes schedules")
+    if not keep and all(one.every_s != every_s for one in (await _listed(session)).schedules):
+        text = f"there is no schedule {_interval(every_s)}; `dfs snapshot schedule` shows all"
+        raise Failure(Code.CONFIG, text)
+    await snapshots.schedule(session.client, every_s, keep)
+
+
+def _show_schedules(schedules: tuple[Schedule, ...], *, as_json: bool) -> None:
+    rows = [[_interval(s.every_s), str(s.keep), output.timestamp(s.due_ns)] for s in schedules]
+    if as_json:
+        output.emit_json(schedules)
+    elif rows:
+        output.lines(output.table([["every", "keep", "next"], *rows], right=frozenset({1})))
+    else:
+        output.line("there is no schedule")
+
+
+def _interval(every_s: int) -> str:
+    """Format an interval exactly, as `--every` takes it."""
+    units = (86_400, "d"), (3600, "h"), (60, "m"), (1, "s")
+    return next(f"{every_s // size}{unit}" for size, unit in units if every_s % size == 0)
+
+
+@command.command("access")
+@cluster_options
+@click.argument("who", type=click.Choice(["root", "all"]), required=False)
+@json_option
+def access_command(target: Target, who: str | None, as_json: bool) -> int:
+    """Set or show who gets into snapshots.
+
+    With `all`, users read there what they were allowed to read when the snapshot was taken.
+    """
+
+    async def work(session: Session) -> int:
+        from dfs.client import snapshots
+
+        if who is not None:
+            _must_be_root(session, "changes the access to snapshots")
+            await snapshots.set_access(session.client, root_only=who == "root")
+        now = "root" if (await _listed(session)).root_only else "all"
+        if as_json:
+            output.emit_json({"access": now})
+        else:
+            output.line(now)
+        return Exit.OK
+
+    return target.run(work)
+
+
+@command.command("diff")
+@cluster_options
+@click.argument("start", metavar="A")
+@click.argument("end", metavar="[B]", required=False)
+@json_option
+def diff_command(target: Target, start: str, end: str | None, as_json: bool) -> int:
+    """List the paths that differ from snapshot A to snapshot B, or to the present.
+
+    + is added, - removed, M changed. What was renamed is removed at one path and added at another.
+    """
+
+    async def work(session: Session) -> int:
+        from dfs.client import diff, snapshots
+
+        _must_be_root(session, "compares snapshots")
+        known = await _listed(session)
+        names = [os.fsencode(name) for name in (start, end) if name is not None]
+        numbers = [snapshots.named(known, name).number for name in names]
+        found = await diff.between(session.client.cluster_call, *numbers)
+        if as_json:
+            output.emit_json([_difference_as_dict(*one) for one in found])
+        else:
+            output.lines([_difference_as_line(*one) for one in found])
+        return Exit.OK
+
+    return target.run(work)
+
+
+def _difference_as_dict(path: bytes, how: str, mode: int) -> dict[str, str]:
+    return {"path": os.fsdecode(path), "how": how, "kind": output.kind(mode)}
+
+
+def _difference_as_line(path: bytes, how: str, mode: int) -> str:
+    return f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
+
+
+async def _listed(session: Session) -> Snapshots:
+    from dfs.client import snapshots
+
+    return await snapshots.listed(session.client)
+
+
+def _must_be_root(session: Session, does: str) -> None:
+    if session.caller.uid != 0:
+        raise Failure(Code.ERRNO, f"only root {does}: try it with sudo", errno=errno.EPERM)

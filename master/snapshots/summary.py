@@ -1,0 +1,22 @@
+"""What `dfs status` and the metrics say about snapshots. Any master can tell it from its state."""
+
+from __future__ import annotations
+
+from dfs.messages.cluster import History
+from master.state import snapshots, trash
+from master.tables import Tables
+
+
+def summary(tables: Tables, now_ns: int) -> History:
+    """Return the figures of snapshots and trash. It reads a few records, however many there are."""
+    count, newest_ns = snapshots.catalog(tables).kept, 0
+    for record in snapshots.up_to(tables):
+        if record.shown:
+            newest_ns = record.taken_ns
+            break
+        count -= 1
+    due = [schedule.due_ns for schedule in snapshots.schedules(tables)]
+    age_s = max(0, now_ns - newest_ns) / 1e9 if count else 0.0
+    return History(
+        count, age_s, len(due), (now_ns - min([now_ns, *due])) / 1e9, trash.count(tables)
+    )

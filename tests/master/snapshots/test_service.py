@@ -1,0 +1,144 @@
+"""The leader keeps schedules, gives up scheduled snapshots for room, and takes each one once."""
+
+from __future__ import annotations
+
+import errno
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from dfs.client import Client, snapshots
+from dfs.config import ChunkserverLimits
+from dfs.errors import Failure
+from dfs.messages.cluster import GetClusterStatus
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Unlink
+from dfs.messages.snapshots import LEVEL, CreateSnapshot, Schedule, SetSchedule
+from master.snapshots.summary import summary
+from master.state import snapshots as state
+from master.state.commands import RaiseLevel
+from tests.client.scene import MIB, Scene, play
+from tests.conftest import ExpectedLogs
+from tests.master.state.machine_driver import Driver
+from tests.simulation.cluster import Knobs
+from tests.simulation.test_whole_cluster import content, write_file
+
+DAY_S = 86_400
+SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
+
+
+async def until_possible(s: Scene, client: Client) -> None:
+    while (await client.cluster_call(GetClusterStatus())).level < LEVEL:
+        await s.clock.sleep(0.5)
+
+
+async def intervals(client: Client) -> list[int]:
+    """The schedule of each snapshot, the oldest first."""
+    return [one.every_s for one in reversed((await snapshots.listed(client)).snapshots)]
+
+
+async def overdue(s: Scene, client: Client, every_s: int, keep: int) -> None:
+    """Set a schedule that has been due for ten intervals."""
+    due_ns = s.cluster.leading().raft.clock.now_ns() - 10 * every_s * 10**9
+    await client.cluster_call(SetSchedule(Schedule(every_s, keep, due_ns)))
+
+
+@pytest.mark.parametrize(("age_s", "wanted"), [(3, [(DAY_S, 7)]), (DAY_S, [])])
+def test_only_a_new_cluster_has_a_schedule_unasked(age_s: int, wanted: list[object]) -> None:
+    driver = Driver()
+    driver.now_ns += age_s * 10**9
+    for level in range(1, LEVEL + 1):
+        driver.command(RaiseLevel(level))
+    assert [(one.every_s, one.keep) for one in state.schedules(driver.tables)] == wanted
+    late_s = summary(driver.tables, driver.now_ns + (DAY_S + 9) * 10**9).late_s
+    assert late_s == (9 if wanted else 0)
+
+
+def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.command() as client:
+            await until_possible(s, client)
+            await snapshots.create(client, b"mine")
+            await snapshots.schedule(client, 60, 2)
+            await snapshots.schedule(client, 120, 1)
+            for _ in range(2):
+                await s.clock.sleep(100)
+                await s.change_leader()
+            now_ns = s.cluster.leading().raft.clock.now_ns()
+            await s.clock.sleep(75 - now_ns / 1e9 % 60)
+            found = (await snapshots.listed(client)).snapshots
+            assert sorted(one.every_s for one in found) == [0, 60, 60, 120]
+            minutes = [one.taken_ns // (60 * 10**9) for one in found if one.every_s == 60]
+            assert minutes == [now_ns // (60 * 10**9) + 1, now_ns // (60 * 10**9)]
+            for one in found[:-1]:
+                taken = datetime.fromtimestamp(one.taken_ns // 10**9, UTC)
+                assert one.name.decode().removesuffix("-2") == f"{taken:%Y-%m-%dT%H.%MZ}"
+                assert taken.timestamp() % one.every_s < 15
+
+    play(tmp_path, main, knobs=SLOW)
+
+
+def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.command() as client:
+            await until_possible(s, client)
+            for hours in (1, 2, 3):
+                await overdue(s, client, hours * 3600, 5)
+            await s.clock.sleep(10)
+            await snapshots.schedule(client, 3600, 0)
+            await s.clock.sleep(10)
+            assert sorted(await intervals(client)) == [3600, 7200, 10800]
+            history = (await client.cluster_call(GetClusterStatus())).history
+            assert (history.snapshots, history.schedules, history.late_s) == (3, 3, 0)
+            dumps = s.world.disk(s.cluster.leader()).files("/data/snapshots/after-")
+            assert len(list(dumps)) == 1, "a dump follows, but not each snapshot"
+
+    play(tmp_path, main, knobs=SLOW)
+
+
+def test_a_request_that_the_next_leader_gets_again_takes_no_second_one(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.command() as client:
+            await until_possible(s, client)
+            while (first := (await client.cluster_call(CreateSnapshot(7, b"a"))).snapshot) is None:
+                pass
+            await s.change_leader()
+            assert (await client.cluster_call(CreateSnapshot(7, b"a"))).snapshot == first
+            for name, number in ((b"a", errno.EEXIST), (b"a/b", errno.EINVAL)):
+                with pytest.raises(Failure) as caught:
+                    await snapshots.create(client, name)
+                assert caught.value.errno == number
+            assert await intervals(client) == [0]
+
+    play(tmp_path, main)
+
+
+def test_scheduled_snapshots_make_room_and_others_stay(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    """The disks are full of what only snapshots have. Writers wait, and get no ENOSPC."""
+    expected_logs("No space left")
+    size, count = 2 * MIB, 4
+
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            await until_possible(s, client)
+            await snapshots.create(client, b"mine")
+            for number in range(count):
+                await write_file(client, b"old%d" % number, content(number, size), sync=True)
+            await overdue(s, client, 3600, 5)
+            await s.clock.sleep(8)
+            assert await intervals(client) == [0, 3600]
+            for number in range(count):
+                await client.perform(Unlink(client.root_inode, b"old%d" % number, ROOT))
+            for server in s.servers:
+                room = ChunkserverLimits().reserve_bytes + (count + 1) * size
+                s.world.disk(server).capacity_bytes = room
+            for number in range(count):
+                await write_file(client, b"new%d" % number, content(number, size), sync=True)
+            await s.clock.sleep(25)
+            assert s.cluster.leadership().trash.lacks_room()
+            assert await intervals(client) == [0]
+
+    play(tmp_path, main, knobs=SLOW)
