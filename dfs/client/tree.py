@@ -18,6 +18,7 @@ from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
+from dfs.namespace import history
 from dfs.namespace.permissions import EXECUTE, READ, may
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ class Tree:
 
     async def at(self, place: Place) -> Attributes | None:
         """The inode at the place, symlinks not followed; None if there is nothing."""
-        return await _or_none(self._client.lookup(place.parent, place.name))
+        return await _or_none(self._lookup(place.parent, place.name))
 
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
         """The entries of a directory but `.` and `..`, in its own order."""
@@ -122,7 +123,7 @@ class Tree:
         while rest:
             self._enter(at, path)
             name = rest.pop()
-            found = await self._client.lookup(at.inode, name)
+            found = await self._lookup(at.inode, name)
             if stat.S_ISLNK(found.mode) and (rest or follow):
                 links += 1
                 if links > LINKS_MAX:
@@ -135,6 +136,12 @@ class Tree:
                     found = at
             at = found
         return at
+
+    async def _lookup(self, parent: int, name: bytes) -> Attributes:
+        if name != history.NAME or history.is_history(parent):
+            return await self._client.lookup(parent, name)
+        real = await _or_none(self._client.lookup(parent, name))
+        return real or await self._client.attributes(history.listing_of(parent))
 
     def _enter(self, directory: Attributes, path: bytes) -> None:
         if not stat.S_ISDIR(directory.mode):

@@ -45,3 +45,19 @@ def slot_of(inode: int) -> int:
 def present_of(inode: int) -> int:
     """Return the number that such an inode has in the present."""
     return inode & INODE_END - 1
+
+
+def is_link(inode: int) -> bool:
+    """Whether the inode is a symbolic link in a list of snapshots."""
+    return inode >= HISTORY | LINK
+
+
+def listed_in(listing: int, slot: int) -> int:
+    """Return the inode that stands for the snapshot with that slot in a list of snapshots."""
+    place = in_slot(slot, present_of(listing))
+    return place if listing == SNAPSHOTS else place | LINK
+
+
+def is_leased(inode: int) -> bool:
+    """Whether clients may cache the inode. Of the lists, the leader recalls only `SNAPSHOTS`."""
+    return inode == SNAPSHOTS or (slot_of(inode) > 0 and not is_link(inode))

@@ -34,6 +34,7 @@ from master.clients.room import Room
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
+from master.snapshots.view import showing
 from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
@@ -125,7 +126,7 @@ class Clients:
         if self._leases.keeper.is_stuck(message.inode):
             text = f"inode {message.inode} has no end yet: the chunkservers that know it are away"
             raise Failure(Code.OVERLOADED, text)
-        attributes = namespace.attributes(self._tables, message.inode)
+        attributes = namespace.attributes(showing(self._tables, message.inode), message.inode)
         self._sessions.open(message.session, message.inode)
         return attributes
 
@@ -142,7 +143,8 @@ class Clients:
     def _get_chunks(self, request: Request) -> ChunkMap:
         message: GetChunks = request.message
         count = max(0, min(message.count, CHUNKS_MAX))
-        return queries.chunk_map(self._tables, message.inode, message.first_index, count)
+        tables = showing(self._tables, message.inode)
+        return queries.chunk_map(tables, message.inode, message.first_index, count)
 
     def _stat_fs(self, request: Request) -> FsInfo:
         message: StatFs = request.message

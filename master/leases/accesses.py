@@ -10,6 +10,7 @@ from functools import partial
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import ReportAccess
+from dfs.namespace.history import is_history
 from dfs.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -58,4 +59,4 @@ class Accesses:
 
     def _is_free(self, inode: int, session: int) -> bool:
         owner = self._leases.book.owner(inode)
-        return owner in (0, session) and not self._leases.may_be_owned(inode)
+        return owner in (0, session) and not (self._leases.may_be_owned(inode) or is_history(inode))

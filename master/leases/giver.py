@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from dfs.messages.rows import Changing
+from dfs.namespace.history import is_history
 from dfs.rpc import Connection
 from master.leases.book import LeaseBook
 from master.leases.keeper import Keeper
@@ -95,7 +96,7 @@ class Giver:
         Returns whether the session has one now, and whether it owns the inode.
         """
         book, session = self._leases.book, self._session
-        own = own and self._may
+        own = own and self._may and not is_history(inode)
         if self._leases.keeper.is_stuck(inode) and not own:
             return False, False
         if self.owned_by_others(inode):
@@ -117,6 +118,7 @@ class Giver:
 
     def give_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Like `give`, but no other session is asked to give anything up."""
+        own = own and not is_history(inode)
         if not self._leases.book.holders(inode):
             if (
                 not self._may

@@ -44,6 +44,7 @@ from master.leases.keeper import KEEPER, Keeper
 from master.leases.overdue import OverdueRecalls
 from master.leases.put_off import Asking, PutOff
 from master.shared import Shared
+from master.snapshots.view import showing
 from master.state import queries
 from master.state.commands import EndSession, NoteSilence
 from master.state.mending import LOST_NAME
@@ -109,7 +110,8 @@ class Leases:
     def _tell(self, request: Request, missed: dict[int, None]) -> tuple[Rows, Giver]:
         message: GetRows = request.message
         giver = Giver(self, message.session, request.connection, missed)
-        return telling.tell(self._tables, message.wanted, self._limits, giver), giver
+        tables = showing(self._tables, max((one.inode for one in message.wanted), default=0))
+        return telling.tell(tables, message.wanted, self._limits, giver), giver
 
     async def _tell_later(self, request: Request) -> Rows:
         """Return the rows once no other session owns them.
@@ -162,7 +164,8 @@ class Leases:
 
         If another session has reported a lease on the inode, nobody can own it.
         """
-        return not self.holders.all_told() and not self.book.holders(inode)
+        is_known = self.holders.all_told() or self.book.holders(inode)
+        return not is_known and not history.is_history(inode)
 
     def is_busy(self, inode: int, session: int) -> bool:
         """Whether the session gets no lease on the inode now.
@@ -170,8 +173,8 @@ class Leases:
         That is so while a change of the inode is on its way, and while the inode is reserved for
         another session.
         """
-        if history.is_history(inode) and self.closed_slots[history.slot_of(inode)]:
-            return True
+        if history.is_history(inode):
+            return not history.is_leased(inode) or self.closed_slots[history.slot_of(inode)] > 0
         return inode in self._busy or self._put_off.is_busy(inode, session, self._now())
 
     @property

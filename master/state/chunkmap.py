@@ -12,19 +12,19 @@ from dfs.messages.metadata import ChunkLocation, ChunkMap, Replica
 from dfs.namespace import extents
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key
 from dfs.namespace.refusals import refusal
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.state import records, snapshots
 from master.state.records import Chunk
-from master.tables import Tables
 
 
-def find_chunk(tables: Tables, handle: int) -> Chunk | None:
+def find_chunk(tables: Readable, handle: int) -> Chunk | None:
     """Return the chunk with that handle, or None."""
     stored = tables.get(names.CHUNKS, key(handle)) if 0 < handle < NUMBER_END else None
     return None if stored is None else Chunk.decode(stored)
 
 
-def server_entry(tables: Tables, server: int) -> tuple[str, str] | None:
+def server_entry(tables: Readable, server: int) -> tuple[str, str] | None:
     """(address, zone) of a registered chunkserver."""
     if not 0 <= server < records.SERVER_END:
         return None
@@ -32,7 +32,7 @@ def server_entry(tables: Tables, server: int) -> tuple[str, str] | None:
     return None if stored is None else records.decode_server(stored)
 
 
-def chunk_behind(tables: Tables, inode: Inode, index: int, extent: Extent) -> Chunk:
+def chunk_behind(tables: Readable, inode: Inode, index: int, extent: Extent) -> Chunk:
     """Return the chunk that the extent refers to.
 
     Raises EIO if the state is damaged and has lost the chunk: a hole would be read as zeros (C5).
@@ -44,7 +44,7 @@ def chunk_behind(tables: Tables, inode: Inode, index: int, extent: Extent) -> Ch
     return chunk
 
 
-def describe(tables: Tables, inode: Inode, first: int, count: int) -> ChunkMap:
+def describe(tables: Readable, inode: Inode, first: int, count: int) -> ChunkMap:
     """Return the chunk map of that range. Raises as `chunk_behind`."""
     addresses: dict[int, str] = {}
     locations, frontier = [], snapshots.catalog(tables).frontier
@@ -56,7 +56,7 @@ def describe(tables: Tables, inode: Inode, first: int, count: int) -> ChunkMap:
 
 
 def _location(
-    tables: Tables, index: int, extent: Extent, chunk: Chunk, addresses: dict[int, str]
+    tables: Readable, index: int, extent: Extent, chunk: Chunk, addresses: dict[int, str]
 ) -> ChunkLocation:
     for server in chunk.servers:
         if server not in addresses:

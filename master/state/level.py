@@ -11,14 +11,14 @@ from dfs.errors import Code, Failure
 from dfs.levels import HIGHEST
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.records import FORMAT_KEY
 from master.state.transaction import Transaction
-from master.tables import Tables
 
 
-def level_of(tables: Tables) -> int:
+def level_of(tables: Readable) -> int:
     """The level of that state; 0 for an empty one.
 
     A master opens no state of a higher level than it knows. So one that reads as higher is damaged.
@@ -27,7 +27,7 @@ def level_of(tables: Tables) -> int:
     return 0 if stored is None else min(stored[0] - FORMAT, HIGHEST)
 
 
-def level_at_least(tables: Tables, level: int) -> bool:
+def level_at_least(tables: Readable, level: int) -> bool:
     """Whether the state may use the features of that level."""
     return level_of(tables) >= level
 

@@ -17,6 +17,7 @@ from dfs.messages.metadata import ChunkMap
 from dfs.namespace import queries as namespace
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
 from dfs.namespace.refusals import check_regular
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.chunks.redundancy import Redundancy
 from master.state import chunkmap, digest, records, snapshots
@@ -30,7 +31,7 @@ DOT_COOKIE, DOTDOT_COOKIE = 1, 2
 # -- chunks
 
 
-def chunk_map(tables: Tables, inode: int, first_index: int, count: int) -> ChunkMap:
+def chunk_map(tables: Readable, inode: int, first_index: int, count: int) -> ChunkMap:
     """Return the chunks that exist in the range.
 
     Raises ENOENT, EISDIR, EINVAL (no regular file).
