@@ -363,6 +363,7 @@ def _place(directory: str, cluster: str, asked: Options) -> Place:
         asked.atime,
         asked.kernel,
         asked.background,
+        asked.snapshots,
     )
 
 
@@ -377,6 +378,8 @@ def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     about = mountpoints.describe(mounted.mountpoint) or {}
     if (kernel ^ mounted.options) & OF_THE_PROCESS or (sync and not about.get("sync")):
         _fail(f"{directory}: sync and access times stay as they were mounted: unmount it first")
+    if "snapshots=" in ",".join(texts):
+        _check_snapshots(directory, parse(texts).snapshots, about)
     try:
         mountpoints.remount(mounted.mountpoint, kernel)
     except Failure as failure:
@@ -399,8 +402,16 @@ def _is_mounted(place: Place) -> bool:
     if about is not None and bool(about.get("sync")) != place.sync:
         _fail(f"{place.mountpoint}: mounted already, {'without' if place.sync else 'with'} --sync")
     if about is not None:
+        _check_snapshots(place.mountpoint, place.snapshots, about)
         _check_options(place, mounted)
     return about is not None
+
+
+def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int]) -> None:
+    """Fail if the existing mount has another name for the snapshots. Older mounts tell none."""
+    name = about.get("snapshots")
+    if name is not None and name != os.fsdecode(asked):
+        _fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")
 
 
 def _check_options(place: Place, mounted: Mounted) -> None:

@@ -1,8 +1,8 @@
 """Converts attributes and file system figures into the kernel's form, and its changes into ours.
 
 Timeouts are 0 here: `fuse.kernel_cache` decides for how long the kernel may cache something. FUSE's
-inode numbers are those of the file system. They are never used again, so all inodes have the
-generation number 0, which pyfuse3 sets.
+inode numbers are those of the file system. Those of the present are never used again, so they have
+the generation number 0, which pyfuse3 sets. In a snapshot the generation is the snapshot's number.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import FsInfo
 from dfs.messages.operations import SetAttributes
+from dfs.namespace.history import HISTORY
 from dfs.namespace.records import TIME_MAX_NS, TIME_MIN_NS
 from fuse.callers import caller_of
 
@@ -35,6 +36,8 @@ def entry_of(attributes: Attributes) -> pyfuse3.EntryAttributes:
     """An inode's attributes in the kernel's form."""
     entry = pyfuse3.EntryAttributes()
     entry.st_ino = pyfuse3.InodeT(attributes.inode)
+    if attributes.inode >= HISTORY:
+        entry.generation = attributes.clones
     entry.entry_timeout = 0
     entry.attr_timeout = 0
     entry.st_mode = pyfuse3.ModeT(attributes.mode)

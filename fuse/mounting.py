@@ -36,6 +36,7 @@ from dfs.client.metrics import ClientMetrics, reasons
 from dfs.errors import Code, Failure, os_failure
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
+from dfs.namespace import history
 from dfs.runtime import Env
 from fuse import mountpoints, waiter
 from fuse.backend import Backend
@@ -66,6 +67,7 @@ class Place:
     atime: Policy = Policy.RELATIVE
     kernel_options: frozenset[str] = frozenset()  # such as "ro": see `fuse.options`
     background: bool = False  # without a master, mount all the same: programs wait
+    snapshots: bytes = history.NAME  # the name that leads to the snapshots; b"" for none
 
     @property
     def options(self) -> set[str]:
@@ -100,6 +102,7 @@ async def run(
         # Check this only now: until the mount can begin, programs had better fail than write into
         # the directory below it.
         make_way(place.mountpoint)
+        client.snapshots_name = place.snapshots
         mounting = Mounting(env, client, config.mount, place, hurry)
         client.shared.leases.caches = mounting.kernel_cache
         async with trio.open_nursery() as nursery:
@@ -164,11 +167,17 @@ class Mounting:
             "cluster": place.cluster,
             "mountpoint": place.mountpoint,
             "sync": place.sync,
+            "snapshots": os.fsdecode(place.snapshots),
         }
         self._kernel = MountedKernel()
         self.kernel_cache = KernelCache(env, config, backend, self._kernel)
         self.operations = Operations(
-            backend, about, self.kernel_cache, sync=place.sync, sync_all=self._sync_all
+            backend,
+            about,
+            self.kernel_cache,
+            sync=place.sync,
+            sync_all=self._sync_all,
+            snapshots=place.snapshots,
         )
         locks, space = self.operations.locks, self.operations.space
         handlers: dict[str, Callable[..., Any]] = {

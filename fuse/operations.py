@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
 from dfs.client.access_times import Policy
+from dfs.client.snapshot_names import listing_in
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
@@ -45,7 +46,7 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import acls
+from dfs.namespace import acls, read_only
 from dfs.namespace.flags import APPEND, check_open
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.runtime import Buffer
@@ -88,7 +89,8 @@ class Operations(pyfuse3.Operations):
     """The handlers of one mount. `about` is what the mount says of itself (`fuse.xattrs`).
 
     With `sync` every write is durable when it is answered. Other changes are durable then anyway.
-    `sync_all` makes everything durable that was written.
+    `sync_all` makes everything durable that was written. `snapshots` is the name that leads to the
+    snapshots in every directory; b"" for none.
     """
 
     enable_acl = True  # the kernel asks for ACLs and checks them, as with `default_permissions`
@@ -101,9 +103,10 @@ class Operations(pyfuse3.Operations):
         *,
         sync: bool = False,
         sync_all: Callable[[], Awaitable[None]] | None = None,
+        snapshots: bytes = b"",
     ) -> None:
         super().__init__()
-        self._sync = sync
+        self._sync, self._snapshots = sync, snapshots
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache)
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
@@ -146,7 +149,7 @@ class Operations(pyfuse3.Operations):
         inode = self._backend.known_name(parent_inode, name)
         if inode:
             found = self._backend.known_attributes(inode)
-        elif inode is not None:
+        elif inode is not None and name != self._snapshots:
             return self._absent(parent_inode, name)
         if found is None:
             try:
@@ -237,6 +240,8 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def rmdir(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
+        if name == self._snapshots:
+            await self._must_be_real(parent_inode, name)
         await self._perform(RemoveDirectory(parent_inode, name, callers.caller_of(ctx)), ctx)
 
     @handler
@@ -251,6 +256,9 @@ class Operations(pyfuse3.Operations):
         ctx: Ctx,
     ) -> None:
         _must_fit(name_new)
+        if self._snapshots in (name_old, name_new):
+            await self._must_be_real(parent_inode_old, name_old)
+            await self._must_be_real(parent_inode_new, name_new)
         operation = Rename(
             parent_inode_old,
             name_old,
@@ -546,7 +554,24 @@ class Operations(pyfuse3.Operations):
 
     @killable
     async def _find(self, directory: int, name: bytes) -> Attributes:
-        return await self._backend.lookup(directory, name)
+        try:
+            return await self._backend.lookup(directory, name)
+        except Failure as failure:
+            leads_on = name == self._snapshots and failure.errno == errno.ENOENT
+            listing = await listing_in(self._backend, directory) if leads_on else None
+            if listing is None:
+                raise
+            return listing
+
+    async def _must_be_real(self, directory: int, name: bytes) -> None:
+        """Raise EROFS if the name leads to the snapshots."""
+        try:
+            found = await self._find(directory, name)
+        except Failure as failure:
+            if failure.code is not Code.ERRNO:
+                raise
+            return  # the operation itself says what is wrong
+        read_only.check_inode(found.inode)
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:

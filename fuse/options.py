@@ -7,11 +7,14 @@ that.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from dfs.client.access_times import Policy
 from dfs.errors import Code, Failure
+from dfs.layout import NAME_MAX_BYTES
+from dfs.namespace import history
 
 # An option of the kernel -> the option that undoes it.
 OPPOSITES = {
@@ -64,6 +67,7 @@ class Options:
     config: str | None = None
     background: bool = False  # mount even if no master answers yet
     keep: bool = False  # replace the mount's process if it dies
+    snapshots: bytes = history.NAME  # the name that leads to the snapshots; b"" for none
 
 
 def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options:
@@ -76,6 +80,14 @@ def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options
     for option in words:
         found = _with(found, option)
     return found
+
+
+def _name_of_snapshots(value: str) -> bytes:
+    name = os.fsencode(value)
+    if name in (b".", b"..") or b"/" in name or len(name) > NAME_MAX_BYTES:
+        text = f"snapshots={value} is no file name: give one without a slash, of at most"
+        raise Failure(Code.CONFIG, f"{text} {NAME_MAX_BYTES} bytes, or none to hide the snapshots")
+    return name
 
 
 def _with(found: Options, option: str) -> Options:
@@ -94,6 +106,8 @@ def _with(found: Options, option: str) -> Options:
         raise Failure(Code.CONFIG, REFUSED[name])
     if name == "config" and value:
         return replace(found, config=value)
+    if option.startswith("snapshots="):
+        return replace(found, snapshots=_name_of_snapshots(value))
     match option:
         case "allow_other":
             return replace(found, allow_other=True)
@@ -109,7 +123,7 @@ def _with(found: Options, option: str) -> Options:
             return replace(found, remount=True)
     known = sorted(
         {*OPPOSITES, *_OPPOSITES, *ATIME}
-        | {"allow_other", "bg", "config=FILE", "keep", "local_locks", "sync"}
+        | {"allow_other", "bg", "config=FILE", "keep", "local_locks", "snapshots=NAME", "sync"}
     )
     raise Failure(
         Code.CONFIG, f"mount option {option!r} is not known; there are {', '.join(known)}"

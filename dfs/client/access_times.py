@@ -24,6 +24,7 @@ from dfs.errors import Failure
 from dfs.messages.common import Attributes, Done
 from dfs.messages.metadata import ReportAccess
 from dfs.namespace.flags import NO_ATIME
+from dfs.namespace.history import HISTORY
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -62,7 +63,7 @@ class AccessTimes:
     def note(self, inode: int) -> None:
         """Note that a program has read the inode, if its row is known here."""
         row = None if self.policy is Policy.NONE else self._leases.attributes(inode)
-        if row is None or row.flags & NO_ATIME:
+        if row is None or row.flags & NO_ATIME or inode >= HISTORY:
             return
         if stat.S_ISDIR(row.mode) and not self.of_directories:
             return

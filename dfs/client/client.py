@@ -21,6 +21,7 @@ from dfs.client.file.open_file import OpenFile
 from dfs.client.files import Files
 from dfs.client.masters.session import Session, expired
 from dfs.client.rows.reader import by_halves
+from dfs.client.snapshot_names import link_target
 from dfs.errors import Code, Failure
 from dfs.keys import Keyring
 from dfs.layout import CONTENTS_MAX_BYTES
@@ -37,7 +38,7 @@ from dfs.messages.metadata import (
 )
 from dfs.messages.operations import Create, MakeLink, Operation, Rename, SetAttributes
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
+from dfs.namespace import history, queries, read_only
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
@@ -52,6 +53,7 @@ class Client(Files):
     """An open session with a cluster. Made by `open_client`."""
 
     _space: tuple[FsInfo | None, float] = None, 0.0  # the last answer, and until when it is good
+    snapshots_name = history.NAME  # as it stands in links: `dfs.client.snapshot_names`
 
     @property
     def root_inode(self) -> int:
@@ -159,7 +161,8 @@ class Client(Files):
 
     async def read_link(self, inode: int) -> bytes:
         """The target of a symlink. EINVAL."""
-        return await self.shared.rows.ask(partial(queries.read_link, inode=inode), Wanted(inode))
+        target = await self.shared.rows.ask(partial(queries.read_link, inode=inode), Wanted(inode))
+        return await link_target(self, inode, target) if history.is_link(inode) else target
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes:
         """An extended attribute's value. ENODATA."""
@@ -232,6 +235,7 @@ class Client(Files):
         """
         if type(operation) is SetAttributes:
             return await self.set_attributes(operation)
+        read_only.check(operation)
         if isinstance(session, int):  # as older programs name it
             if session not in (0, self.session):
                 raise expired()
@@ -278,9 +282,9 @@ class Client(Files):
         elif inode in self._files:
             await self._files[inode].flush()
         if isinstance(operation, MakeLink) and operation.first:
-            history = self._history_of(inode)
-            if history is not None:
-                history.errors.tell_who_relies_on_it()
+            known = self._history_of(inode)
+            if known is not None:
+                known.errors.tell_who_relies_on_it()
 
     async def _inode_at(self, directory: int, name: bytes) -> int:
         """The inode that the name leads to, 0 for none."""
@@ -300,6 +304,7 @@ class Client(Files):
 
     async def set_attributes(self, operation: SetAttributes) -> Attributes:
         """chmod, chown, utimens and truncate, in order with this client's buffered writes."""
+        read_only.check_inode(operation.inode)
         file = self._files.get(operation.inode)
         if file is not None:
             file.must_not_be_lost()
@@ -324,6 +329,7 @@ class Client(Files):
         The permissions of the caller were checked before, by the kernel or by `tree`.
         """
         if write:
+            read_only.check_inode(inode)
             await self._until_few_leave()
         question = partial(queries.attributes, inode=inode)
         ask = partial(self.shared.rows.ask, question, Wanted(inode))
@@ -350,6 +356,7 @@ class Client(Files):
 
         An inode that is found need not be a regular file; see `OpenFile.attributes`.
         """
+        read_only.check_inode(operation.parent)
         await self._until_few_leave()
         answer: object = await self._perform_here(operation)
         if isinstance(answer, Attributes):

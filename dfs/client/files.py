@@ -25,6 +25,7 @@ from dfs.client.chunks.holes import chunks_with_data
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.file.history import History
 from dfs.client.file.open_file import OpenFile
+from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
 from dfs.client.file.write_back import WriteBack
 from dfs.client.shared import Shared
@@ -32,6 +33,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
+from dfs.namespace.history import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
@@ -94,7 +96,8 @@ class Files:
         unchanged = file.learn(row)
         file.handles += 1
         shown = row if created else self._shown(row)  # a new file has nothing beside its row
-        return OpenFile(file, shown, caller, unchanged=unchanged, write=write)
+        kind = SnapshotFile if is_history(row.inode) else OpenFile
+        return kind(file, shown, caller, unchanged=unchanged, write=write)
 
     def _released(self, file: FileState) -> None:
         """The last handle is closed and everything written."""

@@ -2,7 +2,8 @@
 
 A path is bytes and starts at the cluster's root, with or without a leading slash. Symlinks are
 followed here; an absolute target starts at the cluster's root, too. Search permission is checked on
-every directory of the path. Failures name the path as the user gave it.
+every directory of the path. Failures name the path as the user gave it. `.snapshots` leads to
+the snapshots wherever a directory has no entry of that name (`dfs.client.snapshot_names`).
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dfs.client.snapshot_names import listing_in
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
-from dfs.namespace import history
 from dfs.namespace.permissions import EXECUTE, READ, may
 
 if TYPE_CHECKING:
@@ -91,8 +92,8 @@ class Tree:
         raise os_failure(errno.ELOOP, quoted(path))
 
     async def at(self, place: Place) -> Attributes | None:
-        """The inode at the place, symlinks not followed; None if there is nothing."""
-        return await _or_none(self._lookup(place.parent, place.name))
+        """The inode at the place, symlinks not followed; None if there is no such entry."""
+        return await _or_none(self._client.lookup(place.parent, place.name))
 
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
         """The entries of a directory but `.` and `..`, in its own order."""
@@ -138,10 +139,13 @@ class Tree:
         return at
 
     async def _lookup(self, parent: int, name: bytes) -> Attributes:
-        if name != history.NAME or history.is_history(parent):
+        if name != self._client.snapshots_name:
             return await self._client.lookup(parent, name)
         real = await _or_none(self._client.lookup(parent, name))
-        return real or await self._client.attributes(history.listing_of(parent))
+        found = real or await listing_in(self._client, parent)
+        if found is None:
+            raise os_failure(errno.ENOENT)
+        return found
 
     def _enter(self, directory: Attributes, path: bytes) -> None:
         if not stat.S_ISDIR(directory.mode):

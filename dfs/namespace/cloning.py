@@ -10,8 +10,8 @@ import errno
 
 from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.common import Attributes
-from dfs.messages.operations import CloneChunks
-from dfs.namespace import extents, flags
+from dfs.messages.operations import CloneChunks, Operation
+from dfs.namespace import extents, flags, history, read_only
 from dfs.namespace.attributes import data_changed
 from dfs.namespace.records import Extent, Inode
 from dfs.namespace.refusals import check_regular, refusal
@@ -23,6 +23,7 @@ CHUNKS_AT_ONCE = 1024
 def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
     """Share whole chunks with another file, for copy_file_range(2)."""
     source, target = rows.inode(operation.inode), rows.inode(operation.target)
+    read_only.check_inode(target.number)
     check_regular(source)
     check_regular(target)
     first, at, count = operation.first, operation.at, operation.count
@@ -53,11 +54,17 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
         shared = Extent(extent.handle, generation, extent.cut_bytes, extent.blocks)
         extents.replace(rows, target, index, there.get(index), shared)
     extents.drop(rows, target, [index for index in there if index not in found])
-    source.clones = (source.clones + 1) % 2**32  # clients that know its chunks have to ask again
-    rows.changed(source)
+    if not history.is_history(source.number):  # clients know that a snapshot's chunks are shared
+        source.clones = (source.clones + 1) % 2**32  # those that know its chunks have to ask again
+        rows.changed(source)
     target.size_bytes = max(target.size_bytes, operation.end_bytes)
     data_changed(rows, target, operation.caller)
     return target.attributes()
+
+
+def is_from_snapshot(operation: Operation) -> bool:
+    """Whether the operation needs the rows of a snapshot: it clones one of its files."""
+    return type(operation) is CloneChunks and history.is_history(operation.inode)
 
 
 def _fits(source: Inode, target: Inode, operation: CloneChunks) -> bool:

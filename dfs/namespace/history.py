@@ -47,6 +47,11 @@ def present_of(inode: int) -> int:
     return inode & INODE_END - 1
 
 
+def is_listing(inode: int) -> bool:
+    """Whether the inode is a directory that lists the snapshots."""
+    return HISTORY <= inode < HISTORY | INODE_END
+
+
 def is_link(inode: int) -> bool:
     """Whether the inode is a symbolic link in a list of snapshots."""
     return inode >= HISTORY | LINK

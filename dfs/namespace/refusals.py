@@ -31,16 +31,18 @@ _REASONS = {
     errno.ENOTDIR: "not a directory",
     errno.ENOTEMPTY: "directory not empty",
     errno.EOPNOTSUPP: "not supported",
+    errno.EOVERFLOW: "value too large",
     errno.EPERM: "operation not permitted",
     errno.ERANGE: "name out of range",
+    errno.EROFS: "cannot be changed",
     errno.ESTALE: "not what was expected",
     errno.EXDEV: "counts against another quota",
 }
 
 
-def refusal(error_number: int, about: str) -> Failure:
+def refusal(error_number: int, about: str, reason: str = "") -> Failure:
     """A file system error about something: `refusal(ENOENT, "name b'x' in inode 7")`."""
-    return Failure(Code.ERRNO, f"{about}: {_REASONS[error_number]}", errno=error_number)
+    return Failure(Code.ERRNO, f"{about}: {reason or _REASONS[error_number]}", errno=error_number)
 
 
 def as_answer(failure: Failure) -> Refused:

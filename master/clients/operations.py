@@ -30,6 +30,7 @@ from dfs.messages.metadata import (
     TakeInodes,
 )
 from dfs.messages.operations import GROWING, AllocateChunks, Create, DropReplicas, Operation
+from dfs.namespace import read_only
 from dfs.rpc import Handlers, Request
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
@@ -136,6 +137,7 @@ class Operations:
         operations = []
         for numbered in message.operations:
             try:
+                read_only.check(numbered.operation)
                 self._check_room(sender.session, numbered)
                 operations.append(self._filled_in(numbered))
             except Failure as error:

@@ -11,11 +11,13 @@ from collections.abc import Collection, Iterator
 
 from dfs.errors import Code, Failure
 from dfs.messages.operations import Operation, named
+from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import key_number
 from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import DENTRIES, Readable
 from dfs.runtime.ahead import merged
+from master.snapshots.view import View
 
 Touched = dict[int, frozenset[bytes]]  # inode -> its names that change
 
@@ -57,7 +59,7 @@ class Forecast:
         rule = RULES.get(type(operation))
         if rule is None:
             return {}, named(operation)
-        looked = _Looked(self)
+        looked = _Looked(View(self._tables, self) if is_from_snapshot(operation) else self)
         rows = Rows(looked, now_ns, number)
         try:
             rule(rows, operation)

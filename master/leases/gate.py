@@ -24,6 +24,7 @@ from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.operations import CREATING, Operation, named
 from dfs.messages.rows import Changing
+from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.records import key
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Changes
@@ -256,6 +257,10 @@ class Gate:
             # A repeated operation will not be carried out again.
             change.changes, change.touched, change.looked_at = {}, {}, ()
             return
+        if is_from_snapshot(operation) and any(self._leases.closed_slots.values()):
+            # The forecast does not know whether the snapshot will be there.
+            self._refuse(change, _put_off(change))
+            return
         if change.creates and not change.number:
             change.number = self._numbers.take()
         now_ns = self._raft.clock.now_ns()
@@ -263,7 +268,7 @@ class Gate:
             change.changes, change.looked_at = self._forecast.run(operation, now_ns, change.number)
             rehearse(self._tables, self._command(sender, [change]), now_ns)
         except Failure as failure:
-            self._give_up(change, failure)
+            self._refuse(change, self._refusal(failure))
             return
         change.touched = touched(operation, change.changes)
         new = change.touched.keys() - change.busy
@@ -274,8 +279,8 @@ class Gate:
             for inode in new & forgotten.keys():
                 del forgotten[inode]
 
-    def _give_up(self, change: _Change, failure: Failure) -> None:
-        change.refused = self._refusal(failure)
+    def _refuse(self, change: _Change, refused: Refused) -> None:
+        change.refused = refused
         self._leases.release(change.busy)
         change.busy.clear()
 

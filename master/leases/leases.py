@@ -55,6 +55,7 @@ AGAIN_S = 0.05  # seconds until the leader asks again a client that it could not
 SLOWER = 3  # a recall may take so many times as long as the last one of the same inode
 HELD_UP_S = 0.02  # seconds for a client to forget names, before its own operations are put off
 ENOUGH = 0.9  # share of `max_leases` in use, from which on each session may keep only its share
+CLEARED_AT_ONCE = 4096  # inodes in one recall; a client may hold a million of a snapshot
 RANGES_REMEMBERED = 4096  # ranges of inode numbers that sessions have reserved
 
 # Asks a client on a connection, with a timeout in seconds. True when the client has obeyed.
@@ -276,7 +277,7 @@ class Leases:
         If that contradicts the leases of other sessions, ends the session and raises NO_SESSION.
         """
         for place, inode in enumerate(inodes):
-            own = place < owned
+            own = place < owned and not history.is_history(inode)
             if inode in self.keeper:
                 self.keeper.give_back(inode)
             if not self.book.may_hold(session, inode, own=own):
@@ -474,6 +475,11 @@ class Leases:
 
         The caller has marked them as busy.
         """
+        every = list(inodes)
+        for first in range(0, len(every), CLEARED_AT_ONCE):
+            await self._clear(every[first : first + CLEARED_AT_ONCE])
+
+    async def _clear(self, inodes: Collection[int]) -> None:
         while True:
             wants: Wants = {}
             for inode in inodes:

@@ -16,11 +16,13 @@ from dfs.messages import operations as ops
 from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.snapshots import SetAccess, SetSchedule
+from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
+from master.snapshots.view import View
 from master.state import (
     accesses,
     chunks,
@@ -101,6 +103,8 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
         if isinstance(operation, ops.TakeRoom):
             return quotas.take_room(transaction, operation)
         rows = numbers.rows_for(transaction, numbered)
+        if is_from_snapshot(operation):
+            rows = Rows(View(transaction.tables), rows.now_ns)
         if type(operation) in _BEYOND_ROWS:
             return _BEYOND_ROWS[type(operation)](transaction, rows, operation)
         answer = RULES[type(operation)](rows, operation)

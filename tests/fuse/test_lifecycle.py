@@ -143,6 +143,7 @@ def test_a_killed_clients_mountpoint_in_use_can_be_mounted_again(
 def test_the_mount_tells_of_its_process(running: MountProcess, place: Path) -> None:
     about = json.loads(os.getxattr(place, MOUNT_NAME))
     assert about == {
+        "snapshots": ".snapshots",
         **identity_of(running.pid).as_told(),
         "cluster": "memory",
         "mountpoint": str(place),

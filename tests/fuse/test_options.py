@@ -16,11 +16,18 @@ def test_the_last_word_on_something_counts() -> None:
     assert found.atime is Policy.NONE
 
 
+def test_the_snapshots_can_have_another_name_or_none() -> None:
+    texts = "ro", "snapshots=.old", "snapshots="
+    assert [parse([text]).snapshots for text in texts] == [b".snapshots", b".old", b""]
+
+
 @pytest.mark.parametrize(
     ("option", "told"),
     [
         ("noexce", "'noexce' is not known; there are allow_other"),
         ("uid=1000", "use chown or setfacl"),
+        ("snapshots=a/b", "is no file name"),
+        ("snapshots=..", "is no file name"),
         ("config=", "is not known"),
     ],
 )

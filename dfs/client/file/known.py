@@ -25,6 +25,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
+from dfs.namespace.history import is_history
 from dfs.namespace.permissions import bits_lost_by_change
 from dfs.rpc.calls import copy_of
 from dfs.runtime.lock import Lock
@@ -120,8 +121,24 @@ class KnownFile:
             if failure.errno != errno.ENOENT:
                 raise
             self.must_not_be_lost()
+            if is_history(self.inode):
+                raise self._snapshot_is_gone() from failure
             text = f"inode {self.inode} is gone, and with it the session that had it open"
             raise Failure(Code.NO_SESSION, text, errno=errno.ESTALE) from failure
+
+    @property
+    def clones(self) -> int:
+        """The `clones` of the row that was seen last."""
+        return self._clones
+
+    async def must_be_in(self, snapshot: int) -> None:
+        """Raise ESTALE unless the file is still one of that snapshot."""
+        if (await self._look()).clones != snapshot:
+            raise self._snapshot_is_gone()
+
+    def _snapshot_is_gone(self) -> Failure:
+        text = f"inode {self.inode}: its snapshot has been removed"
+        return Failure(Code.ERRNO, text, errno=errno.ESTALE)
 
     async def size(self) -> int:
         """Return the file's size as a reader here sees it."""

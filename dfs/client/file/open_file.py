@@ -133,7 +133,7 @@ class OpenFile:
         and unless both offsets are where a chunk begins, and the part ends with a chunk or with
         both files.
         """
-        source.must_be_usable()
+        await source._must_be_source()
         self._must_take_changes()
         if await source._state.size() - source_offset < least_bytes:
             return None
@@ -192,6 +192,10 @@ class OpenFile:
         if self._closed:
             raise os_failure(errno.EBADF, f"inode {self.inode}: the handle is closed")
         self._state.must_not_be_lost()
+
+    async def _must_be_source(self) -> None:
+        """Raise Failure unless another file can share this one's chunks."""
+        self.must_be_usable()
 
     def _must_take_changes(self) -> None:
         self.must_be_usable()

@@ -27,6 +27,7 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import CloneChunks
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
+from dfs.namespace.history import is_history
 from dfs.runtime.network import Buffer
 from dfs.runtime.through import see_through
 
@@ -148,7 +149,8 @@ class FileState(ChangingFile):
             for file in both:
                 await stack.enter_async_context(file._writes.paused())
             errors = source.errors.count
-            await source.sync()  # what was durable in one file stays so in the other
+            if not is_history(source.inode):
+                await source.sync()  # what was durable in one file stays so in the other
             if errors != source.errors.count or not (source.is_clean and self.is_clean):
                 return None
             size = await source.size()
@@ -170,6 +172,8 @@ class FileState(ChangingFile):
             except Failure as failure:
                 if failure.errno == errno.EOPNOTSUPP:
                     return None
+                if failure.errno == errno.ENOENT:
+                    await source.size()  # raises ESTALE if its snapshot has been removed
                 raise
             finally:
                 for file in both:

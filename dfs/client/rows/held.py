@@ -30,6 +30,7 @@ from dfs.namespace.records import (
     cookies_of,
     decode_blob,
     decode_entry,
+    encode_entry,
     encode_index,
     key,
     key2,
@@ -402,6 +403,12 @@ class HeldRows:
             return None
         self._inodes.move_to_end(directory)
         return decode_entry(entry)[0] if entry else 0
+
+    def name_of(self, directory: int, inode: int) -> bytes | None:
+        """A known name in the directory that leads to the inode."""
+        names, start = self._inodes.get(directory, UNKNOWN).names, encode_entry(inode, 0)[:-8]
+        entries = () if names is None else names.entries.items()
+        return next((name for name, entry in entries if entry.startswith(start)), None)
 
     def find_name(self, directory: int, name: bytes) -> bytes | None:
         """The name's dentry; NO_NAME if it does not exist; None if that is not known."""

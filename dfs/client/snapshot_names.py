@@ -1,0 +1,74 @@
+"""The name `.snapshots`: what it leads to, and where the links in it lead.
+
+The name is in no listing, and `Client.lookup` does not know it. Only mounts and `Tree` ask for it
+here, after they have found that the directory has no such entry. So S3 gateways never see it.
+"""
+
+from __future__ import annotations
+
+import errno
+from typing import TYPE_CHECKING, Protocol
+
+from dfs.errors import Code, Failure, os_failure
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.common import Attributes
+from dfs.namespace import history
+from dfs.namespace.queries import DOTDOT_COOKIE
+
+if TYPE_CHECKING:
+    from dfs.client import Client
+
+PAGE_ENTRIES = 1024
+
+
+class Inodes(Protocol):
+    """A client, or the backend of a mount."""
+
+    async def attributes(self, inode: int) -> Attributes: ...
+
+
+async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
+    """Return the list of snapshots that stands in a directory.
+
+    There is none in a snapshot, in a removed directory, and before the cluster knows snapshots.
+    """
+    try:
+        if directory >= history.INODE_END or not (await inodes.attributes(directory)).nlink:
+            return None
+        return await inodes.attributes(history.listing_of(directory))
+    except Failure as failure:
+        if failure.code is not Code.ERRNO or failure.errno != errno.ENOENT:
+            raise
+        return None
+
+
+async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
+    """Return the way from a directory's list of snapshots to the same path in one of them.
+
+    It goes up from the directory as getcwd(3) does. Raises ENOENT and ENAMETOOLONG.
+    """
+    at, up, down = history.present_of(link), b"../", b""
+    while True:
+        target = up + client.snapshots_name + b"/" + snapshot + down
+        if len(target) >= PATH_MAX_BYTES:
+            raise os_failure(errno.ENAMETOOLONG, f"the path of directory {at}")
+        if at == client.root_inode:
+            return target
+        parent = (await client.lookup(at, b"..")).inode
+        name = await _name_of(client, parent, at)
+        if name is not None:
+            at, up, down = parent, up + b"../", b"/" + name + down
+        elif (await client.lookup(at, b"..")).inode == parent:  # otherwise it has just been moved
+            raise os_failure(errno.ENOENT, f"directory {at}")
+
+
+async def _name_of(client: Client, parent: int, directory: int) -> bytes | None:
+    """Return a directory's name. It is mostly held here, since a program has come that way."""
+    leases = client.shared.leases
+    name = leases.held.name_of(parent, directory) if leases.valid() else None
+    cookie, complete = DOTDOT_COOKIE, False
+    while name is None and not complete:
+        page = await client.read_directory(parent, cookie, PAGE_ENTRIES)
+        name = next((e.name for e in page.entries if e.attributes.inode == directory), None)
+        cookie, complete = page.entries[-1].cookie if page.entries else cookie, page.complete
+    return name
