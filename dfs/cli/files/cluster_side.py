@@ -38,6 +38,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace.acls import ACCESS
+from dfs.namespace.history import is_listing
 from dfs.namespace.permissions import READ, WRITE
 from dfs.runtime import Buffer
 
@@ -89,8 +90,8 @@ class ClusterSide:
 
     async def create(self, path: bytes, permissions: int) -> ClusterTarget:
         old = await self._tree.find_or_none(path)
-        if old is None:
-            place = await self._new_place(path)
+        if old is None or is_listing(old.inode):
+            old, place = None, await self._new_place(path)
         else:
             _must_be_regular(old.mode, path)
             require(old, self._session.caller, WRITE, path)

@@ -20,6 +20,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.progress import Progress
 from dfs.client.tree import base_name
 from dfs.errors import Code, Failure, quoted
+from dfs.namespace.history import is_listing
 
 # Shares data from the start on without copying it. Returns the number of bytes.
 Clone = Callable[[Source, Target], Awaitable[int]]
@@ -99,7 +100,8 @@ class Transfer:
 
     async def _make_directory(self, directory: Node, path: bytes) -> None:
         found = await self._goal.find(path)
-        if found is None:
+        # A real `.snapshots` in a tree is copied like any other directory.
+        if found is None or (found.is_in_cluster and is_listing(found.identity[1])):
             # The owner can write to it until it is filled. It gets its own permissions last.
             await self._goal.make_directory(path, directory.permissions & 0o777 | stat.S_IRWXU)
             self._outcome.succeed()
