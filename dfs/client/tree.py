@@ -50,10 +50,10 @@ def naming(path: bytes) -> Iterator[None]:
 
 
 class Tree:
-    """The namespace as the caller may see it."""
+    """The namespace as the caller may see it. Paths start at `root`, if that is given."""
 
-    def __init__(self, client: Client, caller: Credentials) -> None:
-        self._client = client
+    def __init__(self, client: Client, caller: Credentials, root: int = 0) -> None:
+        self._client, self._root = client, root
         self.caller = caller
 
     async def find(self, path: bytes, *, follow: bool = True) -> Attributes:
@@ -119,7 +119,7 @@ class Tree:
     async def _walk(self, components: list[bytes], follow: bool, path: bytes) -> Attributes:
         if len(path) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG)
-        at = await self._client.attributes(self._client.root_inode)
+        at = await self._client.attributes(self._root or self._client.root_inode)
         rest, links = components[::-1], 0
         while rest:
             self._enter(at, path)
@@ -132,7 +132,7 @@ class Tree:
                 target = await self._client.read_link(found.inode)
                 rest += _components(target)[::-1]
                 if target.startswith(b"/"):
-                    found = await self._client.attributes(self._client.root_inode)
+                    found = await self._client.attributes(self._root or self._client.root_inode)
                 else:
                     found = at
             at = found
