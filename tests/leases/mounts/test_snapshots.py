@@ -1,0 +1,206 @@
+"""Snapshots as programs see them on mounts."""
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import shutil
+import sqlite3
+import subprocess
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from threading import Event
+
+import pytest
+import trio
+
+from dfs import config
+from dfs.client import Client, open_client, snapshots
+from dfs.messages.snapshots import RemoveSnapshot, SetAccess
+from dfs.runtime.real import RealEnv
+from tests.fuse.test_mounted_files import opened, refused
+from tests.fuse.test_mounted_names import as_user
+from tests.leases.mounts.test_rights import in_directory
+from tests.local.driver import Local
+
+pytestmark = pytest.mark.mount
+
+M = 1 << 20
+Sides = tuple[Path, Path]
+
+
+class Operator:
+    """Takes and removes snapshots, each time as a new client."""
+
+    def __init__(self, cluster: Local) -> None:
+        self._config = config.load(config.Client, str(cluster.root / "client.toml"))
+
+    def run(self, work: Callable[[Client], Awaitable[object]]) -> None:
+        async def main() -> None:
+            async with open_client(RealEnv("operator"), self._config, "operator") as client:
+                await work(client)
+
+        trio.run(main)
+
+    def take(self, name: str) -> None:
+        self.run(lambda client: snapshots.create(client, name.encode()))
+
+    def remove_all(self) -> None:
+        async def remove(client: Client) -> None:
+            await client.cluster_call(SetAccess(root_only=False))
+            for snapshot in (await snapshots.listed(client)).snapshots:
+                await client.cluster_call(RemoveSnapshot(snapshot.number))
+
+        self.run(remove)
+
+
+@pytest.fixture
+def operator(cluster: Local, sides: Sides) -> Iterator[Operator]:
+    cluster.until((sides[0] / ".snapshots").exists)  # a new cluster takes a moment
+    made = Operator(cluster)
+    yield made
+    made.remove_all()
+
+
+def run(*words: object) -> str:
+    return subprocess.run(list(map(str, words)), check=True, capture_output=True, text=True).stdout
+
+
+def fails(number: int, call: Callable[[], object]) -> None:
+    with refused(number):
+        call()
+
+
+def make_tree(top: Path) -> None:
+    (top / "d" / "e").mkdir(parents=True)
+    (top / "large").write_bytes(os.urandom(5 * M))
+    (top / "d" / "small").write_bytes(b"small")
+    (top / "d" / "link").symlink_to("small")
+    os.link(top / "d" / "small", top / "d" / "e" / "same")
+
+
+def test_a_tree_comes_back_from_a_snapshot(
+    sides: Sides, operator: Operator, tmp_path: Path
+) -> None:
+    tree, old = sides[0] / "tree", sides[1] / ".snapshots" / "one" / "tree"
+    make_tree(tmp_path / "tree")
+    run("cp", "-a", tmp_path / "tree", tree)
+    assert not old.exists()
+    assert not (sides[1].parent / ".snapshots" / "one").exists()  # the kernel may remember that
+    operator.take("one")
+    assert ".snapshots" not in run("find", tree)
+    with opened(tree / "large", os.O_WRONLY) as file:
+        os.pwrite(file, b"changed", M)
+    run("rm", "-rf", tree / "d")
+    run("diff", "-r", tmp_path / "tree", old)
+    assert os.readlink(old.parent) == f"../../.snapshots/one/{sides[1].name}"
+
+    fails(errno.EROFS, lambda: os.open(old / "large", os.O_WRONLY))
+    fails(errno.EROFS, lambda: os.open(old / "large", os.O_RDONLY | os.O_TRUNC))
+    fails(errno.EROFS, (old / "new").touch)
+    fails(errno.EROFS, (old / "large").unlink)
+    fails(errno.EROFS, (tree / ".snapshots").rmdir)
+    fails(errno.EROFS, lambda: (sides[1] / "tree").rename(sides[1] / ".snapshots"))
+    fails(errno.EEXIST, (tree / ".snapshots").mkdir)
+    fails(errno.EXDEV, lambda: os.link(old / "large", sides[1] / "link"))
+
+    run("cp", "-a", old, sides[1])
+    with opened(old / "large", os.O_RDONLY) as source:
+        with opened(sides[1] / "clone", os.O_WRONLY | os.O_CREAT) as clone:
+            assert os.copy_file_range(source, clone, 1 << 40, 0, 0) == 5 * M
+        assert os.pread(source, 10, 0)
+        operator.remove_all()
+        fails(errno.ESTALE, lambda: os.pread(source, 10, 0))
+    assert not old.exists()
+    run("diff", "-r", tmp_path / "tree", tree)
+    run("cmp", tree / "large", sides[0] / "clone")
+
+
+def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
+    cluster: Local, sides: Sides, operator: Operator, tmp_path: Path
+) -> None:
+    def dfs(verb: str, *words: object) -> str:
+        done = cluster.dfs(verb, "--config", cluster.root / "client.toml", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    top, other = f"/{sides[0].name}", tmp_path / "mount"
+    make_tree(tmp_path / "tree" / ".snapshots")
+    dfs("put", "-r", tmp_path / "tree", top)
+    operator.take("one")
+    dfs("cp", "-r", f"{top}/.snapshots/one/tree", f"{top}/copy")
+    run("diff", "-r", tmp_path / "tree", sides[0] / "copy")
+    other.mkdir()
+    dfs("mount", "-o", "snapshots=.old", "--log-file", tmp_path / "log", other)
+    try:
+        here = other / sides[0].name
+        run("diff", "-r", tmp_path / "tree", here / "tree" / ".old" / "one" / "")
+        (here / ".snapshots").mkdir()
+        assert os.listdir(here / ".snapshots") == []
+    finally:
+        cluster.dfs("umount", other)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="acts as several users")
+def test_users_have_the_rights_that_they_had(sides: Sides, operator: Operator) -> None:
+    def reads(uid: int, groups: list[int]) -> bool:
+        with in_directory(sides[1]), as_user(uid, uid, groups):
+            try:
+                return Path(".snapshots/one/file").read_bytes() == b"secret"
+            except PermissionError:
+                return False
+
+    users = (1000, []), (1001, [2000]), (1002, [])
+    (sides[0] / "file").write_bytes(b"secret")
+    os.chown(sides[0] / "file", 1000, 2000)
+    (sides[0] / "file").chmod(0o640)
+    operator.take("one")
+    (sides[0] / "file").chmod(0o644)
+    assert [reads(*user) for user in users] == [True, True, False]
+    operator.run(lambda client: client.cluster_call(SetAccess(root_only=True)))
+    assert not any(reads(*user) for user in users)
+    assert reads(0, [])
+
+
+def write_at_random(path: Path, begun: Event, stop: Event) -> None:
+    """Move amounts between rows, whose sum stays 0."""
+    chance = random.Random(1)
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("pragma cache_size = 10")  # so pages are written before the commit
+        for _ in range(100_000):
+            with database:
+                for amount in (1, -1) * 20:
+                    values = amount, chance.randbytes(900), chance.randrange(500)
+                    database.execute("update t set n = n + ?, b = ? where id = ?", values)
+            begun.set()
+            if stop.is_set():
+                return
+
+
+@pytest.mark.long
+def test_a_database_opens_clean_from_every_snapshot(
+    sides: Sides, operator: Operator, tmp_path: Path
+) -> None:
+    with closing(sqlite3.connect(sides[0] / "db")) as database, database:
+        database.execute("create table t (id integer primary key, n, b)")
+        database.execute("create index by_b on t (b)")
+        database.executemany("insert into t values (?, 0, zeroblob(900))", zip(range(500)))
+    names, begun, stop = [f"s{number}" for number in range(8)], Event(), Event()
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write_at_random, sides[0] / "db", begun, stop)
+        try:
+            for name in names:
+                assert begun.wait(100)
+                begun.clear()
+                operator.take(name)
+        finally:
+            stop.set()
+        writer.result()
+    for name in names:
+        shutil.copytree(sides[1] / ".snapshots" / name, tmp_path / name)
+        with closing(sqlite3.connect(tmp_path / name / "db")) as database:
+            assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+            assert database.execute("select sum(n), count(*) from t").fetchall() == [(0, 500)]
