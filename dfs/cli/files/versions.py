@@ -29,9 +29,9 @@ Version = LostPath | Frozen
 def _id(context: click.Context, parameter: click.Parameter, value: str | None) -> int | str | None:
     if value is None or value.startswith("@"):
         return value
-    if not value.lstrip("-").isdecimal():
+    if not value.isdecimal() or len(value) > 19:
         raise click.BadParameter(f"{value!r} is neither a number nor @SNAPSHOT.")
-    return int(COUNT.convert(value, parameter, context))
+    return int(COUNT.convert(int(value), parameter, context))
 
 
 @click.command("versions")

@@ -21,6 +21,7 @@ from dfs.messages.operations import (
     Create,
     MakeDirectory,
     MakeLink,
+    Operation,
     RemoveDirectory,
     Rename,
     SetAttributes,
@@ -92,7 +93,7 @@ def change(cluster: Cluster, chance: random.Random) -> None:
     one, other = (
         (chance.choice(directories), chance.choice((b"a", b"a\1", b"ab", b"\xff"))) for _ in "12"
     )
-    operations = (
+    operations: tuple[Operation, ...] = (
         *[Create(*one, 0o644, True, ROOT)] * 2,
         MakeDirectory(*one, 0o755, ROOT),
         MakeLink(inode, *one, ROOT),
