@@ -30,6 +30,8 @@ from dfs.messages.snapshots import (
 )
 from dfs.rpc.codec import Message
 
+LOOKS, LOOK_S = 40, 0.25  # while the level of a new cluster rises
+
 
 async def create(
     client: Client, name: bytes = b"", on_step: Callable[[str], None] = lambda _: None
@@ -89,5 +91,9 @@ async def _are_possible(client: Client) -> bool:
     """Whether the cluster has the level of snapshots. Older masters do not know the messages."""
     if client.shared.sessions.level >= LEVEL:
         return True
-    status: ClusterStatus = await client.cluster_call(GetClusterStatus())
+    for _ in range(LOOKS):
+        status: ClusterStatus = await client.cluster_call(GetClusterStatus())
+        if status.level >= LEVEL or status.release.level < LEVEL or status.level_awaits:
+            break
+        await client.shared.env.clock.sleep(LOOK_S)  # a new cluster is about to reach it
     return status.level >= LEVEL

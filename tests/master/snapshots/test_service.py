@@ -55,6 +55,15 @@ def test_only_a_new_cluster_has_a_schedule_unasked(age_s: int, wanted: list[obje
     assert late_s == (9 if wanted else 0)
 
 
+def test_a_cluster_that_has_just_started_takes_a_snapshot(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.command() as client:
+            assert (await client.cluster_call(GetClusterStatus())).level < LEVEL
+            assert (await snapshots.create(client)).snapshot is not None
+
+    play(tmp_path, main)
+
+
 def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
