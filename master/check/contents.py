@@ -161,6 +161,11 @@ class Extents:
             except Unreadable:
                 self.unreadable += 1  # the inode itself is reported
 
+    def note_elsewhere(self, handle: int) -> None:
+        """Count an extent that only snapshots have."""
+        self.top_handle = max(self.top_handle, handle)
+        self.shared[handle] += 1
+
     def _note(self, inode: int, index: int, extent: Extent) -> Chunk | None:
         """Return the extent's chunk, or None if it is missing or unreadable."""
         self.top_handle = max(self.top_handle, extent.handle)

@@ -19,6 +19,7 @@ import msgpack
 from dfs.errors import Failure
 from dfs.messages.checking import Severity
 from master.state.commands import AdjustCounts, AdjustInode, AttachInode, MendRecords, RecordChange
+from master.state.past import Old
 
 T = TypeVar("T")
 
@@ -69,6 +70,8 @@ class Kind(enum.StrEnum):
     STRAY_ANSWER = "stray-answer"
     EARLY_NOTE = "early-note"
     STRAY_MODE = "stray-mode"
+    SNAPSHOT_CATALOG = "snapshot-catalog"
+    SNAPSHOT_INDEX = "snapshot-index"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"
@@ -158,6 +161,7 @@ class Found:
     server: int = 0
     mend: Mend | None = None
     saved: bytes = b""
+    old: Old | None = None  # the row that it concerns, if only snapshots have that
 
 
 Event = Found | int

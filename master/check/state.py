@@ -1,9 +1,9 @@
 """Checks all tables of the state against each other, in three passes.
 
 The first pass goes through all inodes, and reads all tables whose keys begin with an inode's number
-side by side. The second pass checks chunks, sessions and counters. The third counts the names of
-each inode (`links`). The memory needed does not grow with the state, except for orphans and the
-number of different replica sets.
+side by side. The second pass checks snapshots, chunks, sessions and counters. The third counts the
+names of each inode (`links`). The memory needed does not grow with the state, except for orphans,
+replica sets, snapshots, and chunks that clones or old rows refer to.
 
 The state must not change meanwhile: pass a copy, or tables to which nobody writes.
 """
@@ -21,6 +21,7 @@ from master.check.contents import Chunks, Extents, Record
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.links import check_links
 from master.check.names import Names
+from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
 from master.check.rows import Rows
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
@@ -80,6 +81,7 @@ class _Pass:
         self.quotas = QuotaUse(tables)
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
+        yield from Snapshots(tables, extents).check()
         chunks = Chunks(tables, extents)
         yield from chunks.check()
         yield from self._deletions(chunks)

@@ -65,6 +65,11 @@ def _follow_snapshots(transaction: Transaction, changes: Changes) -> Mapping[int
     return past.references
 
 
+def keep_for_snapshots(transaction: Transaction, changes: Changes) -> None:
+    """Keep the old rows of changes that the caller writes by itself, without other effects."""
+    _follow_extents(transaction, {}, Counter(_follow_snapshots(transaction, changes)))
+
+
 def sweep_past(transaction: Transaction, command: SweepPast) -> Done:
     """See `SweepPast`."""
     tables = transaction.tables

@@ -22,9 +22,10 @@ from dfs.namespace.records import (
     key,
 )
 from dfs.namespace.refusals import refusal
-from dfs.namespace.rows import Rows
+from dfs.namespace.rows import Changes, Rows
+from dfs.namespace.tables import ROW_TABLES
 from master import tables as names
-from master.state import effects
+from master.state import effects, past, snapshots
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -56,6 +57,14 @@ _TABLES: Final = frozenset(
         names.XATTRS,
     }
 )
+# Records of `settings` that follow from others. Old rows themselves are never changed.
+_OF_SNAPSHOTS = (
+    snapshots.CATALOG,
+    snapshots.BY_NAME,
+    snapshots.BY_SLOT,
+    snapshots.GOING,
+    past.INDEX,
+)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
     "nlink",
@@ -78,6 +87,7 @@ def mend_records(transaction: Transaction, command: MendRecords) -> Done:
     adjusted = [_adjusted(rows, adjust) for adjust in command.adjust]
     if len(frozenset(a.inode for a in command.adjust)) < len(adjusted):
         raise Failure(Code.BAD_MESSAGE, "an inode is adjusted twice")
+    effects.keep_for_snapshots(transaction, _for_snapshots(command))
     for change in command.changes:
         if change.table == names.CONTENTS:
             transaction.counters.contents_bytes += len(change.after) - len(change.before)
@@ -91,8 +101,22 @@ def mend_records(transaction: Transaction, command: MendRecords) -> Done:
     return Done()
 
 
+def _for_snapshots(command: MendRecords) -> Changes:
+    """Return the changes of rows that snapshots must not see.
+
+    A repair that only restores lost rows restores them for snapshots, too.
+    """
+    changes: Changes = {}
+    if command.adjust or any(change.before for change in command.changes):
+        for change in command.changes:
+            if change.table in ROW_TABLES and len(change.key) >= len(key(0)):
+                changes.setdefault(change.table, {})[change.key] = change.after or None
+    return changes
+
+
 def _check_change(transaction: Transaction, change: RecordChange) -> None:
-    if change.table not in _TABLES or not 0 < len(change.key) <= _KEY_MAX_BYTES:
+    of_snapshots = change.table == names.SETTINGS and change.key.startswith(_OF_SNAPSHOTS)
+    if not (change.table in _TABLES or of_snapshots) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
         raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} are not mended")
     if (transaction.tables.get(change.table, change.key) or b"") != change.before:
         text = f"table {change.table}: the record of key {change.key.hex()} has changed"

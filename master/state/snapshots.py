@@ -58,6 +58,9 @@ class Catalog(NamedTuple):
     contents_bytes: int = 0  # of small files that only snapshots have
     root_only: bool = False
 
+    def encode(self) -> bytes:
+        return _CATALOG.pack(FORMAT, *self)
+
 
 class Record(NamedTuple):
     """One snapshot."""
@@ -172,7 +175,7 @@ def check_new(tables: Readable, name: bytes) -> None:
 
 def put_catalog(tables: Tables, changed: Catalog) -> None:
     """Store the catalog."""
-    tables.put(SETTINGS, CATALOG, _CATALOG.pack(FORMAT, *changed))
+    tables.put(SETTINGS, CATALOG, changed.encode())
 
 
 def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
@@ -191,11 +194,12 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     tables.put(SETTINGS, _at(number), record.encode())
     tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
     tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
-    put_catalog(tables, _with_newest(before._replace(last=number, kept=before.kept + 1), record))
+    put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     return record.told()
 
 
-def _with_newest(before: Catalog, record: Record | None) -> Catalog:
+def with_newest(before: Catalog, record: Record | None) -> Catalog:
+    """Return the catalog in which that snapshot is the newest one."""
     if record is None:
         return before._replace(newest=0, next_inode=0, frontier=0)
     return before._replace(
@@ -227,7 +231,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
             tables.delete(SETTINGS, at)
         tables.put(SETTINGS, GOING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
-        put_catalog(tables, _with_newest(before._replace(kept=before.kept - 1), newest))
+        put_catalog(tables, with_newest(before._replace(kept=before.kept - 1), newest))
     return Done()
 
 
