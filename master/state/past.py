@@ -92,9 +92,11 @@ class AsOf:
         self, table: str, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, int, bytes | None]]:
         prefix = PAST + _CODES[table]
-        stop = prefix + (b"\xff" if end is None else end)
+        stop = prefix + (end or b"") + b"\xff"  # a record's key is longer than its row's
         for at, stored in self._tables.scan(SETTINGS, prefix + start, stop):
             old = Old.decode(at[len(PAST) :])
+            if end is not None and old.row_key >= end:
+                return
             if old.number >= self._number and old.row_key >= start:
                 yield old.row_key, 0, value_of(stored)
 
@@ -113,6 +115,29 @@ def held_by(tables: Readable, holder: int, after: bytes = b"") -> Iterator[Old]:
     start = INDEX + key(holder)
     found = tables.scan(SETTINGS, start + after + b"\0" * bool(after), INDEX + key(holder + 1))
     return (Old.decode(at[len(start) :]) for at, _ in found)
+
+
+def range_of_table(table: str) -> Pair:
+    """Return start and end of the keys under which that table's rows are recorded."""
+    return PAST + _CODES[table], PAST + _CODES[table] + b"\xff"
+
+
+def of_table(tables: Readable, table: str) -> Iterator[Pair]:
+    """Yield all records of that table's rows: an encoded `Old`, and what is stored."""
+    found = tables.scan(SETTINGS, *range_of_table(table))
+    return ((at[len(PAST) :], stored) for at, stored in found)
+
+
+def newest_with(tables: Readable, old: Old) -> snapshots.Record | None:
+    """Return the newest snapshot that has this record; None if only removed ones do."""
+    inode = key_number(old.row_key)
+    for record in snapshots.up_to(tables, old.number):
+        first = next(_records(tables, old.table, old.row_key, record.number))[0]
+        if first != old.number or inode >= record.next_inode:
+            break
+        if _has_name(AsOf(tables, record.number).get(INODES, key(inode))):
+            return record
+    return None
 
 
 def _has_name(row: bytes | None) -> bool:
@@ -178,8 +203,13 @@ class Past:
             is_needed = table != INODES or _has_name(before) or _has_name(after)
             if before != after and is_needed:
                 self._record(old, before)
-        elif after is None and stored == _ABSENT and old.number == self._catalog.last:
+        elif after is None and stored == _ABSENT and self._is_last(old):
             self._drop(old, holder)  # what programs make and remove again leaves nothing
+
+    def _is_last(self, old: Old) -> bool:
+        """Whether the row's records from that number on are exactly this one. There is one."""
+        later = old._replace(number=old.number + 1)
+        return old.number == self._catalog.last or self._from(later) is None
 
     def _record(self, old: Old, value: bytes | None) -> None:
         self._tables.put(SETTINGS, PAST + old.encode(), _ABSENT + (value or b""))
