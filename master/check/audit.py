@@ -17,6 +17,7 @@ import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 
 import trio
 
@@ -30,8 +31,9 @@ from master.check.driving import LANE, Driver, Slice
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.ledger import Ledger
 from master.check.merging import Pages, merged
-from master.check.paths import Paths, find_below
+from master.check.paths import Paths
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
+from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.check.state import check_state
 from master.chunks.servers import Chunkservers
 from master.raft.snapshots import remove_store
@@ -129,7 +131,7 @@ class Audit:
     async def _check(self, copy: Tables) -> None:
         if self._inode:
             scope: dict[int, None] = {}
-            await self._run(find_below(copy, self._inode, scope))
+            await self._run(find_scope(copy, self._inode, scope))
             self.ledger.scope = scope
         counts = queries.counts(copy)
         self.inodes = counts.inodes
@@ -151,10 +153,10 @@ class Audit:
 
     async def _name(self, copy: Tables) -> None:
         """Add the names of files to the new findings, and publish them."""
-        paths = Paths(copy)
+        paths, past = Paths(copy), SnapshotPaths(copy, self.ledger.unpublished)
         if self.ledger.want(paths):
-            await self._driver.run(paths.search(), lambda _: None)
-        self.ledger.publish(paths)
+            await self._driver.run(chain(paths.search(), past.search()), lambda _: None)
+        self.ledger.publish(paths, past)
         self.tell()
 
     # -- the chunk map and the servers

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dfs.messages.checking import Finding
 from master.check.findings import Found, Kind, Mend, describe, severity_of
 from master.check.paths import Paths
+from master.check.snapshot_paths import SnapshotPaths
 
 
 class Ledger:
@@ -58,12 +59,18 @@ class Ledger:
             paths.want(found)
         return bool(self._unnamed)
 
-    def publish(self, paths: Paths | None = None) -> None:
+    @property
+    def unpublished(self) -> tuple[Found, ...]:
+        return tuple(self._unnamed)
+
+    def publish(self, paths: Paths | None = None, past: SnapshotPaths | None = None) -> None:
         """Publish the new findings."""
         unnamed, self._unnamed = self._unnamed, []
         for found in unnamed:
             path = b"" if paths is None else paths.of(found)
-            finding = self._told(found, path)
+            finding = (
+                self._told(found, path) if past is None else self._told(*past.told(found, path))
+            )
             if found.mend is not None:
                 self._mends[finding.number] = found.mend
 

@@ -12,10 +12,10 @@ from itertools import islice
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.namespace.records import decode_entry, key_number, range_of
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.check.findings import RECORDS_PER_TICK, Found, Unreadable, decoded
 from master.check.rows import NUMBER_BYTES, find_inode, is_directory
-from master.tables import Tables
 
 DEPTH_MAX = PATH_MAX_BYTES // 2 + 1
 Name = tuple[int, bytes]  # parent, name
@@ -25,7 +25,7 @@ Name = tuple[int, bytes]  # parent, name
 class Paths:
     """The paths for some findings. Call `want` for each, then `search` once, then `of`."""
 
-    tables: Tables
+    tables: Readable
     _names: dict[int, Name | None] = field(default_factory=dict)  # of inodes; None: unknown
     _begun: list[Name] = field(default_factory=list)  # entries that findings name
 
@@ -111,7 +111,7 @@ class Paths:
             name = None if name[0] == ROOT_INODE else self._names.get(name[0])
 
 
-def find_below(tables: Tables, top: int, found: dict[int, None]) -> Iterator[int]:
+def find_below(tables: Readable, top: int, found: dict[int, None]) -> Iterator[int]:
     """Add the inode and everything below it to `found`. Yields the number of entries read."""
     found[top] = None
     due = [top]

@@ -6,6 +6,7 @@ import stat
 from collections.abc import Iterator
 
 from dfs.namespace.records import Inode, key, key_number
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.check.findings import Unreadable, decoded
 from master.tables import Tables
@@ -34,7 +35,7 @@ class Rows:
             self._next = next(self._scan, None)
 
 
-def find_inode(tables: Tables, number: int) -> Inode | None:
+def find_inode(tables: Readable, number: int) -> Inode | None:
     """Return the inode, or None if it is missing or unreadable."""
     stored = tables.get(names.INODES, key(number)) if 0 < number < 2**63 else None
     if stored is None:

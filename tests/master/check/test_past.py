@@ -1,0 +1,183 @@
+"""Damage to the records of snapshots is found and mended, and no repair harms a snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from dfs.layout import ROOT_INODE
+from dfs.messages.common import Refused
+from dfs.namespace import history
+from dfs.namespace.records import NUMBER_END, key, key2, range_of
+from master import tables as names
+from master.check import findings
+from master.check.ledger import Ledger
+from master.check.past import starting_with
+from master.check.snapshot_paths import SnapshotPaths, find_scope
+from master.state import snapshots
+from master.state.commands import MendRecords
+from master.state.past import INDEX, PAST, Old
+from master.state.records import encode_number
+from master.tables import SETTINGS
+from tests.master.check.planting import Planted
+from tests.master.state.history_model import Snapshotting
+
+
+class Kept(Planted, Snapshotting):
+    """Only the snapshots "first" and "second" have /sub/gone and /small."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.gone, self.small = self.written(b"gone", self.sub), self.file(b"small")
+        self.store(self.small, b"bytes")
+        self.handle = self.chunks(self.gone).chunks[0].handle
+        self.first, self.second = self.take(b"first"), self.take(b"second")
+        self.remove(b"gone", self.sub)
+        self.remove(b"small")
+        self.forget_trash()
+        self.extent = Old(names.EXTENTS, key2(self.gone, 0), self.second).encode()
+
+    def told(self) -> list[tuple[str, bytes]]:
+        ledger = Ledger(100)
+        for found in self.findings():
+            ledger.add(found)
+        paths = SnapshotPaths(self.tables, ledger.unpublished)
+        list(paths.search())
+        ledger.publish(None, paths)
+        return [(finding.kind, finding.path) for finding in ledger.findings]
+
+
+@pytest.fixture
+def kept() -> Kept:
+    return Kept()
+
+
+def lost_name(k: Kept) -> None:
+    k.tables.delete(SETTINGS, snapshots.BY_NAME + b"first")
+
+
+def false_slot(k: Kept) -> None:
+    k.tables.put(SETTINGS, snapshots.BY_SLOT + key(9), encode_number(k.first))
+
+
+def wrong_catalog(k: Kept) -> None:
+    wrong = snapshots.catalog(k.tables)._replace(kept=5, frontier=1, contents_bytes=0, last=1)
+    snapshots.put_catalog(k.tables, wrong)
+
+
+def unreadable_catalog(k: Kept) -> None:
+    k.tables.put(SETTINGS, snapshots.CATALOG, b"\1")
+
+
+def unindexed_row(k: Kept) -> None:
+    k.tables.delete(SETTINGS, INDEX + key(k.second) + k.extent)
+
+
+def unindexed_row_of_a_removed_snapshot(k: Kept) -> None:
+    k.drop(k.second)
+    k.sweep()
+    k.tables.delete(SETTINGS, INDEX + key(k.first) + k.extent)
+
+
+def indexed_twice(k: Kept) -> None:
+    k.tables.put(SETTINGS, INDEX + key(k.first) + k.extent, b"\1")
+
+
+def index_without_row(k: Kept) -> None:
+    k.tables.put(SETTINGS, INDEX + key(k.first) + Old(names.INODES, key(99), 1).encode(), b"\1")
+
+
+def forgotten_sweep(k: Kept) -> None:
+    k.drop(k.second)
+    k.tables.delete(SETTINGS, snapshots.GOING + key(k.second))
+
+
+def too_few_references(k: Kept) -> None:
+    k.set(k.inode, size_bytes=5)  # the present and the past have its first chunk
+    k.put_chunk(0, references=1)
+
+
+@pytest.mark.parametrize(
+    ("plant", "kind"),
+    [
+        (lost_name, "snapshot-catalog"),
+        (false_slot, "snapshot-catalog"),
+        (wrong_catalog, "snapshot-catalog"),
+        (unreadable_catalog, "snapshot-catalog"),
+        (unindexed_row, "snapshot-index"),
+        (unindexed_row_of_a_removed_snapshot, "snapshot-index"),
+        (indexed_twice, "snapshot-index"),
+        (index_without_row, "snapshot-index"),
+        (forgotten_sweep, "snapshot-index"),
+        (too_few_references, "reference-count"),
+    ],
+)
+def test_damage_is_found_and_mended(kept: Kept, plant: Callable[[Kept], None], kind: str) -> None:
+    assert kept.kinds() == []
+    plant(kept)
+    assert kept.kinds() == [kind]
+    assert kept.mend() == []
+    for number in reversed(list(kept.copies)):
+        kept.sweep()
+        kept.check_snapshots()
+        kept.check_references()
+        kept.drop(number)
+    kept.sweep()
+    assert kept.kinds() == []
+    assert not kept.records()
+
+
+def test_a_repair_of_the_present_leaves_snapshots_as_they_are(kept: Kept) -> None:
+    kept.set(kept.inode, mode=0o600)  # now snapshots have its inode, and share its other rows
+    kept.tables.delete(names.INODES, key(kept.inode))
+    assert {"dangling-name", "stray-extent", "stray-xattr"} <= set(kept.kinds())
+    assert kept.mend() == []
+    assert not list(kept.tables.scan(names.EXTENTS, *range_of(kept.inode)))
+    kept.check_snapshots()
+    kept.check_references()
+
+
+def test_a_restored_row_is_back_in_snapshots_too(kept: Kept) -> None:
+    [(at, _)] = list(kept.tables.scan(names.DIRINDEX, *range_of(kept.sub)))[:1]
+    kept.tables.delete(names.DIRINDEX, at)
+    assert kept.mend() == []
+    kept.check_snapshots()
+
+
+def test_no_reference_is_taken_away_while_an_old_row_is_unreadable(kept: Kept) -> None:
+    kept.set(kept.inode, size_bytes=5)
+    kept.tables.put(SETTINGS, PAST + Old(names.EXTENTS, key2(kept.inode, 0), 2).encode(), b"\1\1")
+    assert sorted(found.kind for found in kept.mend()) == ["reference-count", "unreadable-record"]
+    assert kept.chunk().references == 2
+
+
+def test_the_rows_of_a_snapshot_without_a_record_are_left_alone(kept: Kept) -> None:
+    kept.tables.delete(SETTINGS, snapshots.BY_NUMBER + key(NUMBER_END - kept.second))
+    assert [found.text for found in kept.mend()] == ["snapshot b'second' has lost its record"]
+    assert not list(snapshots.going(kept.tables))
+
+
+def test_no_command_of_a_repair_changes_an_old_row(kept: Kept) -> None:
+    at, value = next(starting_with(kept.tables, PAST))
+    answer = kept.command(MendRecords((findings.drop(SETTINGS, PAST + at, value),)))
+    assert isinstance(answer, Refused)
+
+
+def test_lost_data_is_told_with_its_path_in_the_newest_snapshot(kept: Kept) -> None:
+    at = PAST + Old(names.CONTENTS, key(kept.small), kept.second).encode()
+    kept.tables.put(SETTINGS, at, (kept.tables.get(SETTINGS, at) or b"")[:-1] + b"?")
+    kept.tables.delete(names.CHUNKS, key(kept.handle))
+    for number, root in ((kept.second, b"/.snapshots/second"), (kept.first, b"/.snapshots/first")):
+        assert ("dangling-extent", root + b"/sub/gone") in kept.told()
+        assert ("bad-contents", root + b"/small") in kept.told()
+        kept.drop(number)
+    assert ("dangling-extent", b"") in kept.told()
+
+
+def test_a_check_may_be_restricted_to_a_directory_of_a_snapshot(kept: Kept) -> None:
+    for top, has_small in ((history.in_slot(1, kept.sub), False), (history.SNAPSHOTS, True)):
+        scope: dict[int, None] = {}
+        list(find_scope(kept.tables, top, scope))
+        assert kept.gone in scope
+        assert (kept.small in scope) == (ROOT_INODE in scope) == has_small
