@@ -16,6 +16,12 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.recovery`).
                   what was written beyond it later must read as zeros when the file grows again.
                   No cut is pending for the chunk that knows the end of an open-ended file
                   (`open_ends`)
+    snapshots     the next number goes up by JUMP: an old client may know a later snapshot
+
+Snapshots that share a row with the present see these changes. Their bytes stay the same: a file
+that was longer in a snapshot has an extent of its own there, and frozen chunks are never cut. Old
+inodes get the same jump, so equal data keeps equal versions. The leader drops hidden snapshots when
+the recovery has ended.
 
 "recovering" (format 1): i64 when it began (ns since 1970 UTC), u64 versions adopted so far, then in
 UTF-8 what the state came from.
@@ -44,9 +50,10 @@ from dfs.namespace.records import (
 from dfs.runtime import WriteBatch
 from master import tables as names
 from master.chunks.redundancy import PIECES_MAX
-from master.state import chunkmap, open_ends, records
+from master.state import chunkmap, open_ends, past, records, snapshots
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
+from master.state.level import level_at_least
 from master.state.quota_use import without_promises
 from master.state.records import Counters, Orphan, OrphanKind
 from master.state.transaction import Transaction
@@ -135,6 +142,7 @@ def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     ends = {key2(inode, index) for inode, index, _, _ in notes}
     yield WriteBatch({names.SETTINGS: {at: value for _, _, at, value in notes}})
     yield from _rewritten(tables, names.INODES, _fresh_inode)
+    yield from _fresh_snapshots(tables)
     yield from _rewritten(
         tables, names.EXTENTS, lambda k, v: _fresh_extent(tables, k, v, is_cut=k not in ends)
     )
@@ -173,6 +181,17 @@ def _without_sessions(tables: Tables) -> Iterator[WriteBatch]:
         yield WriteBatch({names.ORPHANS: dict.fromkeys(answers)})
 
 
+def _fresh_snapshots(tables: Tables) -> Iterator[WriteBatch]:
+    if level_at_least(tables, snapshots.LEVEL):
+        catalog = snapshots.catalog(tables)
+        jumped = catalog._replace(last=catalog.last + JUMP)
+        yield WriteBatch({names.SETTINGS: {snapshots.CATALOG: jumped.encode()}})
+    for page in _pages(tables, names.SETTINGS, *past.range_of_table(names.INODES)):
+        rows = ((at, stored[:1], past.value_of(stored)) for at, stored in page)
+        fresh = {at: head + _fresh_inode(key(0), row) for at, head, row in rows if row}
+        yield WriteBatch({names.SETTINGS: dict(fresh)})
+
+
 def _rewritten(
     tables: Tables, table: str, fresh: Callable[[bytes, bytes], bytes]
 ) -> Iterator[WriteBatch]:
@@ -196,12 +215,13 @@ def _fresh_extent(tables: Tables, extent_key: bytes, value: bytes, *, is_cut: bo
     return extent.encode()
 
 
-def _pages(tables: Tables, table: str) -> Iterator[list[Pair]]:
+def _pages(
+    tables: Tables, table: str, start: bytes = b"", end: bytes | None = None
+) -> Iterator[list[Pair]]:
     """Yield all records in pages.
 
     The caller may change a page's records before it asks for the next.
     """
-    start = b""
-    while page := list(islice(tables.scan(table, start), PAGE)):
+    while page := list(islice(tables.scan(table, start, end), PAGE)):
         yield page
         start = page[-1][0] + b"\0"
