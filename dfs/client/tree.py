@@ -2,7 +2,8 @@
 
 A path is bytes and starts at the cluster's root, with or without a leading slash. Symlinks are
 followed here; an absolute target starts at the cluster's root, too. Search permission is checked on
-every directory of the path. Failures name the path as the user gave it.
+every directory of the path. Failures name the path as the user gave it. `.snapshots` leads to
+the snapshots wherever a directory has no entry of that name (`dfs.client.snapshot_names`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dfs.client.snapshot_names import listing_in
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -90,7 +92,7 @@ class Tree:
         raise os_failure(errno.ELOOP, quoted(path))
 
     async def at(self, place: Place) -> Attributes | None:
-        """The inode at the place, symlinks not followed; None if there is nothing."""
+        """The inode at the place, symlinks not followed; None if there is no such entry."""
         return await _or_none(self._client.lookup(place.parent, place.name))
 
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
@@ -122,7 +124,7 @@ class Tree:
         while rest:
             self._enter(at, path)
             name = rest.pop()
-            found = await self._client.lookup(at.inode, name)
+            found = await self._lookup(at.inode, name)
             if stat.S_ISLNK(found.mode) and (rest or follow):
                 links += 1
                 if links > LINKS_MAX:
@@ -135,6 +137,15 @@ class Tree:
                     found = at
             at = found
         return at
+
+    async def _lookup(self, parent: int, name: bytes) -> Attributes:
+        if name != self._client.snapshots_name:
+            return await self._client.lookup(parent, name)
+        real = await _or_none(self._client.lookup(parent, name))
+        found = real or await listing_in(self._client, parent)
+        if found is None:
+            raise os_failure(errno.ENOENT)
+        return found
 
     def _enter(self, directory: Attributes, path: bytes) -> None:
         if not stat.S_ISDIR(directory.mode):

@@ -44,6 +44,7 @@ from master.leases.keeper import KEEPER, Keeper
 from master.leases.overdue import OverdueRecalls
 from master.leases.put_off import Asking, PutOff
 from master.shared import Shared
+from master.snapshots.view import showing
 from master.state import queries
 from master.state.commands import EndSession, NoteSilence
 from master.state.mending import LOST_NAME
@@ -54,6 +55,7 @@ AGAIN_S = 0.05  # seconds until the leader asks again a client that it could not
 SLOWER = 3  # a recall may take so many times as long as the last one of the same inode
 HELD_UP_S = 0.02  # seconds for a client to forget names, before its own operations are put off
 ENOUGH = 0.9  # share of `max_leases` in use, from which on each session may keep only its share
+CLEARED_AT_ONCE = 4096  # inodes in one recall; a client may hold a million of a snapshot
 RANGES_REMEMBERED = 4096  # ranges of inode numbers that sessions have reserved
 
 # Asks a client on a connection, with a timeout in seconds. True when the client has obeyed.
@@ -109,7 +111,8 @@ class Leases:
     def _tell(self, request: Request, missed: dict[int, None]) -> tuple[Rows, Giver]:
         message: GetRows = request.message
         giver = Giver(self, message.session, request.connection, missed)
-        return telling.tell(self._tables, message.wanted, self._limits, giver), giver
+        tables = showing(self._tables, max((one.inode for one in message.wanted), default=0))
+        return telling.tell(tables, message.wanted, self._limits, giver), giver
 
     async def _tell_later(self, request: Request) -> Rows:
         """Return the rows once no other session owns them.
@@ -162,7 +165,8 @@ class Leases:
 
         If another session has reported a lease on the inode, nobody can own it.
         """
-        return not self.holders.all_told() and not self.book.holders(inode)
+        is_known = self.holders.all_told() or self.book.holders(inode)
+        return not is_known and not history.is_history(inode)
 
     def is_busy(self, inode: int, session: int) -> bool:
         """Whether the session gets no lease on the inode now.
@@ -170,8 +174,8 @@ class Leases:
         That is so while a change of the inode is on its way, and while the inode is reserved for
         another session.
         """
-        if history.is_history(inode) and self.closed_slots[history.slot_of(inode)]:
-            return True
+        if history.is_history(inode):
+            return not history.is_leased(inode) or self.closed_slots[history.slot_of(inode)] > 0
         return inode in self._busy or self._put_off.is_busy(inode, session, self._now())
 
     @property
@@ -273,7 +277,7 @@ class Leases:
         If that contradicts the leases of other sessions, ends the session and raises NO_SESSION.
         """
         for place, inode in enumerate(inodes):
-            own = place < owned
+            own = place < owned and not history.is_history(inode)
             if inode in self.keeper:
                 self.keeper.give_back(inode)
             if not self.book.may_hold(session, inode, own=own):
@@ -471,6 +475,11 @@ class Leases:
 
         The caller has marked them as busy.
         """
+        every = list(inodes)
+        for first in range(0, len(every), CLEARED_AT_ONCE):
+            await self._clear(every[first : first + CLEARED_AT_ONCE])
+
+    async def _clear(self, inodes: Collection[int]) -> None:
         while True:
             wants: Wants = {}
             for inode in inodes:
