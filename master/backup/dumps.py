@@ -11,8 +11,6 @@ with its digest, and gets its name. Reading the whole state also finds damage on
 In DATA_DIR/snapshots/, times in UTC:
 
     snapshot-20240131T235959.123Z.dump   made regularly; the newest `snapshots_kept` stay
-    after-20240131T235959.123Z.dump      made soon after a snapshot of the file system, so that a
-                                         recovery has that snapshot; the newest two stay
     asked-20240131T235959.123Z.dump      made by `dfs meta dump`; the newest two stay, since
                                          one may still be fetched when the next is there
     copying.mdb, *.dump.new              unfinished; deleted at the next start
@@ -45,7 +43,6 @@ from master.backup.format import Header, Reader
 from master.raft import RaftNode, formats
 from master.raft.membership import applied_index, lineage, stored_members
 from master.raft.snapshots import remove_store
-from master.state import snapshots
 from master.state.level import level_of
 from master.store import JOURNAL, META, Store
 
@@ -53,11 +50,10 @@ log = logging.getLogger(__name__)
 
 DIRECTORY = "snapshots"
 SUFFIX, PARTIAL = ".dump", ".dump.new"
-BY_CLOCK, ASKED, AFTER = "snapshot", "asked", "after"
+BY_CLOCK, ASKED = "snapshot", "asked"
 COPY = "copying.mdb"
 _ASKED_KEPT = 2
-_FIRST_FRACTION = 1 / 12  # of the interval, until the first dump
-_LOOK_FRACTION = 1 / 12  # of the interval, between two looks for a new snapshot of the file system
+_FIRST_FRACTION = 1 / 12  # of the interval, until the first snapshot
 _RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed attempt
 
 
@@ -73,13 +69,12 @@ class Dumps:
         self._asked: DumpFile | None = None  # the requested dump that waits for its turn
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
         self._nursery: trio.Nursery | None = None
-        self._dumped = 0  # the newest snapshot of the file system that a dump is known to have
 
     def handlers(self) -> Handlers:
         return {FindDump: self._find, FetchDump: self._fetch}
 
     async def run(self) -> None:
-        """Make a dump whenever one is due, until cancelled."""
+        """Make a snapshot whenever one is due, until cancelled."""
         try:
             await self._env.run_blocking(self._prepare, "dump")
         except OSError as error:  # an error of the disk: the next dump reports it again
@@ -87,27 +82,10 @@ class Dumps:
         async with trio.open_nursery() as self._nursery:
             interval_s = self._limits.snapshot_interval_s
             while interval_s:
-                kind = await self._until_due()
-                newest = self._newest_snapshot()
-                if await self._make_one(kind):
-                    self._dumped = newest
-                else:
+                await self._env.clock.sleep(self._due_in_s())
+                if not await self._make_one(BY_CLOCK):
                     await self._env.clock.sleep(interval_s * _RETRY_FRACTION)
             await trio.sleep_forever()
-
-    async def _until_due(self) -> str:
-        """Wait until a dump is due, and return its kind."""
-        left_s, look_s = self._due_in_s(), self._limits.snapshot_interval_s * _LOOK_FRACTION
-        while left_s > look_s:
-            await self._env.clock.sleep(look_s)
-            left_s -= look_s
-            if self._newest_snapshot() > self._dumped:
-                return AFTER
-        await self._env.clock.sleep(left_s)
-        return BY_CLOCK
-
-    def _newest_snapshot(self) -> int:
-        return next((one.number for one in snapshots.up_to(self._store) if one.shown), 0)
 
     def _prepare(self) -> None:
         self._env.disk.make_directory(self._directory)

@@ -67,7 +67,8 @@ def _follow_snapshots(transaction: Transaction, changes: Changes) -> Mapping[int
 
 def keep_for_snapshots(transaction: Transaction, changes: Changes) -> None:
     """Keep the old rows of changes that the caller writes by itself, without other effects."""
-    _follow_extents(transaction, {}, Counter(_follow_snapshots(transaction, changes)))
+    if changes:
+        _follow_extents(transaction, {}, Counter(_follow_snapshots(transaction, changes)))
 
 
 def sweep_past(transaction: Transaction, command: SweepPast) -> Done:

@@ -28,7 +28,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Iterator
-from itertools import groupby, islice
+from itertools import groupby, islice, pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -146,10 +146,13 @@ def _has_name(row: bytes | None) -> bool:
 
 def _holder_before(tables: Readable, inode: int, number: int) -> int:
     """Return the newest snapshot before that one in which the inode has a name; 0 for none."""
-    records = _records(tables, INODES, key(inode), 0)
-    last = max((at for at, row in records if at < number and _has_name(row)), default=0)
-    holder = next(snapshots.up_to(tables, last), None) if last else None
-    return 0 if holder is None or inode >= holder.next_inode else holder.number
+    records = [(0, None), *_records(tables, INODES, key(inode), 0)]
+    for (before, _), (at, row) in reversed(list(pairwise(records))):
+        if at < number and _has_name(row):
+            holder = next(snapshots.up_to(tables, at), None)
+            if holder and holder.number > before:  # otherwise only removed snapshots had this row
+                return holder.number if inode < holder.next_inode else 0
+    return 0
 
 
 # -- changing

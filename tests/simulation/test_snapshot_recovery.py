@@ -10,14 +10,11 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
 from dfs.messages.snapshots import Snapshot
-from master.backup.dumps import AFTER
 from master.check.findings import Kind
 from master.state import snapshots
 from master.state.commands import TakeSnapshot
 from tests.client.scene import Scene, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
-from tests.simulation.test_dumps import SNAPSHOTS, dump_files, read_tables, simulate_quick
 from tests.simulation.test_fsck import handle_of, lose_replica, mend, until_settled
 from tests.simulation.test_recovery import (
     load,
@@ -136,21 +133,8 @@ def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None
             assert (past.kind, past.path) == (shared.kind, b"/.snapshots/monday/overwritten")
             assert past.text.endswith("only snapshots have it, the newest is 'monday'")
             assert await mend(s.cluster, client, checked) == []
-            assert await until_settled(s.cluster, client, Kind.MISSING_REPLICA) == []
+            await until_settled(s.cluster, client, Kind.MISSING_REPLICA)
+            assert await s.cluster.until_redundant(60)
+            assert (await s.cluster.fsck(client)).findings == []
 
     play(tmp_path, main)
-
-
-def test_every_master_makes_a_dump_soon_after_a_snapshot(tmp_path: Path) -> None:
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client() as client:
-            await cluster.until_registered(client, 3)
-            await cluster.world.clock.sleep(3.0)
-            await take(client, b"monday")
-        await cluster.world.clock.sleep(2.5)
-        for master in cluster.running:
-            [name] = dump_files(cluster, master, AFTER)
-            _, tables = read_tables(cluster.world.env(master).disk.read_file(f"{SNAPSHOTS}/{name}"))
-            assert [(one.name, one.shown) for one in snapshots.up_to(tables)] == [(b"monday", True)]
-
-    simulate_quick(tmp_path, scenario)

@@ -7,7 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from dfs.layout import ROOT_INODE
-from dfs.messages.common import Refused
+from dfs.messages.common import ROOT, Refused
+from dfs.messages.operations import CommitWrite
 from dfs.namespace import history
 from dfs.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
@@ -31,6 +32,7 @@ class Kept(Planted, Snapshotting):
         super().__init__()
         self.gone, self.small = self.written(b"gone", self.sub), self.file(b"small")
         self.store(self.small, b"bytes")
+        self.done(CommitWrite(self.inode, 1000, ROOT))
         self.handle = self.chunks(self.gone).chunks[0].handle
         self.first, self.second = self.take(b"first"), self.take(b"second")
         self.remove(b"gone", self.sub)

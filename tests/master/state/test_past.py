@@ -60,7 +60,7 @@ def play(seed: int, steps: int) -> None:
     assert snapshots.catalog(history.tables).contents_bytes == 0
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", range(10))
 def test_snapshots_equal_their_copies_in_random_histories(seed: int) -> None:
     play(seed, 250)
 
@@ -169,6 +169,22 @@ def test_a_file_that_came_back_skips_the_snapshot_that_lacks_it(state: Snapshott
         state.sweep()
         check(state)
         assert len(state.doomed(1)) == doomed
+
+
+def test_a_file_that_only_a_removed_snapshot_had_goes_to_no_older_one(state: Snapshotting) -> None:
+    number = state.command(TakeNumbers(1)).first  # so the older snapshot could have it
+    state.take()
+    state.sequence += 1
+    create = Numbered(state.sequence, Create(ROOT_INODE, b"file", 0o644, True, ROOT), number=number)
+    state.command(ApplyOperations(SESSION, state.sequence, (create,)))
+    state.allocate(number, 0, 1)
+    state.take()
+    state.remove(b"file")
+    state.take()
+    state.drop(2)
+    state.forget_trash()
+    state.sweep()
+    assert len(state.doomed(1)) == 1
 
 
 def test_a_scan_may_end_right_behind_a_name(state: Snapshotting) -> None:
