@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 from collections import Counter
+from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -116,7 +117,7 @@ class History(Snapshotting):
         self.random = Random(seed)
         first = self.command(commands.TakeNumbers(1000)).first
         self._reserved = list(range(first, first + 1000))
-        steps = {
+        steps: dict[Callable[[], object], int] = {
             self._create: 8,
             self._link: 3,
             self._remove: 6,
@@ -167,7 +168,8 @@ class History(Snapshotting):
 
     def _link(self) -> None:
         inode, place = self._some(stat.S_IFREG), self._place()
-        self._one_of(*(ops.MakeLink(inode, *place, ROOT, first) for first in (False, True)))
+        is_open = not trash.is_kept(self.tables, inode)  # only an open file gets a first name
+        self.perform(ops.MakeLink(inode, *place, ROOT, first=is_open))
 
     def _remove(self) -> None:
         self.perform(ops.RemoveDirectory(*(entry := self._entry()), ROOT))
