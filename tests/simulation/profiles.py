@@ -17,7 +17,7 @@ from tests.simulation.plan import Plan, Strike
 
 ALWAYS = ("masters", "chunkservers", "clients", "links", "clocks")
 DISKS = ("power", "disks", "master disks")
-BEFALL_CLIENTS = ("clients", "client deaths", "links")
+BEFALL_CLIENTS = ("clients", "client deaths", "links", "snapshots")
 KINDS_MAX = 6
 LOSS_STALL_MAX_S = 4.0  # C6 allows 3 for the loss; what was lost may return in the middle of that
 GAP_MIN_S, GAP_MAX_S = 0.5, 8.0
@@ -82,6 +82,14 @@ PROFILES = {
             "files that share chunks, written and cut; others read along",
             ("clones",),
             (*ALWAYS, *DISKS, "client deaths"),
+        ),
+        Profile(
+            "snapshots",
+            "snapshots are taken, read and removed beside writers; each is one moment, and stays",
+            ("snapshots",),
+            (*ALWAYS, *DISKS, "everything", "operations", "client deaths", "blackout", "snapshots"),
+            focus=("snapshots",),
+            seconds=40.0,
         ),
         Profile(
             "objects",

@@ -16,6 +16,7 @@ from tests.simulation.faults import (
     losses,
     masters,
     operations,
+    snapshots,
 )
 from tests.simulation.faults.kinds import KINDS, Kind, of_families
 
@@ -32,4 +33,5 @@ __all__ = [
     "masters",
     "of_families",
     "operations",
+    "snapshots",
 ]

@@ -16,6 +16,7 @@ from tests.simulation.monitors.leases import LeaseMonitor
 from tests.simulation.monitors.logs import LogMonitor
 from tests.simulation.monitors.raft import RaftMonitor
 from tests.simulation.monitors.sessions import SessionMonitor
+from tests.simulation.monitors.snapshots import SnapshotMonitor
 from tests.simulation.monitors.states import StateMonitor
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
@@ -37,6 +38,7 @@ MONITORS: dict[str, type[Monitor]] = {
     "raft": RaftMonitor,
     "chunks": ChunkMonitor,
     "custody": CustodyMonitor,
+    "snapshots": SnapshotMonitor,
     "states": StateMonitor,
     "sessions": SessionMonitor,
     "leases": LeaseMonitor,

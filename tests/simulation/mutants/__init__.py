@@ -18,6 +18,7 @@ from tests.simulation.mutants import (
     raft,
     replicas,
     sessions,
+    snapshots,
     writing,
 )
 from tests.simulation.mutants.kinds import CATALOGUE, Mutant
@@ -36,5 +37,6 @@ __all__ = [
     "raft",
     "replicas",
     "sessions",
+    "snapshots",
     "writing",
 ]

@@ -17,6 +17,7 @@ from tests.simulation.workloads.namespace import Namespace
 from tests.simulation.workloads.objects import Objects
 from tests.simulation.workloads.orphans import Orphans
 from tests.simulation.workloads.sessions import Sessions
+from tests.simulation.workloads.snapshots import Snapshots
 from tests.simulation.workloads.teardown import Teardown
 from tests.simulation.workloads.trees import Trees
 from tests.simulation.workloads.turns import Streams, Turns
@@ -52,6 +53,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "objects": Objects,
     "orphans": Orphans,
     "sessions": Sessions,
+    "snapshots": Snapshots,
     "streams": Streams,
     "teardown": Teardown,
     "trees": Trees,
