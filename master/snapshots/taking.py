@@ -213,10 +213,11 @@ class Taking:
             return f"a chunkserver has not synced its data: {failure.message}"
         if not await self._settling.until_settled(doubtful, self._limits.settle_timeout_s):
             return "the replicas of a chunk differ, and are not settled yet"
-        changed = [
-            id for id, was in servers.items() if self._chunkservers.registration(id) is not was
-        ]
+        changed = self._restarted(servers)
         return f"chunkserver {changed[0]} has restarted" if changed else ""
+
+    def _restarted(self, servers: Servers) -> list[int]:
+        return [id for id, was in servers.items() if self._chunkservers.registration(id) is not was]
 
     async def _sync(self, frontier: int, doubtful: list[int], server: int) -> None:
         timeout_s = self._limits.settle_timeout_s
