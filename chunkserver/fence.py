@@ -3,7 +3,8 @@
 Before another client may write to a file, its last owner must not be able to write any more. Its
 packets may be delayed, and its process may have slept. So the leader names the sessions that have
 ended (`FenceSession`). The answer comes when all their earlier packets have been handled. Packets
-are refused only where they enter a chain, never between its links, or replicas would differ.
+are refused only where they enter a chain, never between its links, or replicas would differ. Only
+a snapshot shuts out a link that counts as dead: its late packets would change frozen chunks.
 
 If the leader cannot reach a server, it waits until that server refuses all writes by itself. The
 server does not learn which sessions have ended meanwhile. So after it is confirmed again, it takes
@@ -20,7 +21,7 @@ client is identified by its session, and another link by its identity.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FenceSession
@@ -45,6 +46,7 @@ class Fence:
         self.returned_at: Callable[[], float] = lambda: -math.inf
         self._ended: dict[int, None] = {}
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
+        self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
         self._through = News()  # a session has no more changes in progress
 
@@ -58,6 +60,7 @@ class Fence:
         """
         self._refuse_overtaken(session or connection.peer, connection)
         if not session:
+            self._refuse_shut_out(connection)
             return
         if session in self._ended:
             raise Failure(Code.NO_SESSION, f"{self._env.name}: session {session:#x} is over")
@@ -69,6 +72,20 @@ class Fence:
             text = f"{self._env.name} was away, and takes nothing that was sent before"
             raise Failure(Code.UNAVAILABLE, text)
         self._admitted[session] = self._admitted.get(session, 0) + 1
+
+    def shut_out(self, servers: Collection[int]) -> None:
+        """Take no more changes on the connections that these servers have now."""
+        self._shut_out.update(dict.fromkeys(servers, self._env.clock.boottime()))
+
+    def _refuse_shut_out(self, connection: Connection) -> None:
+        if connection.begun_at <= self._shut_out.get(connection.peer.id, -math.inf):
+            connection.close()
+            text = f"{self._env.name} takes nothing that {connection.peer} sent before it was away"
+            raise Failure(Code.UNAVAILABLE, text)
+
+    def confirmed_for_s(self) -> float:
+        """For how much longer this server takes writes without hearing from a leader."""
+        return self.confirmed_at() + self._patience_s - self._env.clock.boottime()
 
     def _refuse_overtaken(self, sender: int | Identity, connection: Connection) -> None:
         newest = self._newest.get(sender, -math.inf)

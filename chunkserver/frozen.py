@@ -2,6 +2,10 @@
 
 Nobody writes to these replicas any more. So they come to rest now, and a server that is killed
 later has no doubts about them. `master.snapshots.taking` has the protocol.
+
+A server that is cut off misses that order. It may have a write that no other replica has, and that
+is not part of a snapshot taken meanwhile. So it fences the replicas that may differ, as if it had
+been killed. Then they serve nobody, and the others are preferred as the source of their settling.
 """
 
 from __future__ import annotations
@@ -12,16 +16,20 @@ from contextlib import suppress
 import trio
 
 from chunkserver.disk.store import Store
+from chunkserver.fence import Fence
 from dfs.errors import Failure
 from dfs.messages.snapshots import Frozen, SyncFrozen
 from dfs.rpc import Request
+from dfs.runtime import Env
 
 AT_ONCE = 4  # syncs
+LOOK_S = 0.25  # while no leader confirms this server
 
 
-async def sync_frozen(store: Store, request: Request) -> Frozen:
+async def sync_frozen(store: Store, fence: Fence, request: Request) -> Frozen:
     """Handle the order. A replica that cannot be synced is on a failed disk, and is no copy."""
     message: SyncFrozen = request.message
+    fence.shut_out(message.away)
     due = iter([handle for handle in store.in_use() if handle < message.frontier])
     async with trio.open_nursery() as nursery:
         for _ in range(AT_ONCE):
@@ -35,3 +43,13 @@ async def _sync_some(store: Store, due: Iterator[int], request: Request) -> None
         with suppress(Failure):
             await store.sync(handle, clean=True)
         request.is_at_work()
+
+
+async def fence_while_away(env: Env, store: Store, fence: Fence) -> None:
+    """Fence replicas that may differ whenever no leader confirms this server. Runs for ever."""
+    while True:
+        await env.clock.sleep(max(LOOK_S, fence.confirmed_for_s()))
+        if fence.confirmed_for_s() <= 0:
+            for handle, version in store.damage.differing():
+                with suppress(Failure):  # it is gone, or on a failed disk
+                    await store.unsettle(handle, version)

@@ -14,7 +14,7 @@ import trio
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import Moving
 from chunkserver.disk.store import Store
-from chunkserver.frozen import sync_frozen
+from chunkserver.frozen import fence_while_away, sync_frozen
 from chunkserver.leader import ControlConnection
 from chunkserver.listing import Listing
 from chunkserver.metrics import ChunkserverMetrics
@@ -100,7 +100,7 @@ class ChunkServer:
                 {
                     SettleChunk: source.handle,
                     FetchReplica: copier.handle,
-                    SyncFrozen: partial(sync_frozen, self.store),
+                    SyncFrozen: partial(sync_frozen, self.store, data_path.fence),
                     **data_path.fence.handlers(),
                 },
                 copier.busy,
@@ -115,6 +115,7 @@ class ChunkServer:
             nursery.start_soon(data_path.waiting.run)
             nursery.start_soon(data_path.streams.run)
             nursery.start_soon(self.store.bring_to_rest)
+            nursery.start_soon(fence_while_away, self._env, self.store, data_path.fence)
             nursery.start_soon(scrub.run)
             nursery.start_soon(moving.run)
             log.info("%s: serving on %s", self._env.name, address)

@@ -687,6 +687,15 @@ class Store:
         after_s = self._limits.suspect_after_s
         self.damage.differs(entry.handle, entry.version, address, after_s)
 
+    async def unsettle(self, handle: int, version: int) -> None:
+        """Have a replica of that version serve nobody until it is settled, and tell the leader."""
+        async with self.turns.enter(handle):
+            entry = self.find(handle)
+            if (entry.version, entry.state) == (version, ReplicaState.SETTLED):
+                state = ReplicaState.UNSETTLED
+                await self.change(entry, lambda r: r.fence(version, state), waits=True)
+                self._tell([handle])
+
     def _note_damage(self, entry: Entry, replica: Replica) -> None:
         entry.damaged = replica.blocks.damaged
         self.damage.saw(entry.handle, entry.version, entry.damaged)

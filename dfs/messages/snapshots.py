@@ -107,9 +107,13 @@ class Resume(Message, tag=291):
 
 
 class SyncFrozen(Message, tag=292):
-    """Make the replicas with handles below `frontier` durable. Answers `Frozen`."""
+    """Make the replicas with handles below `frontier` durable. Answers `Frozen`.
+
+    `away` are the servers that count as dead. What they have sent so far is refused from now on.
+    """
 
     frontier: int
+    away: tuple[int, ...] = ()
 
 
 class Frozen(Message, tag=293):

@@ -34,6 +34,7 @@ from master.clients.room import Room
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
+from master.snapshots.taking import admit_old_client
 from master.snapshots.view import showing
 from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
@@ -110,6 +111,8 @@ class Clients:
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
+            if message.release.level < snapshots.LEVEL:
+                admit_old_client(self._tables, self._leases, session)
         else:
             introduced = self._leases.hear(session, connection)
         now_ns = self._raft.clock.now_ns()

@@ -14,8 +14,12 @@ of all clients:
 4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are settled.
    Otherwise a power loss or a broken chain could change the snapshot later. If a server has
    restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
+   Servers that count as dead are left out; `chunkserver.frozen` tells why they can change nothing.
 
 The snapshot is hidden until then. A leader drops hidden ones that it is not working on.
+
+Clients of an older release cannot pause, so no snapshot is taken while one is there. One that was
+silent meanwhile loses its session when it returns (`admit_old_client`).
 """
 
 from __future__ import annotations
@@ -39,11 +43,13 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries, snapshots
 from master.state.commands import DropSnapshot, TakeSnapshot
+from master.tables import Tables
 
 log = logging.getLogger(__name__)
 
 AGAIN_S = 0.05  # until a condition is looked at again
 ATTEMPTS = 4
+GIVEN_UP_S = 3.0  # after so long a dead server has stopped trying to forward its last packets
 
 Servers = dict[int, LiveServer]
 
@@ -59,6 +65,16 @@ async def commit(leases: Leases, command: object) -> Any:
     if isinstance(answer, Refused):
         raise Failure(Code(answer.code), answer.message, errno=answer.errno)
     return answer
+
+
+def admit_old_client(tables: Tables, leases: Leases, session: int) -> None:
+    """Raise Failure if a client that cannot pause may know of chunks that are frozen by now."""
+    if leases.is_pausing:
+        raise Failure(Code.OVERLOADED, "a snapshot is being taken; ask again")
+    newest, known = next(snapshots.up_to(tables), None), queries.session(tables, session)
+    if newest is not None and known is not None and known.begun_ns <= newest.taken_ns:
+        leases.end_session(session)
+        raise Failure(Code.NO_SESSION, f"session {session:#x} has missed a snapshot")
 
 
 class Taking:
@@ -193,12 +209,15 @@ class Taking:
         known = self._chunkservers
         with self._env.clock.move_on_after(self._limits.hand_over_s):
             while True:
-                ids = [id for id, _, _ in queries.servers(self._tables) if not known.dead_for_s(id)]
+                ids = [id for id in self._all_servers() if known.dead_for_s(id) < GIVEN_UP_S]
                 found = {id: live for id in ids if (live := known.connected(id)) is not None}
                 if len(found) == len(ids):
                     return found
                 await self._env.clock.sleep(AGAIN_S)
         raise busy("chunkservers come and go; see `dfs status`")
+
+    def _all_servers(self) -> list[int]:
+        return [id for id, _, _ in queries.servers(self._tables)]
 
     async def _make_durable(self, number: int, servers: Servers) -> str:
         """Return why the snapshot's data is not safe, or ""."""
@@ -206,8 +225,10 @@ class Taking:
         record = snapshots.by_number(self._tables, number)
         assert record is not None, "a hidden snapshot is dropped only by its taking"
         doubtful: list[int] = []
+        away = tuple(id for id in self._all_servers() if id not in servers)
+        order = SyncFrozen(record.frontier, away)
         try:
-            await _for_each(partial(self._sync, record.frontier, doubtful), servers)
+            await _for_each(partial(self._sync, order, doubtful), servers)
         except Failure as failure:
             self._leases.check_leading()
             return f"a chunkserver has not synced its data: {failure.message}"
@@ -219,11 +240,9 @@ class Taking:
     def _restarted(self, servers: Servers) -> list[int]:
         return [id for id, was in servers.items() if self._chunkservers.registration(id) is not was]
 
-    async def _sync(self, frontier: int, doubtful: list[int], server: int) -> None:
+    async def _sync(self, order: SyncFrozen, doubtful: list[int], server: int) -> None:
         timeout_s = self._limits.settle_timeout_s
-        answer: Frozen = await self._chunkservers.order(
-            server, SyncFrozen(frontier), timeout_s=timeout_s
-        )
+        answer: Frozen = await self._chunkservers.order(server, order, timeout_s=timeout_s)
         for handle, version in answer.doubtful:
             if queries.replica_version(self._tables, handle, server) == version:
                 self._settling.doubt(handle, version)
