@@ -8,9 +8,10 @@ and its servers are told to delete it.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 from dfs.checksums import piece_checksums
-from dfs.client.chunks.holes import data_map, runs
+from dfs.client.chunks.holes import data_map, runs, told_data_map
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
@@ -29,9 +30,19 @@ PIECE_BYTES = 1 << 20
 
 
 class Copies:
-    """Copies shared chunks for one file."""
+    """Copies shared chunks for one file.
 
-    def __init__(self, shared: Shared, locations: ChunkLocations, session: Session) -> None:
+    `on_copied` gets the old chunk as it was after its data was read.
+    """
+
+    def __init__(
+        self,
+        shared: Shared,
+        locations: ChunkLocations,
+        session: Session,
+        on_copied: Callable[[ChunkLocation], None],
+    ) -> None:
+        self._on_copied = on_copied
         self._shared, self._locations, self._session = shared, locations, session
         self._reader = ChunkReader(shared, locations)
 
@@ -56,7 +67,7 @@ class Copies:
     async def _copy(self, location: ChunkLocation, place: Place) -> None:
         chain = tuple(replica.address for replica in place.replicas)
         blocks = 0  # of the copy, whose replicas are made by its first piece
-        for first, stop in runs(await data_map(self._shared, location)):
+        for first, stop in runs(await self._data_map(location)):
             for at in range(first * BLOCK_BYTES, stop * BLOCK_BYTES, PIECE_BYTES):
                 length = min(PIECE_BYTES, stop * BLOCK_BYTES - at)
                 data = await self._reader.read(location.index, at, length)
@@ -78,7 +89,23 @@ class Copies:
         servers = tuple(replica.server for replica in place.replicas)
         about = self._locations.inode, location.index, location.handle, location.generation
         operation = ReplaceChunk(*about, place.handle, servers, place.wanted, blocks)
+        source = await self._present(location)
         await self._locations.change(operation, self._session)
+        self._on_copied(source)
+
+    async def _data_map(self, location: ChunkLocation) -> int:
+        """Return which blocks have data. An old location must not turn holes into zeros."""
+        told = await told_data_map(self._shared, location)
+        if told is not None:
+            return told
+        await self._locations.refetch(location)
+        await self._reader.read(location.index, 0, 1)  # waits until a replica serves
+        return await data_map(self._shared, await self._present(location))
+
+    async def _present(self, location: ChunkLocation) -> ChunkLocation:
+        """Return the same chunk in the newest version that is known."""
+        known = await self._locations.for_read(location.index)
+        return known if known is not None and known.handle == location.handle else location
 
     async def _call(
         self, source: int, place: Place, message: WriteChunk | SyncChunk, *payload: Buffer

@@ -29,9 +29,18 @@ Range = tuple[int, int]
 
 async def data_map(shared: Shared, chunk: ChunkLocation) -> int:
     """Return a bitmap of the chunk's blocks that have data."""
+    told = await told_data_map(shared, chunk)
+    return _before_cut(chunk) if told is None else told
+
+
+def _before_cut(chunk: ChunkLocation) -> int:
+    return ALL_DATA if chunk.cut_bytes is None else (1 << -(-chunk.cut_bytes // BLOCK_BYTES)) - 1
+
+
+async def told_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
+    """As `data_map`, but None if no replica answers."""
     if chunk.fresh:
         return 0
-    kept = ALL_DATA if chunk.cut_bytes is None else (1 << -(-chunk.cut_bytes // BLOCK_BYTES)) - 1
     for replica in shared.servers.order(chunk.replicas, chunk.handle):
         message, timeout_s = GetDataMap(chunk.handle, chunk.version), shared.limits.read_timeout_s
         try:
@@ -42,8 +51,8 @@ async def data_map(shared: Shared, chunk: ChunkLocation) -> int:
                 shared.servers.failed(replica.server)
             continue
         answer: DataMap = received.message
-        return int.from_bytes(answer.blocks, "big") & kept
-    return kept
+        return int.from_bytes(answer.blocks, "big") & _before_cut(chunk)
+    return None
 
 
 def runs(blocks: int) -> list[Range]:

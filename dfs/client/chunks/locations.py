@@ -208,7 +208,10 @@ class ChunkLocations:
         The masters change nothing when too few replicas would be left.
         """
         operation = DropReplicas(self.inode, old.index, old.handle, old.version, failed)
+        forgotten = self._forgotten
         answer = await self._shared.sessions.perform(operation)
+        if forgotten != self._forgotten:  # a snapshot may have frozen the chunk since that answer
+            return await self.refetch(old)
         if self.is_current(old):
             self._take(answer, old.index, 1)
         return not self.is_current(old)

@@ -98,11 +98,13 @@ class ChunkWriter:
         shared: Shared,
         locations: ChunkLocations,
         report_cuts: Callable[[], Awaitable[None]] | None = None,
+        on_copied: Callable[[ChunkLocation], None] = lambda _: None,
     ) -> None:
         """`report_cuts` has the masters commit which cuts are done. Only truncates need none."""
         self._shared, self._locations, self._report_cuts = shared, locations, report_cuts
         self._recovering, self._cutting, self._copying = Lock(), Lock(), Lock()
         self._session = shared.sessions.current  # only this one has a right to write
+        self._copies = partial(Copies, shared, locations, self._session, on_copied)
         self._stopped: Failure | None = None
         self._attempts: dict[trio.CancelScope, ChunkLocation] = {}
         self._in_vain: dict[int, float] = {}  # by chunk: until when the masters cannot help
@@ -217,10 +219,9 @@ class ChunkWriter:
             await self._until_valid()
             async with self._copying:
                 self._must_go_on()
-                if self._locations.is_current(location):
-                    copies = Copies(self._shared, self._locations, self._session)
-                    if not await copies.replace(location, is_last=request.backoff.is_over):
-                        await request.backoff.wait()
+                is_due, is_last = self._locations.is_current(location), request.backoff.is_over
+                if is_due and not await self._copies().replace(location, is_last=is_last):
+                    await request.backoff.wait()
 
     async def _until_valid(self) -> None:
         """Wait while others may own the file. Raises UNAVAILABLE."""

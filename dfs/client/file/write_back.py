@@ -63,7 +63,7 @@ class WriteBack:
         self._history, self._on_committed = history, on_committed
         self._on_lost, self._on_sent = on_lost, on_sent
         self._unsynced, self._errors = history.unsynced, history.errors
-        self._writer = ChunkWriter(shared, locations, self._report_cuts)
+        self._writer = ChunkWriter(shared, locations, self._report_cuts, self._copied)
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
         self._uncommitted = Uncommitted(self._dirty.oldest)
@@ -344,6 +344,10 @@ class WriteBack:
             )
             log.error("%s: %s", self._shared.env.name, text)
             self._failed(Failure(Code.DISK, text, errno=errno.EIO))
+
+    def _copied(self, source: ChunkLocation) -> None:
+        """A copy is durable, so it counts as a sync. It lacks what its source had lost."""
+        self._synced(source.index, self._unsynced.acknowledged, source)
 
     def _failed(self, failure: Failure) -> None:
         if self._is_removed:
