@@ -12,7 +12,6 @@ from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, open_client, snapshots
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCK_BYTES
 from dfs.levels import OURS, UNTOLD
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
@@ -129,13 +128,14 @@ def test_a_copy_keeps_its_holes_though_the_chunk_has_a_new_version(
             file = await written(client)
             await take(s)
             await s.clock.sleep(0.1)
-            await file.read(0, 1)  # so the client knows the location
+            await file._state._locations.for_read(0)  # as a reader does
             [chunk] = (await client.chunk_map(file.inode, 0, 1)).chunks
             s.cluster.leadership().settling.doubt(chunk.handle, chunk.version)
             await s.clock.sleep(1.0)
             await file.write(0, b"x")
             await file.sync()
-            assert (await client.attributes(file.inode)).allocated_bytes <= 2 * BLOCK_BYTES
+            [copy] = (await client.chunk_map(file.inode, 0, 1)).chunks
+            assert copy.blocks == chunk.blocks
             await file.close()
 
     play(tmp_path, main)
