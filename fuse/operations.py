@@ -557,8 +557,7 @@ class Operations(pyfuse3.Operations):
         try:
             return await self._backend.lookup(directory, name)
         except Failure as failure:
-            leads_on = name == self._snapshots and failure.errno == errno.ENOENT
-            listing = await listing_in(self._backend, directory) if leads_on else None
+            listing = await self._instead(directory, name, failure)
             if listing is None:
                 raise
             return listing
@@ -566,12 +565,16 @@ class Operations(pyfuse3.Operations):
     async def _must_be_real(self, directory: int, name: bytes) -> None:
         """Raise EROFS if the name leads to the snapshots."""
         try:
-            found = await self._find(directory, name)
+            await self._backend.lookup(directory, name)
         except Failure as failure:
-            if failure.code is not Code.ERRNO:
-                raise
-            return  # the operation itself says what is wrong
-        read_only.check_inode(found.inode)
+            listing = await self._instead(directory, name, failure)
+            if listing is not None:
+                read_only.check_inode(listing.inode)
+
+    async def _instead(self, directory: int, name: bytes, failure: Failure) -> Attributes | None:
+        """The list of snapshots, if a look-up of its name has found no entry."""
+        leads_on = name == self._snapshots and failure.errno == errno.ENOENT
+        return await listing_in(self._backend, directory) if leads_on else None
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:

@@ -119,6 +119,7 @@ def test_a_tree_comes_back_from_a_snapshot(
     run("cmp", tree / "large", sides[0] / "clone")
 
 
+@pytest.mark.long
 def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
     cluster: Local, sides: Sides, operator: Operator, tmp_path: Path
 ) -> None:
@@ -137,7 +138,7 @@ def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
     dfs("mount", "-o", "snapshots=.old", "--log-file", tmp_path / "log", other)
     try:
         here = other / sides[0].name
-        run("diff", "-r", tmp_path / "tree", here / "tree" / ".old" / "one" / "")
+        run("diff", "-r", tmp_path / "tree", here / "tree" / ".old" / "one")
         (here / ".snapshots").mkdir()
         assert os.listdir(here / ".snapshots") == []
     finally:
