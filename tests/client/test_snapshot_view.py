@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+import trio
 
 from dfs.client import Client, OpenFile, snapshots
 from dfs.client.tree import Tree
@@ -229,9 +230,8 @@ def test_an_open_file_of_a_removed_snapshot_is_stale(
 
     async def check(s: Scene, mount: Client, command: Client) -> None:
         file = await opened(mount, b"/.snapshots/one/file")
-        await write(command, 1, b"other", b"the mount owns nothing from here on")
-        await command.attributes((await find(command, b"/a/b/small")).inode)
-        assert await read(command, b"/file") == OLD
+        for path in (b"/a/b/small", b"/file"):  # a silent owner would lose its session
+            await read(command, path)
         assert bytes(await file.read(0, 10)) == OLD[:10]
         if trouble == "new leader":
             await s.change_leader()
@@ -250,5 +250,24 @@ def test_an_open_file_of_a_removed_snapshot_is_stale(
         assert await error_of(file.read(0, MIB)) == errno.ESTALE
         assert await error_of(find(mount, b"/.snapshots/one")) == errno.ENOENT
         await file.close()
+
+    with_snapshot(tmp_path, check)
+
+
+def test_a_read_that_a_removal_overtakes_returns_nothing(tmp_path: Path) -> None:
+    async def check(s: Scene, mount: Client, command: Client) -> None:
+        async def read_late() -> None:
+            assert await error_of(file.read(0, MIB)) == errno.ESTALE
+
+        file = await opened(mount, b"/.snapshots/one/file")
+        for server in s.servers:
+            s.world.partition("mount", server)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read_late)
+            await s.clock.sleep(0.1)  # it knows the chunk by now
+            await remove(command, b"one")
+            await write(command, 1, b"file", NEW)
+            assert s.stored()[0] == NEW
+            s.world.heal()
 
     with_snapshot(tmp_path, check)

@@ -23,6 +23,7 @@ from dfs.messages.snapshots import RemoveSnapshot, SetAccess
 from dfs.runtime.real import RealEnv
 from tests.fuse.test_mounted_files import opened, refused
 from tests.fuse.test_mounted_names import as_user
+from tests.leases.mounts.test_file_handles import handle_of, open_by
 from tests.leases.mounts.test_rights import in_directory
 from tests.local.driver import Local
 
@@ -154,7 +155,7 @@ def test_users_have_the_rights_that_they_had(sides: Sides, operator: Operator) -
             except PermissionError:
                 return False
 
-    users = (1000, []), (1001, [2000]), (1002, [])
+    users: list[tuple[int, list[int]]] = [(1000, []), (1001, [2000]), (1002, [])]
     (sides[0] / "file").write_bytes(b"secret")
     os.chown(sides[0] / "file", 1000, 2000)
     (sides[0] / "file").chmod(0o640)
@@ -164,6 +165,23 @@ def test_users_have_the_rights_that_they_had(sides: Sides, operator: Operator) -
     operator.run(lambda client: client.cluster_call(SetAccess(root_only=True)))
     assert not any(reads(*user) for user in users)
     assert reads(0, [])
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.geteuid() != 0, reason="handles are opened by root only")
+def test_file_handles_are_good_until_the_removal(sides: Sides, operator: Operator) -> None:
+    (sides[0] / "file").write_bytes(b"old")
+    operator.take("one")
+    old = sides[0] / ".snapshots" / "one"
+    of_file, of_directory = handle_of(old / "file"), handle_of((old / "file").resolve().parent)
+    with os.fdopen(open_by(of_file, sides[1]), "rb") as file:
+        assert file.read() == b"old"
+    # The kernel has to find a directory's path in listings, unless it has kept `.snapshots`.
+    fails(errno.ESTALE, lambda: open_by(of_directory, sides[1]))
+    with opened(sides[1].parent / ".snapshots", os.O_RDONLY):
+        os.close(open_by(of_directory, sides[1]))
+    operator.remove_all()
+    fails(errno.ESTALE, lambda: open_by(of_file, sides[1]))
 
 
 def write_at_random(path: Path, begun: Event, stop: Event) -> None:
