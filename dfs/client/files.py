@@ -25,6 +25,7 @@ from dfs.client.chunks.holes import chunks_with_data
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.file.history import History
 from dfs.client.file.open_file import OpenFile
+from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
 from dfs.client.file.write_back import WriteBack
 from dfs.client.shared import Shared
@@ -32,9 +33,11 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
+from dfs.namespace.history import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
+from dfs.runtime.through import see_through
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +96,8 @@ class Files:
         unchanged = file.learn(row)
         file.handles += 1
         shown = row if created else self._shown(row)  # a new file has nothing beside its row
-        return OpenFile(file, shown, caller, unchanged=unchanged, write=write)
+        kind = SnapshotFile if is_history(row.inode) else OpenFile
+        return kind(file, shown, caller, unchanged=unchanged, write=write)
 
     def _released(self, file: FileState) -> None:
         """The last handle is closed and everything written."""
@@ -173,6 +177,29 @@ class Files:
         history = self._history_of(inode)
         if history is not None:
             history.version, history.others_synced = None, False
+
+    # -- for snapshots
+
+    async def hand_over(self) -> bool:
+        """Commit all that was written and changed so far. Returns whether nothing is left.
+
+        This goes on if the leader stops waiting: a flush that is cancelled has to be repeated.
+        """
+        await see_through(self.shared.nursery, self._commit_all)
+        files_are_clean = all(file.is_clean for file in self._files.values())
+        return files_are_clean and not self.shared.sessions.commits.uncommitted
+
+    async def _commit_all(self) -> None:
+        async with trio.open_nursery() as nursery:
+            for file in list(self._files.values()):
+                nursery.start_soon(file.flush)
+        await self.shared.sessions.commits.drained(math.inf)
+
+    def forget_chunks(self) -> None:
+        """All chunks that exist, or have a place, are frozen now."""
+        self.shared.places.forget()
+        for file in self._files.values():
+            file.forget_chunks()
 
     # -- writing out and syncing
 

@@ -2,7 +2,8 @@
 
 A path is bytes and starts at the cluster's root, with or without a leading slash. Symlinks are
 followed here; an absolute target starts at the cluster's root, too. Search permission is checked on
-every directory of the path. Failures name the path as the user gave it.
+every directory of the path. Failures name the path as the user gave it. `.snapshots` leads to
+the snapshots wherever a directory has no entry of that name (`dfs.client.snapshot_names`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dfs.client.snapshot_names import listing_in
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -48,10 +50,10 @@ def naming(path: bytes) -> Iterator[None]:
 
 
 class Tree:
-    """The namespace as the caller may see it."""
+    """The namespace as the caller may see it. Paths start at `root`, if that is given."""
 
-    def __init__(self, client: Client, caller: Credentials) -> None:
-        self._client = client
+    def __init__(self, client: Client, caller: Credentials, root: int = 0) -> None:
+        self._client, self._root = client, root
         self.caller = caller
 
     async def find(self, path: bytes, *, follow: bool = True) -> Attributes:
@@ -90,7 +92,7 @@ class Tree:
         raise os_failure(errno.ELOOP, quoted(path))
 
     async def at(self, place: Place) -> Attributes | None:
-        """The inode at the place, symlinks not followed; None if there is nothing."""
+        """The inode at the place, symlinks not followed; None if there is no such entry."""
         return await _or_none(self._client.lookup(place.parent, place.name))
 
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
@@ -117,12 +119,12 @@ class Tree:
     async def _walk(self, components: list[bytes], follow: bool, path: bytes) -> Attributes:
         if len(path) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG)
-        at = await self._client.attributes(self._client.root_inode)
+        at = await self._client.attributes(self._root or self._client.root_inode)
         rest, links = components[::-1], 0
         while rest:
             self._enter(at, path)
             name = rest.pop()
-            found = await self._client.lookup(at.inode, name)
+            found = await self._lookup(at.inode, name)
             if stat.S_ISLNK(found.mode) and (rest or follow):
                 links += 1
                 if links > LINKS_MAX:
@@ -130,11 +132,20 @@ class Tree:
                 target = await self._client.read_link(found.inode)
                 rest += _components(target)[::-1]
                 if target.startswith(b"/"):
-                    found = await self._client.attributes(self._client.root_inode)
+                    found = await self._client.attributes(self._root or self._client.root_inode)
                 else:
                     found = at
             at = found
         return at
+
+    async def _lookup(self, parent: int, name: bytes) -> Attributes:
+        if name != self._client.snapshots_name:
+            return await self._client.lookup(parent, name)
+        real = await _or_none(self._client.lookup(parent, name))
+        found = real or await listing_in(self._client, parent)
+        if found is None:
+            raise os_failure(errno.ENOENT)
+        return found
 
     def _enter(self, directory: Attributes, path: bytes) -> None:
         if not stat.S_ISDIR(directory.mode):

@@ -34,7 +34,9 @@ from master.clients.room import Room
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import queries, quota_use, trash
+from master.snapshots.taking import admit_old_client
+from master.snapshots.view import showing
+from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
 
@@ -109,12 +111,15 @@ class Clients:
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
+            if message.release.level < snapshots.LEVEL:
+                admit_old_client(self._tables, self._leases, session)
         else:
             introduced = self._leases.hear(session, connection)
         now_ns = self._raft.clock.now_ns()
         small_files, full = self._room.has_for_contents(), not self._room.has_for_names()
         about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
-        return Registered(introduced, holds, self._limits.lease_ttl_s, *about)
+        pause = snapshots.catalog(self._tables).last, self._leases.is_pausing
+        return Registered(introduced, holds, self._limits.lease_ttl_s, *about, *pause)
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message
@@ -124,7 +129,7 @@ class Clients:
         if self._leases.keeper.is_stuck(message.inode):
             text = f"inode {message.inode} has no end yet: the chunkservers that know it are away"
             raise Failure(Code.OVERLOADED, text)
-        attributes = namespace.attributes(self._tables, message.inode)
+        attributes = namespace.attributes(showing(self._tables, message.inode), message.inode)
         self._sessions.open(message.session, message.inode)
         return attributes
 
@@ -141,7 +146,8 @@ class Clients:
     def _get_chunks(self, request: Request) -> ChunkMap:
         message: GetChunks = request.message
         count = max(0, min(message.count, CHUNKS_MAX))
-        return queries.chunk_map(self._tables, message.inode, message.first_index, count)
+        tables = showing(self._tables, message.inode)
+        return queries.chunk_map(tables, message.inode, message.first_index, count)
 
     def _stat_fs(self, request: Request) -> FsInfo:
         message: StatFs = request.message

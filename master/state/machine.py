@@ -13,13 +13,16 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
-from dfs.messages.common import Credentials, Refused
+from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
+from dfs.messages.snapshots import SetAccess, SetSchedule
+from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
+from master.snapshots.view import View
 from master.state import (
     accesses,
     chunks,
@@ -36,6 +39,7 @@ from master.state import (
     replicas,
     restoring,
     sessions,
+    snapshots,
     trash,
 )
 from master.state.commands import (
@@ -48,6 +52,7 @@ from master.state.commands import (
     ChangeReplicas,
     CloseEnd,
     CommandBatch,
+    DropSnapshot,
     EndRecovery,
     EndSession,
     ForgetDeletions,
@@ -65,8 +70,11 @@ from master.state.commands import (
     SetFeed,
     SetMode,
     SetServer,
+    ShowSnapshot,
     StrikeServer,
+    SweepPast,
     TakeNumbers,
+    TakeSnapshot,
 )
 from master.state.transaction import Transaction
 from master.tables import Tables
@@ -95,6 +103,8 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
         if isinstance(operation, ops.TakeRoom):
             return quotas.take_room(transaction, operation)
         rows = numbers.rows_for(transaction, numbered)
+        if is_from_snapshot(operation):
+            rows = Rows(View(transaction.tables), rows.now_ns)
         if type(operation) in _BEYOND_ROWS:
             return _BEYOND_ROWS[type(operation)](transaction, rows, operation)
         answer = RULES[type(operation)](rows, operation)
@@ -112,6 +122,14 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
         return sessions.apply_operations(transaction, command, perform)
     finally:
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
+
+
+def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
+    had_snapshots = level.level_at_least(transaction.tables, snapshots.LEVEL)
+    answer = level.raise_level(transaction, command)
+    if not had_snapshots and command.level >= snapshots.LEVEL:
+        snapshots.begin(transaction)
+    return answer
 
 
 _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
@@ -135,13 +153,19 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     AdjustInode: mending.adjust_inode,
     AttachInode: mending.attach_inode,
     AdjustCounts: mending.adjust_counts,
-    RaiseLevel: level.raise_level,
+    RaiseLevel: _raise_level,
     CloseEnd: open_ends.close_end,
     RestoreName: restoring.restore_name,
     ForgetLost: trash.forget_lost,
     KeepLost: trash.keep_lost,
     SetFeed: feed.set_feed,
     PruneFeed: feed.prune_feed,
+    TakeSnapshot: snapshots.take_snapshot,
+    ShowSnapshot: snapshots.show_snapshot,
+    DropSnapshot: snapshots.drop_snapshot,
+    SweepPast: effects.sweep_past,
+    SetSchedule: snapshots.set_schedule,
+    SetAccess: snapshots.set_access,
 }
 
 

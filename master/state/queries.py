@@ -17,9 +17,10 @@ from dfs.messages.metadata import ChunkMap
 from dfs.namespace import queries as namespace
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
 from dfs.namespace.refusals import check_regular
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.chunks.redundancy import Redundancy
-from master.state import chunkmap, digest, records
+from master.state import chunkmap, digest, records, snapshots
 from master.state.records import Chunk, Counters, Mode, Session
 from master.tables import STATE_TABLES, Tables
 
@@ -30,7 +31,7 @@ DOT_COOKIE, DOTDOT_COOKIE = 1, 2
 # -- chunks
 
 
-def chunk_map(tables: Tables, inode: int, first_index: int, count: int) -> ChunkMap:
+def chunk_map(tables: Readable, inode: int, first_index: int, count: int) -> ChunkMap:
     """Return the chunks that exist in the range.
 
     Raises ENOENT, EISDIR, EINVAL (no regular file).
@@ -128,9 +129,10 @@ def next_handle(tables: Tables) -> int:
 
 
 def contents_bytes(tables: Tables) -> int:
-    """The total size of the contents of small files."""
+    """The total size of the contents of small files, with those that only snapshots have."""
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
-    return 0 if stored is None else Counters.decode(stored).contents_bytes
+    present = 0 if stored is None else Counters.decode(stored).contents_bytes
+    return present + snapshots.catalog(tables).contents_bytes
 
 
 def sessions(tables: Tables) -> tuple[int, ...]:
