@@ -115,9 +115,10 @@ def _unreachable(inode: Inode, noted: bool) -> Found:
 
 
 def _false_orphan(tables: Tables, number: int) -> Found:
-    stored = tables.get(names.ORPHANS, key(number))
+    at = key(NUMBER_END + number if trash.is_kept(tables, number) else number)
+    stored = tables.get(names.ORPHANS, at)
     assert stored is not None
-    change = findings.drop(names.ORPHANS, key(number), stored)
+    change = findings.drop(names.ORPHANS, at, stored)
     text = f"inode {number} has names and is noted as one to be freed"
     return Found(
         Kind.FALSE_ORPHAN,

@@ -474,3 +474,9 @@ def test_a_chunk_s_finding_names_the_range_of_its_file(planted: Planted) -> None
 
 def test_every_kind_has_a_severity() -> None:
     assert all(severity_of(kind) is not None for kind in Kind)
+
+
+def test_a_file_with_a_name_that_counts_as_kept_in_the_trash_is_mended(planted: Planted) -> None:
+    planted.tables.put(names.ORPHANS, key(2**63 + planted.inode), Orphan(OrphanKind.KEPT).encode())
+    assert "false-orphan" in planted.kinds()
+    assert planted.mend() == []
