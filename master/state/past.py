@@ -171,9 +171,8 @@ class Past:
         """Record what an operation's changes replace. They are not written yet."""
         for table, rows in changes.items():
             for row_key, after in rows.items():
-                inode = key_number(row_key)
-                if inode < self._catalog.next_inode:
-                    self._follow_row(table, row_key, after, self._holder(inode))
+                if key_number(row_key) < self._catalog.next_inode:
+                    self._follow_row(table, row_key, after)
         self._count_contents()
 
     def _holder(self, inode: int) -> int:
@@ -194,10 +193,10 @@ class Past:
             return _ABSENT + (value or b"")
         return None
 
-    def _follow_row(self, table: str, row_key: bytes, after: bytes | None, holder: int) -> None:
+    def _follow_row(self, table: str, row_key: bytes, after: bytes | None) -> None:
         if table == INODES and (after is None or _has_name(after)):
             holder = self._catalog.newest
-        if not holder:
+        elif not (holder := self._holder(key_number(row_key))):
             return
         old = Old(table, row_key, holder)
         stored = self._from(old)
