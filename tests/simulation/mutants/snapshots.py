@@ -31,7 +31,7 @@ WAITED_FOR = ("pause_client_in_snapshot",)
 async def _nothing(*_: Any, **__: Any) -> None: ...
 
 
-@mutant("snapshots", "snapshots", "files hold", seeds=4, faults=WAITED_FOR, knobs=BEHIND)
+@mutant("snapshots", "snapshots", "files hold", seeds=4, faults=("slow_client",), knobs=BEHIND)
 def snapshot_without_a_pause(taps: Taps) -> None:
     """Clients hand over what they have for a snapshot, and go on writing."""
 
@@ -91,7 +91,7 @@ def overlook_restarts_in_a_snapshot(taps: Taps) -> None:
     taps.replace(Taking, "_restarted", lambda self, servers: [])
 
 
-@mutant("snapshots", "snapshots", seeds=1)
+@mutant("snapshots", "snapshots", "no error", seeds=1)
 def record_no_past(taps: Taps) -> None:
     """Rows change, and their old values are not kept for snapshots."""
     taps.replace(Past, "follow", lambda self, changes: None)
