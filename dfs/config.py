@@ -182,9 +182,9 @@ class MasterLimits:
     rebalance_bytes_per_s: int = 50 << 20  # rate of balancing, as part of the above
     rebalance_copies_at_once: int = 2
     drain_page: int = 1024  # replicas of a disk listed at a time
-    dump_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
-    dumps_kept: int = 24  # number of dumps kept
-    dump_reserve_bytes: int = 256 << 20  # no dump is made that would leave less free space
+    snapshot_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
+    snapshots_kept: int = 24  # number of dumps kept
+    snapshot_reserve_bytes: int = 256 << 20  # no dump is made that would leave less free space
     # Rate at which a running master dumps uncompressed metadata. It uses a fifth of a processor.
     dump_bytes_per_s: int = 8 << 20
     dump_frame_bytes: int = 256 << 10  # uncompressed metadata in a frame of a dump

@@ -61,7 +61,7 @@ _MAY_BE_ZERO = frozenset(
         "scrub_bytes_per_s",
         "scrub_first_s",
         "slow_memory_s",
-        "dump_interval_s",
+        "snapshot_interval_s",
         "unknown_grace_s",
         "verify_below_bytes",
         "write_behind_s",

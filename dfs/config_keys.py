@@ -14,9 +14,6 @@ from typing import Any
 # By kind of file, table and old key: the present key, or "" if it has no effect any more.
 _RENAMED: dict[tuple[str, str, str], str] = {
     ("Master", "limits", "max_chunks_per_request"): "",
-    ("Master", "limits", "snapshot_interval_s"): "dump_interval_s",
-    ("Master", "limits", "snapshots_kept"): "dumps_kept",
-    ("Master", "limits", "snapshot_reserve_bytes"): "dump_reserve_bytes",
     ("Chunkserver", "limits", "settle_after_s"): "rest_after_s",
 }
 # The keys of a file, and for each table the keys in it. None: any value, or a table with any keys.

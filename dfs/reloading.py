@@ -41,7 +41,7 @@ CHANGEABLE = frozenset(
         "deletion_grace_full_s",
         "deletion_grace_s",
         "dump_bytes_per_s",
-        "dumps_kept",
+        "snapshots_kept",
         "max_sessions",
         "min_replicas",
         "names_reserve_bytes",

@@ -92,9 +92,6 @@ def test_keys_of_earlier_releases_are_read_and_noted(
     server = load(Chunkserver, CHUNKSERVER + "[limits]\nsettle_after_s = 7\n", tmp_path)
     assert server.limits.rest_after_s == 7.0
     assert "limits: settle_after_s is called rest_after_s now" in caplog.text
-    old = "[limits]\nsnapshot_interval_s = 0\nsnapshots_kept = 2\nsnapshot_reserve_bytes = '1K'\n"
-    new = load(Master, MASTER + old, tmp_path).limits
-    assert (new.dump_interval_s, new.dumps_kept, new.dump_reserve_bytes) == (0, 2, 1024)
     assert load(Master, MASTER + "[limits]\nmax_chunks_per_request = 7\n", tmp_path).id == 1
     assert "limits: max_chunks_per_request has no effect any more" in caplog.text
 

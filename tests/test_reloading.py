@@ -135,7 +135,7 @@ key_file = "key"
 [masters]
 1 = "127.0.0.1:0"
 [limits]
-dumps_kept = {kept}
+snapshots_kept = {kept}
 """
 
 
@@ -156,7 +156,7 @@ def test_a_master_reloads_and_logs_to_a_new_file(tmp_path: Path) -> None:
             configuration.write_text(MASTER.format(more='advertise = "here:1"', kept=12))
             master.send_signal(signal.SIGHUP)
             line = line_with("configuration read again", lines)
-        assert line.endswith("changed: limits.dumps_kept; needs a restart: advertise\n")
+        assert line.endswith("changed: limits.snapshots_kept; needs a restart: advertise\n")
     finally:
         master.terminate()
         assert master.wait() == 0

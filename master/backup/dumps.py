@@ -10,7 +10,7 @@ with its digest, and gets its name. Reading the whole state also finds damage on
 
 In DATA_DIR/snapshots/, times in UTC:
 
-    snapshot-20240131T235959.123Z.dump   made regularly; the newest `dumps_kept` stay
+    snapshot-20240131T235959.123Z.dump   made regularly; the newest `snapshots_kept` stay
     asked-20240131T235959.123Z.dump      made by `dfs meta dump`; the newest two stay, since
                                          one may still be fetched when the next is there
     after-20240131T235959.123Z.dump      made by the leader after a snapshot of the file system;
@@ -18,7 +18,7 @@ In DATA_DIR/snapshots/, times in UTC:
     copying.mdb, *.dump.new              unfinished; deleted at the next start
 
 Space: a dump is about a quarter as large as its keys and values. While it is made, there is also a
-copy of the state file. A dump is not started if it would leave less than `dump_reserve_bytes`
+copy of the state file. A dump is not started if it would leave less than `snapshot_reserve_bytes`
 free, which the log needs.
 """
 
@@ -84,7 +84,7 @@ class Dumps:
         except OSError as error:  # an error of the disk: the next dump reports it again
             log.error("%s: %s cannot be tidied: %s", self._env.name, self._directory, error)
         async with trio.open_nursery() as self._nursery:
-            interval_s = self._limits.dump_interval_s
+            interval_s = self._limits.snapshot_interval_s
             if interval_s:
                 self._nursery.start_soon(self._follow_snapshots)
             while interval_s:
@@ -112,7 +112,7 @@ class Dumps:
                 self._env.disk.unlink(f"{self._directory}/{name}")
 
     def _due_in_s(self) -> float:
-        interval_s = self._limits.dump_interval_s
+        interval_s = self._limits.snapshot_interval_s
         mine = [name for name in self._names() if name.startswith(f"{BY_CLOCK}-")]
         if not mine:
             return interval_s * _FIRST_FRACTION
@@ -249,7 +249,7 @@ class Dumps:
         log.info(text, self._env.name, name, header.applied, total_bytes)
 
     def _check_space(self) -> None:
-        needed = self._store.used_bytes() * 2 + self._limits.dump_reserve_bytes
+        needed = self._store.used_bytes() * 2 + self._limits.snapshot_reserve_bytes
         free = self._env.disk.space(self._directory).free_bytes
         if free < needed:
             text = (
@@ -294,7 +294,7 @@ class Dumps:
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
 
     def _prune(self, kind: str) -> None:
-        kept = self._limits.dumps_kept if kind == BY_CLOCK else _ASKED_KEPT
+        kept = self._limits.snapshots_kept if kind == BY_CLOCK else _ASKED_KEPT
         mine = [name for name in self._names() if name.startswith(f"{kind}-")]
         for name in mine[:-kept]:
             self._env.disk.unlink(f"{self._directory}/{name}")

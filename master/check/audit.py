@@ -122,7 +122,7 @@ class Audit:
         Without it this master ends.
         """
         directory = self._shared.config.data_dir
-        needed = self._shared.store.used_bytes() + self._limits.dump_reserve_bytes
+        needed = self._shared.store.used_bytes() + self._limits.snapshot_reserve_bytes
         free = self._env.disk.space(directory).free_bytes
         if free < needed:
             text = f"{self._env.name}: {directory} has {free} bytes free, a check needs {needed}"

@@ -63,7 +63,7 @@ class SnapshotSource:
     def __init__(self, env: Env, config: Master, store: Store) -> None:
         self._env, self._store = env, store
         self._directory, self._piece_bytes = config.data_dir, config.raft.snapshot_piece_bytes
-        self._reserve_bytes = config.limits.dump_reserve_bytes
+        self._reserve_bytes = config.limits.snapshot_reserve_bytes
         self._file: File | None = None
         self.offer: Offer | None = None
         self.copying = False
@@ -233,7 +233,7 @@ class SnapshotFetch:
             if not received.payload or (first is not None and piece != first):
                 raise Failure(Code.UNAVAILABLE, f"the snapshot of {source.peer} changed")
             if first is None:
-                reserve_bytes = self._config.limits.dump_reserve_bytes
+                reserve_bytes = self._config.limits.snapshot_reserve_bytes
                 directory = self._config.data_dir
                 check_room(self._env.disk, directory, piece.total_bytes, reserve_bytes)
             data = bytes(received.payload)

@@ -38,7 +38,7 @@ from tests.simulation.world import World
 
 Scenario = Callable[[FakeCluster, FakeWriter], Awaitable[None]]
 
-LIMITS = MasterLimits(raise_timeout_s=60.0, repair_interval_s=1e6, dump_interval_s=0.0)
+LIMITS = MasterLimits(raise_timeout_s=60.0, repair_interval_s=1e6, snapshot_interval_s=0.0)
 FOR_LEADERS = (
     GetRows(0, ()),
     Submit(1, 1, ()),

@@ -39,8 +39,8 @@ class Quick(SimCluster):
         config = super()._master_config(n)
         limits = replace(
             config.limits,
-            dump_interval_s=6.0,
-            dumps_kept=3,
+            snapshot_interval_s=6.0,
+            snapshots_kept=3,
             dump_frame_bytes=500,
             dump_bytes_per_s=20_000,
             dump_piece_bytes=300,

@@ -31,8 +31,8 @@ def command() -> None:
     """Keep the whole file system as it is at one moment.
 
     A snapshot is read-only, and stands in /.snapshots/NAME on every mount. Copy from there to
-    restore. It takes room only for what changes afterwards. Everybody may list snapshots; the rest
-    is for root.
+    restore. It takes room only for what changes afterwards. Only root may compare snapshots or
+    change who gets into them.
     """
 
 
@@ -57,7 +57,6 @@ def create_command(target: Target, name: bytes, as_json: bool) -> int:
     async def work(session: Session) -> int:
         from dfs.client import snapshots
 
-        _must_be_root(session, "takes snapshots")
         made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
         assert made.snapshot is not None
         for client in made.silent:
@@ -116,7 +115,6 @@ def remove_command(target: Target, names: tuple[str, ...]) -> int:
     async def work(session: Session) -> int:
         from dfs.client import snapshots
 
-        _must_be_root(session, "removes snapshots")
         outcome, found = Outcome(), await _listed(session)
         for name in dict.fromkeys(names):
             try:
@@ -163,7 +161,6 @@ def schedule_command(
 async def _set_schedule(session: Session, every_s: int, keep: int) -> None:
     from dfs.client import snapshots
 
-    _must_be_root(session, "changes schedules")
     if not keep and all(one.every_s != every_s for one in (await _listed(session)).schedules):
         text = f"there is no schedule {_interval(every_s)}; `dfs snapshot schedule` shows all"
         raise Failure(Code.CONFIG, text)

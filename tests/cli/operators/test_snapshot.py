@@ -18,7 +18,7 @@ from dfs.messages.operations import SetAttributes
 from tests.cli.conftest import Dfs
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root takes snapshots")
+pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root compares snapshots")
 
 
 @pytest.fixture(autouse=True)

@@ -56,7 +56,7 @@ def answer_before_commit(taps: Taps) -> None:
 
 @mutant("namespace", "liveness", seeds=1, knobs=LAGGING, faults=("isolate_follower",))
 def offer_no_snapshots(taps: Taps) -> None:
-    """H7: a leader never gets a snapshot ready for a follower that needs one."""
+    """H7: a leader never gets a copy of its state ready for a follower that needs one."""
     taps.replace(RaftNode, "offers_snapshot", lambda self: False)
 
 
@@ -68,7 +68,7 @@ def apply_again_after_a_restart(taps: Taps) -> None:
 
 @mutant("members", "raft.snapshot", seeds=1, faults=("replace_lost_master",))
 def lose_sessions_on_snapshot(taps: Taps) -> None:
-    """A snapshot comes without the clients' sessions."""
+    """A copy of the state comes without the clients' sessions."""
     taps.replace(snapshots, "adoption", _without(names.SESSIONS))
 
 

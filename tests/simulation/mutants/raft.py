@@ -231,19 +231,19 @@ def _without(table: str) -> Callable[[Store, dict[bytes, bytes | None]], WriteBa
 
 @mutant("members", "raft.snapshot", seeds=3)
 def lose_answers_on_snapshot(taps: Taps) -> None:
-    """A snapshot comes without the clients' answers."""
+    """A copy of the state comes without the clients' answers."""
     taps.replace(snapshots, "adoption", _without(names.ANSWERS))
 
 
 @mutant("turns", "raft.snapshot", seeds=5, faults=("replace_lost_master",))
 def lose_deletions_on_snapshot(taps: Taps) -> None:
-    """A snapshot comes without the deletions that are to be carried out."""
+    """A copy of the state comes without the deletions that are to be carried out."""
     taps.replace(snapshots, "adoption", _without(names.DELETIONS))
 
 
 @mutant("members", "raft.snapshot", seeds=3)
 def applied_index_off_by_one(taps: Taps) -> None:
-    """After a snapshot the state is taken to be applied up to one entry less than it is."""
+    """A received copy of the state is taken to be applied up to one entry less than it is."""
 
     def adoption(copy: Store, own: dict[bytes, bytes | None]) -> WriteBatch:
         batch = original(copy, own)
