@@ -28,7 +28,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Iterator
-from itertools import groupby, islice
+from itertools import groupby, islice, pairwise
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -92,9 +92,11 @@ class AsOf:
         self, table: str, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, int, bytes | None]]:
         prefix = PAST + _CODES[table]
-        stop = prefix + (b"\xff" if end is None else end)
+        stop = prefix + (end or b"") + b"\xff"  # a record's key is longer than its row's
         for at, stored in self._tables.scan(SETTINGS, prefix + start, stop):
             old = Old.decode(at[len(PAST) :])
+            if end is not None and old.row_key >= end:
+                return
             if old.number >= self._number and old.row_key >= start:
                 yield old.row_key, 0, value_of(stored)
 
@@ -115,16 +117,42 @@ def held_by(tables: Readable, holder: int, after: bytes = b"") -> Iterator[Old]:
     return (Old.decode(at[len(start) :]) for at, _ in found)
 
 
+def range_of_table(table: str) -> Pair:
+    """Return start and end of the keys under which that table's rows are recorded."""
+    return PAST + _CODES[table], PAST + _CODES[table] + b"\xff"
+
+
+def of_table(tables: Readable, table: str) -> Iterator[Pair]:
+    """Yield all records of that table's rows: an encoded `Old`, and what is stored."""
+    found = tables.scan(SETTINGS, *range_of_table(table))
+    return ((at[len(PAST) :], stored) for at, stored in found)
+
+
+def newest_with(tables: Readable, old: Old) -> snapshots.Record | None:
+    """Return the newest snapshot that has this record; None if only removed ones do."""
+    inode = key_number(old.row_key)
+    for record in snapshots.up_to(tables, old.number):
+        first = next(_records(tables, old.table, old.row_key, record.number))[0]
+        if first != old.number or inode >= record.next_inode:
+            break
+        if _has_name(AsOf(tables, record.number).get(INODES, key(inode))):
+            return record
+    return None
+
+
 def _has_name(row: bytes | None) -> bool:
     return row is not None and Inode.links_of(row) > 0
 
 
 def _holder_before(tables: Readable, inode: int, number: int) -> int:
     """Return the newest snapshot before that one in which the inode has a name; 0 for none."""
-    records = _records(tables, INODES, key(inode), 0)
-    last = max((at for at, row in records if at < number and _has_name(row)), default=0)
-    holder = next(snapshots.up_to(tables, last), None) if last else None
-    return 0 if holder is None or inode >= holder.next_inode else holder.number
+    records = [(0, None), *_records(tables, INODES, key(inode), 0)]
+    for (before, _), (at, row) in reversed(list(pairwise(records))):
+        if at < number and _has_name(row):
+            holder = next(snapshots.up_to(tables, at), None)
+            if holder and holder.number > before:  # otherwise only removed snapshots had this row
+                return holder.number if inode < holder.next_inode else 0
+    return 0
 
 
 # -- changing
@@ -143,9 +171,8 @@ class Past:
         """Record what an operation's changes replace. They are not written yet."""
         for table, rows in changes.items():
             for row_key, after in rows.items():
-                inode = key_number(row_key)
-                if inode < self._catalog.next_inode:
-                    self._follow_row(table, row_key, after, self._holder(inode))
+                if key_number(row_key) < self._catalog.next_inode:
+                    self._follow_row(table, row_key, after)
         self._count_contents()
 
     def _holder(self, inode: int) -> int:
@@ -166,10 +193,10 @@ class Past:
             return _ABSENT + (value or b"")
         return None
 
-    def _follow_row(self, table: str, row_key: bytes, after: bytes | None, holder: int) -> None:
+    def _follow_row(self, table: str, row_key: bytes, after: bytes | None) -> None:
         if table == INODES and (after is None or _has_name(after)):
             holder = self._catalog.newest
-        if not holder:
+        elif not (holder := self._holder(key_number(row_key))):
             return
         old = Old(table, row_key, holder)
         stored = self._from(old)
@@ -178,8 +205,13 @@ class Past:
             is_needed = table != INODES or _has_name(before) or _has_name(after)
             if before != after and is_needed:
                 self._record(old, before)
-        elif after is None and stored == _ABSENT and old.number == self._catalog.last:
+        elif after is None and stored == _ABSENT and self._is_last(old):
             self._drop(old, holder)  # what programs make and remove again leaves nothing
+
+    def _is_last(self, old: Old) -> bool:
+        """Whether the row's records from that number on are exactly this one. There is one."""
+        later = old._replace(number=old.number + 1)
+        return old.number == self._catalog.last or self._from(later) is None
 
     def _record(self, old: Old, value: bytes | None) -> None:
         self._tables.put(SETTINGS, PAST + old.encode(), _ABSENT + (value or b""))
