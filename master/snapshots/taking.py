@@ -50,6 +50,7 @@ log = logging.getLogger(__name__)
 AGAIN_S = 0.05  # until a condition is looked at again
 ATTEMPTS = 4
 GIVEN_UP_S = 3.0  # after so long a dead server has stopped trying to forward its last packets
+AT_REST_S = 60.0  # after so long a server that is cut off has synced its replicas by itself
 
 Servers = dict[int, LiveServer]
 
@@ -103,6 +104,7 @@ class Taking:
         for _ in range(ATTEMPTS):
             await self._hand_over(patience_s)
             servers = await self._servers()
+            self._must_reach_all_chunks(servers)
             taken = await self._while_paused(command, pause_s)
             if isinstance(taken, str):
                 pause_s, why = 2 * pause_s, taken
@@ -215,6 +217,13 @@ class Taking:
                     return found
                 await self._env.clock.sleep(AGAIN_S)
         raise busy("chunkservers come and go; see `dfs status`")
+
+    def _must_reach_all_chunks(self, servers: Servers) -> None:
+        """Raise EBUSY if a chunk may have data that is not synced, and no server to sync it."""
+        for _, members, _ in queries.replica_sets(self._tables):
+            is_recent = any(self._chunkservers.dead_for_s(id) < AT_REST_S for id in members)
+            if is_recent and not any(id in servers for id in members):
+                raise busy("all servers of a chunk are away; see `dfs status`")
 
     def _all_servers(self) -> list[int]:
         return [id for id, _, _ in queries.servers(self._tables)]

@@ -195,3 +195,24 @@ def test_a_location_that_was_told_before_a_snapshot_is_not_believed_after_it(
         assert await content(s, snapshot) == OLD
 
     play(tmp_path, main)
+
+
+def test_no_snapshot_is_taken_while_nobody_can_sync_a_chunk(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def main(s: Scene) -> None:
+        await s.clock.sleep(LEVEL_S)
+        async with s.command() as client:
+            file = await create(client)
+            await file.write(0, OLD)
+            await file.close()
+        for server in s.servers:
+            s.world.isolate(server)
+        await s.clock.sleep(9.0)
+        async with s.command() as operator:
+            with pytest.raises(Failure, match="all servers of a chunk"):
+                await snapshots.create(operator)
+
+    play(tmp_path, main)
