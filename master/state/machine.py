@@ -22,7 +22,7 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from master.snapshots.view import View
+from master.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     accesses,
     chunks,
@@ -104,7 +104,7 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
             return quotas.take_room(transaction, operation)
         rows = numbers.rows_for(transaction, numbered)
         if is_from_snapshot(operation):
-            rows = Rows(View(transaction.tables), rows.now_ns)
+            rows = Rows(view.View(transaction.tables), rows.now_ns)
         if type(operation) in _BEYOND_ROWS:
             return _BEYOND_ROWS[type(operation)](transaction, rows, operation)
         answer = RULES[type(operation)](rows, operation)
