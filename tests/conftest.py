@@ -53,6 +53,7 @@ def pytest_configure() -> None:
     # A shell has what it starts in the background ignore Ctrl-C, and so would all that we start.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # `nohup` does the same with this one
     # Simulated clusters make many objects, few of them cyclic, and each pass looks at all.
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)

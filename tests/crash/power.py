@@ -65,8 +65,8 @@ class Disk:
             os.close(descriptor)
 
     def come_back(self) -> None:
-        """Mount it anew after `cut`; nobody may have it open."""
-        self.unmount()
+        """Mount it anew after `cut`. A client on this machine may still have a replica open."""
+        _run("umount", "--lazy", self.directory)
         self.mount()
 
     def unmount(self) -> None:

@@ -17,6 +17,7 @@ from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.operations import CommitWrite, Operation
+from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule
 from dfs.namespace import extents
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import Inode, key, key_number, new_root
@@ -189,6 +190,12 @@ def housekeeping(machine: Driver) -> list[object]:
         commands.SetFeed(True),
         commands.PruneFeed(()),
         commands.ForgetLost(trash.ending(machine.tables, 1 << 62, 100)),
+        SetSchedule(Schedule(3600, 2)),
+        SetAccess(True),
+        commands.TakeSnapshot(b"one", 0, 0),
+        commands.ShowSnapshot(1),
+        commands.DropSnapshot(1),
+        commands.SweepPast(100),
     ]
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from dfs.client import snapshots
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.namespace import extents, queries
+from master.snapshots.service import LOOK_S
 from master.state import queries as state
 from master.state.past import AsOf
 from tests.client.scene import Scene, create, pattern, play
@@ -32,7 +33,7 @@ def test_a_writer_copies_a_chunk_that_a_snapshot_has(tmp_path: Path) -> None:
             assert queries.lookup(then, client.root_inode, b"file").size_bytes == len(old)
             [(_, extent)] = extents.between(then, file.inode, 0, 1)
             await operator.cluster_call(RemoveSnapshot(taken.number))
-            await s.clock.sleep(1.0)
+            await s.clock.sleep(LOOK_S + 1.0)
             assert state.chunk_by_handle(tables, extent.handle) is None
 
     play(tmp_path, main)
