@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from urllib.parse import unquote
 
 from dfs.http.connection import Request
+from dfs.web import assets
 from dfs.web.api import files
 from dfs.web.call import Route
 from dfs.web.errors import WebError
@@ -20,6 +21,7 @@ ROUTES: tuple[Route, ...] = (
     # -- shares and links
     # -- jobs, trash, search, news
     # -- the page of files
+    *assets.ROUTES,
 )
 
 
