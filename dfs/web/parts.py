@@ -8,9 +8,12 @@ from dfs.client import Client
 from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
 from dfs.people.accounts import Accounts
+from dfs.people.shares import Shares
 from dfs.people.tokens import Tokens
 from dfs.people.visitor import Visitor
 from dfs.runtime import Env
+from dfs.web.loans import Loans
+from dfs.web.news import Feed
 
 
 class Parts:
@@ -25,6 +28,9 @@ class Parts:
         self.tokens = Tokens(env, client)
 
         # -- shares
+        self.shares = Shares(env, client)
+        self.loans = Loans(client, self.ways, self.accounts, self.shares)
+        self.feed = Feed(env, client)
 
         # -- uploads
 
@@ -34,7 +40,7 @@ class Parts:
         """Return what finds files for the visitor."""
 
         async def rights_on(way: Way) -> Sequence[Right]:
-            return self._own(visitor)
+            return [*self._own(visitor), *await self.loans.rights_on(visitor, way)]
 
         return Finder(self.client, self.ways, rights_on)
 

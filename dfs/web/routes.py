@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import files
+from dfs.web.api import files, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
@@ -19,6 +19,7 @@ ROUTES: tuple[Route, ...] = (
     *files.ROUTES,
     # -- people
     # -- shares and links
+    *sync.ROUTES,
     # -- jobs, trash, search, news
     # -- the page of files
     *assets.ROUTES,

@@ -1,0 +1,114 @@
+"""Shares: files and folders that people lend. One document for each, at `shares/ID`.
+
+That document is the truth. `share-lists/KEY` has the ids of what a person has given (`from-UID`),
+or what a person (`to-UID`) or a group (`group-GID`) has received. An id is listed before its
+document is written, and it counts only while that exists.
+
+A link's token has 128 random bits, and only its SHA-256 is stored. The link's id is the start of
+that digest, so logs may have it.
+"""
+
+from __future__ import annotations
+
+import hmac
+
+import msgspec
+
+from dfs.client import Client
+from dfs.files.documents import Documents
+from dfs.people.accounts import Account
+from dfs.people.tokens import digest_of
+from dfs.runtime import Env
+
+ID_BYTES = 8
+TOKEN_BYTES = 16
+GIVEN_MAX = 1000  # shares of one person
+
+
+class Share(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
+
+    A lent file also has its `folder` and its `name` (in hex), since saving it makes a new inode.
+    """
+
+    id: str
+    maker: int
+    inode: int
+    folder: int = 0
+    name: str = ""
+    user: int | None = None
+    group: int | None = None
+    digest: str = ""
+    password: str = ""  # a hash
+    may_change: bool = False
+    expires_ns: int = 0
+    message: str = ""
+
+    @property
+    def lists(self) -> list[str]:
+        """The keys of the lists that have it."""
+        keys = {"from": self.maker, "to": self.user, "group": self.group}
+        return [f"{kind}-{number}" for kind, number in keys.items() if number is not None]
+
+
+class Shares:
+    """All shares. Those that have ended are not returned."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env = env
+        self._shares = Documents(env, client, Share, "shares")
+        self._lists = Documents(env, client, tuple[str, ...], "share-lists")
+
+    def new_id(self) -> str:
+        return self._env.random.token(ID_BYTES).hex()
+
+    def as_link(self, share: Share) -> tuple[Share, str]:
+        """Return the share as a new link, and the link's token."""
+        token = self._env.random.token(TOKEN_BYTES).hex()
+        digest = digest_of(token)
+        return msgspec.structs.replace(share, id=digest[: 2 * ID_BYTES], digest=digest), token
+
+    async def add(self, share: Share) -> None:
+        for key in share.lists:
+            while await self._lists.change(key, lambda ids: (*ids, share.id)) is None:
+                if await self._lists.add(key, (share.id,)):
+                    break
+        await self._shares.add(share.id, share)
+
+    async def remove(self, share: Share) -> None:
+        await self._shares.remove(share.id)
+        for key in share.lists:
+            await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
+
+    async def find(self, id: str) -> Share | None:
+        share = await self._shares.read(id) if id.isalnum() else None
+        return None if share is None or self._has_ended(share) else share
+
+    async def of_link(self, token: str) -> Share | None:
+        digest = digest_of(token)
+        share = await self.find(digest[: 2 * ID_BYTES])
+        return share if share and hmac.compare_digest(share.digest, digest) else None
+
+    async def given(self, uid: int) -> list[Share]:
+        return await self._listed(f"from-{uid}")
+
+    async def received(self, account: Account) -> list[Share]:
+        """Return what others have lent to the person, or to one of his groups."""
+        groups = dict.fromkeys((account.gid, *account.groups))
+        keys = f"to-{account.uid}", *(f"group-{gid}" for gid in groups)
+        found = [share for key in keys for share in await self._listed(key)]
+        return [share for share in found if share.maker != account.uid]
+
+    async def tidy(self, uid: int) -> None:
+        """Remove those of the person's shares that have ended."""
+        for id in await self._lists.read(f"from-{uid}") or ():
+            share = await self._shares.read(id)
+            if share is not None and self._has_ended(share):
+                await self.remove(share)
+
+    async def _listed(self, key: str) -> list[Share]:
+        found = [await self.find(id) for id in await self._lists.read(key) or ()]
+        return [share for share in found if share is not None]
+
+    def _has_ended(self, share: Share) -> bool:
+        return 0 < share.expires_ns <= self._env.clock.wall_ns()

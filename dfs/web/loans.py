@@ -1,0 +1,70 @@
+"""Turns shares into rights (`dfs.files.rights`).
+
+A loan is used on behalf of its maker, as his account is now. So it never gives more than he has,
+and it rests while he is disabled. A token's limits hold for what is lent to its owner, too.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+
+from dfs.client import Client
+from dfs.errors import Failure, os_failure
+from dfs.files.acting import is_errno
+from dfs.files.names import Way, Ways
+from dfs.files.rights import Finder, Node, Right
+from dfs.people.accounts import Accounts
+from dfs.people.shares import Share, Shares
+from dfs.people.visitor import Visitor
+
+
+class Loans:
+    """The rights that shares give."""
+
+    def __init__(self, client: Client, ways: Ways, accounts: Accounts, shares: Shares) -> None:
+        self._client, self._ways, self._accounts, self._shares = client, ways, accounts, shares
+
+    async def rights_on(self, visitor: Visitor, way: Way) -> list[Right]:
+        """Return the rights that the visitor has borrowed on that way."""
+        depths = {step.attributes.inode: depth for depth, step in enumerate(way)}
+        limit = visitor.top or self._client.root_inode
+        rights: list[Right] = []
+        for share in await self._shares.received(visitor.account) if limit in depths else ():
+            is_near = share.inode in depths or share.folder in depths
+            right = await self._right(share) if is_near else None
+            if right is not None and right.top in depths:
+                top = max(right.top, limit, key=depths.__getitem__)
+                may_change = right.may_change and visitor.may_change
+                rights.append(right._replace(top=top, may_change=may_change))
+        return rights
+
+    async def open(self, share: Share) -> tuple[Finder, Node]:
+        """Return a finder with this loan alone, and what is lent. Raises ENOENT."""
+        right = await self._right(share)
+        if right is None:
+            raise os_failure(errno.ENOENT)
+
+        async def rights_on(way: Way) -> list[Right]:
+            return [right]
+
+        finder = Finder(self._client, self._ways, rights_on)
+        return finder, await finder.by_id(right.top)
+
+    async def top_of(self, share: Share) -> int:
+        """Return the inode that is lent now. A file is looked for by its name first."""
+        if not share.folder:
+            return share.inode
+        try:
+            found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
+                return share.inode
+            raise
+        return found.inode if stat.S_ISREG(found.mode) else share.inode
+
+    async def _right(self, share: Share) -> Right | None:
+        maker = await self._accounts.active(share.maker)
+        if maker is None or maker.role == "guest":
+            return None
+        return Right(await self.top_of(share), maker.credentials, share.may_change, share.id)
