@@ -21,6 +21,7 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
     Create,
+    Keep,
     MakeDirectory,
     MakeLink,
     Operation,
@@ -58,7 +59,8 @@ class Files:
     """The cluster's files as one user may use them. Errors are `Failure`, as for system calls.
 
     An instance serves one request, or the whole life of the gateway (`lasts`). In the second case
-    each step counts by itself. For several steps that belong together, use `anew`.
+    each step counts by itself. For several steps that belong together, use `anew`. `keep` says
+    for how long the trash has a file that `give_name` replaces.
     """
 
     def __init__(
@@ -69,14 +71,16 @@ class Files:
         umask: int = 0o022,
         *,
         lasts: bool = False,
+        keep: Keep = Keep.BY_AGE,
     ) -> None:
         self.env, self.client, self.caller, self._umask = env, client, caller, umask
+        self.keep = keep
         # If the session ends between steps, the first ones may be lost. None: any session will do.
         self._session = None if lasts else client.shared.sessions.current
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
-        return Files(self.env, self.client, self.caller, self._umask)
+        return Files(self.env, self.client, self.caller, self._umask, keep=self.keep)
 
     async def acting(self, directory: int, want: int) -> Credentials:
         """The user on whose behalf to act in a directory. Raises EACCES."""
@@ -232,7 +236,8 @@ class Files:
         """Rename a file, and return when that is committed. Raises ESTALE, EEXIST."""
         flags = int(RenameFlags.NOREPLACE if exclusive else RenameFlags.NONE)
         caller = await self.acting(new_directory, CHANGE)
-        await self.perform(Rename(directory, old, new_directory, new, flags, caller, expects))
+        how = flags, caller, expects, int(self.keep)
+        await self.perform(Rename(directory, old, new_directory, new, *how))
         await self.commit()
 
     async def show(self, directory: int, hidden: bytes, name: bytes) -> None:

@@ -34,6 +34,14 @@ class XattrFlags(enum.IntFlag):
     REPLACE = 2
 
 
+class Keep(enum.IntEnum):
+    """For how long the trash keeps a name that an operation loses (`master.state.trash`)."""
+
+    BY_AGE = 0
+    ALONE = 1  # for the full time; it does not come back when its directory does
+    WITH_DIRECTORY = 2  # for the full time; its directory is removed next
+
+
 class Create(Message, tag=20):
     """open(O_CREAT): create a regular file, or answer the existing one.
 
@@ -102,6 +110,7 @@ class Unlink(Message, tag=25):
     name: bytes
     caller: Credentials
     expects: tuple[int, int] | None = None
+    keep: int = 0  # a `Keep`
 
 
 class RemoveDirectory(Message, tag=26):
@@ -114,6 +123,7 @@ class RemoveDirectory(Message, tag=26):
     name: bytes
     caller: Credentials
     expects: tuple[int, int] | None = None
+    keep: int = 0  # a `Keep`
 
 
 class Rename(Message, tag=27):
@@ -131,6 +141,7 @@ class Rename(Message, tag=27):
     flags: int
     caller: Credentials
     expects: tuple[int, int] | None = None
+    keep: int = 0  # a `Keep`, for the file that is replaced
 
 
 class SetAttributes(Message, tag=28):

@@ -1,4 +1,4 @@
-"""The trash: what users ask the leader about lost names. Wire ids 260 to 269.
+"""The trash: what users ask the leader about lost names. Wire ids 260 to 269, and 335.
 
 `master.state.trash` explains what is kept, and for how long.
 """
@@ -74,6 +74,7 @@ class BringBack(Message, tag=263):
     replaces: bool = False
     inode: int = 0
     lost_ns: int = 0
+    keep: int = 0  # an `operations.Keep`, for the file that is replaced
 
 
 class BroughtBack(Message, tag=264):
@@ -81,6 +82,18 @@ class BroughtBack(Message, tag=264):
 
     names: int
     failed: int = 0
+
+
+class ShowLost(Message, tag=335):
+    """Let clients open a lost file by its inode for a moment. Answers Done.
+
+    It stays in the trash. Raises ENOENT, and EACCES unless the caller may read the file.
+    """
+
+    directory: int
+    name: bytes
+    id: int
+    caller: Credentials
 
 
 class EmptyTrash(Message, tag=265):

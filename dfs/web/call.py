@@ -13,6 +13,7 @@ from dfs.files.acting import Files
 from dfs.files.rights import Finder, Node
 from dfs.http.connection import Request, Response
 from dfs.messages.common import Credentials
+from dfs.messages.operations import Keep
 from dfs.people.visitor import Visitor
 from dfs.web.errors import WebError, invalid, not_found
 from dfs.web.parts import Parts
@@ -70,7 +71,7 @@ class Call:
 
     def files(self, caller: Credentials) -> Files:
         """Return the cluster's files on behalf of that user, for this request."""
-        return Files(self.parts.env, self.parts.client, caller)
+        return Files(self.parts.env, self.parts.client, caller, keep=Keep.ALONE)
 
     async def json(self, kind: type[T]) -> T:
         """Return the request's body, checked against its type."""

@@ -33,6 +33,7 @@ from dfs.messages.trash import (
     LostName,
     LostNames,
     SetKeep,
+    ShowLost,
 )
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
 from dfs.namespace.records import (
@@ -50,7 +51,7 @@ from master.clients.room import Room
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import trash
-from master.state.commands import ForgetLost, KeepLost, RestoreName
+from master.state.commands import ForgetLost, KeepLost, RestoreName, WakeKept
 from master.state.recovery import recovering
 from master.state.trash import Lost
 
@@ -79,6 +80,7 @@ class Trash:
     def handlers(self) -> Handlers:
         return {
             ListLost: self._list,
+            ShowLost: self._show,
             BringBack: self._bring_back,
             EmptyTrash: self._empty,
             SetKeep: self._set_keep,
@@ -101,6 +103,16 @@ class Trash:
                 return LostNames(tuple(names), False)
             names += filter(None, (self._told(name, id, record) for _, id, record in versions))
         return LostNames(tuple(names), True)
+
+    async def _show(self, request: Request) -> Done:
+        asked: ShowLost = request.message
+        lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
+        if lost is None:
+            raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
+        self._require(lost.inode, asked.caller, READ)
+        if trash.is_kept(self._tables, lost.inode):
+            await self._leases.propose(WakeKept(lost.inode))
+        return Done()
 
     def _told(self, name: bytes, id: int, lost: Lost) -> LostName | None:
         inode = self._inode(lost.inode)
@@ -127,8 +139,8 @@ class Trash:
         asked: BringBack = request.message
         lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
         if lost is not None:
-            place = asked.to_directory, asked.to_name, asked.caller
-            top = RestoreName(asked.directory, asked.name, asked.id, *place, asked.replaces)
+            place = asked.to_directory, asked.to_name, asked.caller, asked.replaces
+            top = RestoreName(asked.directory, asked.name, asked.id, *place, keep=asked.keep)
             [answer] = await self._restore([(lost, top)])
             if isinstance(answer, Refused):
                 raise Failure(Code(answer.code), answer.message, errno=answer.errno)
@@ -164,16 +176,17 @@ class Trash:
     ) -> AsyncIterator[list[Restoring]]:
         """Yield what a directory lost in the hour before it was lost itself, at `until_ns`.
 
-        Of each name that is the newest. The directory gets the time that it had before.
+        Of each name that is the newest, unless a person has removed it by itself. The directory
+        gets the time that it had before.
         """
         first_ns, directory_ns = TIME_MAX_NS, 0
         async for page in self._pages(directory):
             found: list[tuple[bytes, int, Lost]] = []
             for name, versions in page:
                 within = [v for v in versions if until_ns - HOUR_NS <= v[1].lost_ns <= until_ns]
-                found += [(name, *version) for version in within[-1:]]
+                found += [(name, *v) for v in within[-1:] if not v[1].is_alone]
                 for _, lost in within:
-                    if lost.lost_ns < first_ns:
+                    if lost.lost_ns < first_ns and not lost.is_alone:
                         first_ns, directory_ns = lost.lost_ns, lost.directory_ns
             about = caller, False, directory_ns
             yield [

@@ -307,6 +307,16 @@ class RestoreName(Message, tag=213):
     caller: Credentials
     replaces: bool = False
     directory_ns: int = 0
+    keep: int = 0
+
+
+class WakeKept(Message, tag=336):
+    """Make a kept inode an ordinary orphan, which clients can open. Answers Done.
+
+    The reaper keeps it again once nobody has it open.
+    """
+
+    inode: int
 
 
 class ForgetLost(Message, tag=214):
@@ -398,6 +408,7 @@ Command = (
     | RaiseLevel
     | CloseEnd
     | RestoreName
+    | WakeKept
     | ForgetLost
     | KeepLost
     | IndexNames

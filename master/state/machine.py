@@ -77,6 +77,7 @@ from master.state.commands import (
     SweepPast,
     TakeNumbers,
     TakeSnapshot,
+    WakeKept,
 )
 from master.state.transaction import Transaction
 from master.tables import Tables
@@ -96,7 +97,7 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
     caller: Credentials | None = getattr(operation, "caller", None)
     transaction.uid = 0 if caller is None else caller.uid
-    transaction.empties = 0
+    transaction.empties, transaction.keep = 0, getattr(operation, "keep", 0)
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode
     try:
@@ -124,6 +125,7 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
         return sessions.apply_operations(transaction, command, perform)
     finally:
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
+        transaction.keep = 0
 
 
 def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
@@ -158,6 +160,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     RaiseLevel: _raise_level,
     CloseEnd: open_ends.close_end,
     RestoreName: restoring.restore_name,
+    WakeKept: trash.wake_kept,
     ForgetLost: trash.forget_lost,
     KeepLost: trash.keep_lost,
     IndexNames: name_index.index_names,

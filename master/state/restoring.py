@@ -52,8 +52,9 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     quotas.check(transaction, rows)
     if command.directory_ns:
         directory.mtime_ns = command.directory_ns
-    transaction.uid = command.caller.uid
+    transaction.uid, transaction.keep = command.caller.uid, command.keep
     effects.carry_out(transaction, rows)
+    transaction.keep = 0
     trash.take_record(transaction, at)
     transaction.tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     return inode.attributes()

@@ -32,6 +32,7 @@ class Transaction:
         "counters",
         "empties",
         "is_answered",
+        "keep",
         "now_ns",
         "sender",
         "tables",
@@ -43,6 +44,7 @@ class Transaction:
         self.sender = 0  # the session whose operation is applied; 0: it is no operation
         self.is_answered = False  # whether the client has answered the operation by itself
         self.empties = 0  # the file that the operation cuts to 0 bytes, perhaps in several steps
+        self.keep = 0  # a `Keep`: for how long the trash has what the operation loses
         self.uid = 0  # the user on whose behalf the operation runs
         self._sessions: dict[int, Session | None] = {}
         self._changed_sessions: dict[int, Session] = {}

@@ -8,7 +8,8 @@ operations are applied. The rules of the namespace know nothing of it.
 that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
 removed name is not recorded at all if it would be kept for less than ten minutes. Replacing a file
 does not restart the count. `SetKeep` changes the 30 days for a directory and all below it. A
-directory stays as long as there are names that it has lost, since nothing else leads to them.
+directory stays as long as there are names that it has lost, since nothing else leads to them. What a
+person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
@@ -42,6 +43,7 @@ from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
+from dfs.messages.operations import Keep
 from dfs.messages.trash import How
 from dfs.namespace.records import (
     FORMAT,
@@ -57,7 +59,7 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS, Readable
-from master.state.commands import ForgetLost, KeepLost
+from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
@@ -74,7 +76,7 @@ VERSIONS_MAX = 256  # of one name; thinning leaves far fewer
 HIDDEN = b".dfs-s3"  # names that begin like this belong to gateways
 
 NAMES, BY_INODE, BY_TIME, KEEPS, COUNT = b"lost n", b"lost i", b"lost t", b"lost d", b"lost c"
-_LOST = struct.Struct(">BBQqqqIq")
+_LOST = struct.Struct(">BBQqqqIq?")
 _NUMBER = struct.Struct(">BQ")
 
 
@@ -88,6 +90,7 @@ class Lost(NamedTuple):
     ends_ns: int
     uid: int  # who has lost it
     directory_ns: int  # the directory's mtime before
+    is_alone: bool = False  # it does not come back when its directory does
 
     def encode(self) -> bytes:
         return _LOST.pack(FORMAT, *self)
@@ -295,12 +298,14 @@ def _record(
         since_ns = min(born_ns, earlier[-1][1].since_ns)  # the name has gone on with another file
     least_ns = LEAST_REMOVED_NS if how == How.REMOVED else LEAST_NS
     kept_ns = max(TIMES_AS_LONG * (now_ns - since_ns), _needed_until(tables, inode) - now_ns)
+    if transaction.keep:
+        kept_ns = DAYS_MAX * DAY_NS
     if kept_ns >= least_ns:
         kept_ns = min(kept_ns, days_of(tables, days_at) * DAY_NS)
     if kept_ns < least_ns:
         return False
-    uid = transaction.uid
-    lost = Lost(how, inode, now_ns, since_ns, now_ns + kept_ns, uid, directory_ns)
+    uid, is_alone = transaction.uid, transaction.keep == Keep.ALONE
+    lost = Lost(how, inode, now_ns, since_ns, now_ns + kept_ns, uid, directory_ns, is_alone)
     id = transaction.take_number()
     _put_record(tables, key(directory) + name + b"\0" + key(id), lost)
     for old, version in _too_many([*earlier, (id, lost)], now_ns):
@@ -354,10 +359,21 @@ def keep(transaction: Transaction, inode: int) -> None:
 def forget(transaction: Transaction, at: bytes) -> Lost | None:
     """Remove a record. If nothing else leads to its inode, the reaper frees it. Returns it."""
     lost, tables = take_record(transaction, at), transaction.tables
-    if lost and is_kept(tables, lost.inode) and not leads_to(tables, lost.inode):
-        tables.delete(ORPHANS, key(NUMBER_END + lost.inode))
-        transaction.add_orphan(lost.inode, Orphan(OrphanKind.INODE))
+    if lost and not leads_to(tables, lost.inode):
+        _hand_to_reaper(transaction, lost.inode)
     return lost
+
+
+def wake_kept(transaction: Transaction, command: WakeKept) -> Done:
+    """See `WakeKept`."""
+    _hand_to_reaper(transaction, command.inode)
+    return Done()
+
+
+def _hand_to_reaper(transaction: Transaction, inode: int) -> None:
+    if is_kept(transaction.tables, inode):
+        transaction.tables.delete(ORPHANS, key(NUMBER_END + inode))
+        transaction.add_orphan(inode, Orphan(OrphanKind.INODE))
 
 
 def find(tables: Tables, at: bytes) -> Lost | None:

@@ -1,0 +1,160 @@
+"""What a visitor may see of the trash and of snapshots: the earlier files of a name in a folder.
+
+He needs a right to read the folder, as it is now. A loan counts only if it allows changes: to show
+a folder is not to show what was removed from it. Contents are for those who may read the file.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+from dfs.client import Client, OpenFile, versions
+from dfs.client.tree import require
+from dfs.errors import Failure, os_failure
+from dfs.files.acting import HIDDEN, is_errno, stamp_of
+from dfs.files.rights import Node, Right
+from dfs.messages.common import Attributes
+from dfs.messages.snapshots import Snapshot
+from dfs.messages.trash import ListLost, LostName, LostNames, ShowLost
+from dfs.namespace.history import present_of
+from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.runtime import Env
+
+OPENINGS = 10  # attempts, because the leader may be putting the file away just then
+AGAIN_S = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class InTrash:
+    """A lost file. `holder` has the record: the folder, or the file that was emptied."""
+
+    name: bytes
+    holder: int
+    lost: LostName
+
+
+@dataclass(frozen=True, slots=True)
+class InSnapshot:
+    """A file as a snapshot has it."""
+
+    name: bytes
+    snapshot: Snapshot
+    attributes: Attributes
+
+
+Version = InTrash | InSnapshot
+
+
+def right_to_history(folder: Node) -> Right | None:
+    """Return a right that shows the folder's earlier files, or None."""
+    usable = (right for right in folder.rights if right.may_change or not right.loan)
+    return next((one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE)), None)
+
+
+class History:
+    """The earlier files of one folder. Raises ENOTDIR and EACCES when it is made."""
+
+    def __init__(self, env: Env, client: Client, folder: Node) -> None:
+        if not folder.is_folder:
+            raise os_failure(errno.ENOTDIR)
+        right = right_to_history(folder)
+        if right is None:
+            raise os_failure(errno.EACCES)
+        self._env, self._client, self._top = env, client, right.top
+        self.folder, self.caller = folder, right.caller
+
+    async def lost(self) -> AsyncIterator[InTrash]:
+        """Yield all that the folder has lost, by name."""
+        after, complete, folder = b"", False, self.folder.inode
+        while not complete:
+            asked = ListLost(folder, self.caller, None, after)
+            page: LostNames = await self._client.cluster_call(asked)
+            complete = page.complete
+            for lost in page.lost:
+                after = lost.name
+                yield InTrash(lost.name, folder, lost)
+
+    async def in_trash(self, name: bytes) -> list[InTrash]:
+        """Return the lost files of a name, and the contents that any of its files has lost."""
+        now = await self._entry(self.folder.inode, name)
+        found = await self._records(self.folder.inode, name, name)
+        files = [one.lost.inode for one in found if stat.S_ISREG(one.lost.mode)]
+        for file in dict.fromkeys(files if now is None else [*files, now.inode]):
+            found += await self._records(file, b"", name)
+        return found
+
+    async def in_snapshots(self, name: bytes) -> list[InSnapshot]:
+        """Return the name's files but the present one, each from its newest snapshot."""
+        now = await self._entry(self.folder.inode, name)
+        seen, found = {None if now is None else stamp_of(now)}, []
+        for snapshot in await versions.open_to(self._client, self.caller):
+            one = await self._in(snapshot, name)
+            state = one and (present_of(one.attributes.inode), one.attributes.data_version)
+            if one is not None and state not in seen:
+                seen.add(state)
+                found.append(one)
+        return found
+
+    async def find(self, name: bytes, number: int, *, in_snapshot: bool) -> Version:
+        """Return the version with that id in the trash, or in the snapshot with that number."""
+        found: Version | None = None
+        if in_snapshot:
+            for snapshot in await versions.open_to(self._client, self.caller):
+                if snapshot.number == number:
+                    found = await self._in(snapshot, name)
+        else:
+            found = next((one for one in await self.in_trash(name) if one.lost.id == number), None)
+        if found is None:
+            raise os_failure(errno.ENOENT)
+        return found
+
+    async def open(self, version: Version) -> OpenFile:
+        """Open a version for reading. Raises EISDIR, EOPNOTSUPP, EACCES, ENOENT."""
+        if isinstance(version, InSnapshot):
+            require(version.attributes, self.caller, READ, b"")
+            return await self._client.open_file(version.attributes.inode, self.caller, write=False)
+        if not stat.S_ISREG(version.lost.mode):
+            raise os_failure(errno.EISDIR if stat.S_ISDIR(version.lost.mode) else errno.EOPNOTSUPP)
+        asked = ShowLost(version.holder, version.lost.name, version.lost.id, self.caller)
+        for _ in range(OPENINGS):
+            await self._client.cluster_call(asked)
+            try:
+                return await self._client.open_file(version.lost.inode, self.caller, write=False)
+            except Failure as failure:
+                if not is_errno(failure, errno.ENOENT):
+                    raise
+            await self._env.clock.sleep(AGAIN_S)
+        raise os_failure(errno.EBUSY)
+
+    async def _records(self, holder: int, under: bytes, name: bytes) -> list[InTrash]:
+        try:
+            page: LostNames = await self._client.cluster_call(ListLost(holder, self.caller, under))
+        except Failure as failure:
+            if under or not is_errno(failure, errno.EACCES, errno.ENOENT):
+                raise
+            return []
+        return [InTrash(name, holder, lost) for lost in page.lost]
+
+    async def _in(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
+        """The regular file at the same path, if the same right reached it then."""
+        at, passed = await self._client.attributes(snapshot.root), []
+        for step in (*(step.name for step in self.folder.way[1:]), name):
+            passed.append(present_of(at.inode))
+            is_open = stat.S_ISDIR(at.mode) and may(at, self.caller, EXECUTE)
+            found = await self._entry(at.inode, step) if is_open else None
+            if found is None:
+                return None
+            at = found
+        is_reached = self._top in passed and stat.S_ISREG(at.mode)
+        return InSnapshot(name, snapshot, at) if is_reached else None
+
+    async def _entry(self, directory: int, name: bytes) -> Attributes | None:
+        try:
+            return None if name.startswith(HIDDEN) else await self._client.lookup(directory, name)
+        except Failure as failure:
+            if not is_errno(failure, errno.ENOENT, errno.ESTALE):
+                raise
+            return None

@@ -1,0 +1,135 @@
+"""Whole trees on behalf of one user: what is in them, and removing them.
+
+A tree is surveyed first, so a missing permission is found before anything has changed. It is then
+removed name by name, from the bottom up. The trash keeps all of it for the full time.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncIterator, Sequence
+from typing import NamedTuple
+
+import trio
+
+from dfs.client.tree import require
+from dfs.errors import Failure, os_failure
+from dfs.files.acting import CHANGE, HIDDEN, Files, is_errno, stamp_of
+from dfs.files.rights import Node
+from dfs.messages.common import Attributes
+from dfs.messages.operations import Keep, RemoveDirectory, Unlink
+from dfs.namespace import flags
+from dfs.namespace.permissions import EXECUTE, READ, sticky_forbids
+
+NAMES_MAX = 250_000  # in one tree; the trash has room for four of these
+PAGE = 1000
+
+
+class StoppedError(Exception):
+    """The person has asked for the work to end."""
+
+
+class Progress:
+    """How many names some work has found and finished, and whether it shall end."""
+
+    def __init__(self) -> None:
+        self.done = self.of = self.bytes = 0
+        self.is_stopped = False
+
+    async def check(self) -> None:
+        """Let other tasks run. Raises StoppedError."""
+        await trio.lowlevel.checkpoint()
+        if self.is_stopped:
+            raise StoppedError
+
+
+class Item(NamedTuple):
+    """One name of a tree."""
+
+    directory: int
+    name: bytes
+    attributes: Attributes
+
+    @property
+    def is_folder(self) -> bool:
+        return stat.S_ISDIR(self.attributes.mode)
+
+    @property
+    def is_hidden(self) -> bool:
+        return self.name.startswith(HIDDEN)
+
+
+def item_of(node: Node) -> Item:
+    """Return a file as the top of a tree. The root's directory is 0."""
+    directory = node.way[-2].attributes.inode if len(node.way) > 1 else 0
+    return Item(directory, node.name, node.attributes)
+
+
+async def entries(files: Files, folder: Attributes) -> AsyncIterator[Item]:
+    """Yield what is in a folder, hidden names included. Raises EACCES."""
+    require(folder, files.caller, READ | EXECUTE, b"")
+    after, ends = b"", False
+    while not ends:
+        page, ends = await files.client.entries_after(folder.inode, after, PAGE, b"")
+        for entry in page:
+            after = entry.name
+            yield Item(folder.inode, entry.name, entry.attributes)
+
+
+async def survey(files: Files, top: Item, progress: Progress) -> list[Item]:
+    """Return all names of a tree, each folder before what is in it. Raises EACCES and E2BIG."""
+    items = [top]
+    for item in items:  # it grows meanwhile
+        if item.is_folder and not item.is_hidden:
+            await progress.check()
+            async for entry in entries(files, item.attributes):
+                items.append(entry)
+                if len(items) > NAMES_MAX:
+                    raise os_failure(errno.E2BIG)
+    return items
+
+
+async def must_remove(files: Files, items: Sequence[Item]) -> None:
+    """Raise EACCES or EPERM unless the user may remove all names of a surveyed tree."""
+    folders = {item.attributes.inode: item.attributes for item in items if item.is_folder}
+    folders[items[0].directory] = await files.attributes(items[0].directory)
+    for item in items:
+        above = folders[item.directory]
+        require(above, files.caller, CHANGE, b"")
+        is_fixed = (above.flags | item.attributes.flags) & flags.FIXED
+        if is_fixed or sticky_forbids(above, item.attributes, files.caller):
+            raise os_failure(errno.EPERM)
+
+
+async def remove(
+    files: Files, items: Sequence[Item], progress: Progress, *, unchanged: bool = False
+) -> None:
+    """Remove a surveyed tree, and commit that. It is not stopped halfway.
+
+    `unchanged`: raise ESTALE at a file that has changed since the survey.
+    """
+    for item in reversed(items[1:]):
+        await trio.lowlevel.checkpoint()
+        try:
+            await _remove(files, item, Keep.WITH_DIRECTORY, unchanged=unchanged)
+        except Failure as failure:
+            if not is_errno(failure, errno.ENOENT):
+                raise
+        progress.done += 1
+    await _remove(files, items[0], Keep.ALONE, unchanged=unchanged)
+    await files.commit()
+
+
+async def _remove(files: Files, item: Item, keep: Keep, *, unchanged: bool) -> None:
+    name = item.directory, item.name, files.caller
+    if not item.is_folder:
+        expects = stamp_of(item.attributes) if unchanged else None
+        await files.perform(Unlink(*name, expects, int(keep)))
+        return
+    try:
+        await files.perform(RemoveDirectory(*name, None, int(keep)))
+    except Failure as failure:
+        if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the survey
+            raise os_failure(errno.ESTALE) from None
+        raise
