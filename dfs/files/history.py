@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 
 from dfs.client import Client, OpenFile, versions
@@ -66,7 +66,7 @@ class History:
         self._env, self._client, self._top = env, client, right.top
         self.folder, self.caller = folder, right.caller
 
-    async def lost(self) -> AsyncIterator[InTrash]:
+    async def lost(self) -> AsyncGenerator[InTrash, None]:
         """Yield all that the folder has lost, by name."""
         after, complete, folder = b"", False, self.folder.inode
         while not complete:

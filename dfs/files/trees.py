@@ -102,6 +102,19 @@ async def must_remove(files: Files, items: Sequence[Item]) -> None:
             raise os_failure(errno.EPERM)
 
 
+async def must_be_unchanged(files: Files, items: Sequence[Item]) -> None:
+    """Raise ESTALE unless a tree has the same names and bytes as when it was surveyed."""
+    top = items[0]
+    now = await files.child(top.directory, top.name)
+    again = [] if now is None else await survey(files, top._replace(attributes=now), Progress())
+    if list(map(_state, again)) != list(map(_state, items)):
+        raise os_failure(errno.ESTALE)
+
+
+def _state(item: Item) -> tuple[object, ...]:
+    return item.directory, item.name, stamp_of(item.attributes)
+
+
 async def remove(
     files: Files, items: Sequence[Item], progress: Progress, *, unchanged: bool = False
 ) -> None:

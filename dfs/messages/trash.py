@@ -1,4 +1,4 @@
-"""The trash: what users ask the leader about lost names. Wire ids 260 to 269, and 335.
+"""The trash: what users ask the leader about lost names. Wire ids 260 to 269, 335, 337 and 338.
 
 `master.state.trash` explains what is kept, and for how long.
 """
@@ -53,6 +53,23 @@ class LostNames(Message, tag=262):
 
     lost: tuple[LostName, ...]
     complete: bool
+
+
+class FindLosses(Message, tag=337):
+    """Which directories at or below `top` have lost names? Answers `Losses`.
+
+    Removed directories are left out. It checks no permissions, and so tells only numbers.
+    """
+
+    top: int
+    after: int = 0
+
+
+class Losses(Message, tag=338):
+    """Some of these directories. `after` goes into the next request; 0: these are the last ones."""
+
+    directories: tuple[int, ...]
+    after: int
 
 
 class BringBack(Message, tag=263):

@@ -25,6 +25,8 @@ _OF_ERRNO = {
     errno.EINVAL: (400, "invalid", "That name or place is not possible.", "Choose another one."),
     errno.ENAMETOOLONG: (400, "invalid", "The name is too long.", "Use 255 bytes at most."),
     errno.EFBIG: (413, "too_large", "No file can be that long.", "Make it shorter."),
+    errno.E2BIG: (413, "too_large", "The folder has too many files.", "Take a part of it."),
+    errno.EOPNOTSUPP: (409, "special", "That is no ordinary file.", "Use the command line."),
     errno.EDQUOT: (
         507,
         "quota",

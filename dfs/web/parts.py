@@ -12,6 +12,7 @@ from dfs.people.shares import Shares
 from dfs.people.tokens import Tokens
 from dfs.people.visitor import Visitor
 from dfs.runtime import Env
+from dfs.web.jobs import Jobs
 from dfs.web.loans import Loans
 from dfs.web.news import Feed
 
@@ -35,6 +36,7 @@ class Parts:
         # -- uploads
 
         # -- jobs and news
+        self.jobs = Jobs(env, client)
 
     def finder(self, visitor: Visitor) -> Finder:
         """Return what finds files for the visitor."""

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import files, sync
+from dfs.web.api import files, jobs, trash, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
@@ -21,6 +21,8 @@ ROUTES: tuple[Route, ...] = (
     # -- shares and links
     *sync.ROUTES,
     # -- jobs, trash, search, news
+    *jobs.ROUTES,
+    *trash.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )

@@ -21,15 +21,18 @@ from typing import Any
 import trio
 
 from dfs.errors import Code, Failure, os_failure
+from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials, Done, Refused
 from dfs.messages.trash import (
     BringBack,
     BroughtBack,
     EmptyTrash,
+    FindLosses,
     GetKeep,
     How,
     Kept,
     ListLost,
+    Losses,
     LostName,
     LostNames,
     SetKeep,
@@ -80,6 +83,7 @@ class Trash:
     def handlers(self) -> Handlers:
         return {
             ListLost: self._list,
+            FindLosses: self._find_losses,
             ShowLost: self._show,
             BringBack: self._bring_back,
             EmptyTrash: self._empty,
@@ -103,6 +107,29 @@ class Trash:
                 return LostNames(tuple(names), False)
             names += filter(None, (self._told(name, id, record) for _, id, record in versions))
         return LostNames(tuple(names), True)
+
+    def _find_losses(self, request: Request) -> Losses:
+        asked: FindLosses = request.message
+        at, found, known = asked.after, [], {ROOT_INODE: False, asked.top: True}
+        for _ in range(PAGE):
+            at = trash.next_holder(self._tables, at) if 0 <= at < NUMBER_END else 0
+            if not at:
+                break
+            if self._is_below(at, known):
+                found.append(at)
+        return Losses(tuple(found), at)
+
+    def _is_below(self, number: int, known: dict[int, bool]) -> bool:
+        """Climb to a directory for which the answer is known, and note it for those on the way."""
+        way = list[int]()
+        while number not in known:
+            inode = self._inode(number)
+            if inode is None or not (inode.nlink and inode.parent) or len(way) > PATH_MAX_BYTES:
+                return False
+            way.append(number)
+            number = inode.parent
+        known.update(dict.fromkeys(way, known[number]))
+        return known[number]
 
     async def _show(self, request: Request) -> Done:
         asked: ShowLost = request.message

@@ -132,6 +132,12 @@ def page(tables: Tables, directory: int, after: bytes, limit: int) -> Page:
     return [(name, [(id, lost) for _, id, lost in versions]) for name, versions in some]
 
 
+def next_holder(tables: Tables, after: int) -> int:
+    """Return the next directory or file by number that has lost something; 0 if there is none."""
+    found = next(iter(tables.scan(SETTINGS, NAMES + key(after + 1), NAMES + b"\xff" * 8)), None)
+    return 0 if found is None else key_number(found[0], len(NAMES))
+
+
 def leads_to(tables: Tables, inode: int) -> bool:
     """Whether a lost name leads to the inode."""
     return next(_records_of(tables, inode), None) is not None

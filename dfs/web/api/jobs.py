@@ -1,0 +1,92 @@
+"""Jobs: work on many files that goes on after its request. The client chooses the job's UUID."""
+
+from __future__ import annotations
+
+import errno
+import re
+
+from msgspec.structs import replace
+
+from dfs.errors import os_failure
+from dfs.files.acting import CHANGE
+from dfs.web.call import API, Call, Route
+from dfs.web.errors import RETRY, WebError, invalid
+from dfs.web.jobs import Job, Order, Record
+from dfs.web.running import Run
+
+RUNNING_MAX, OF_ONE_MAX = 32, 8  # jobs that one gateway does at a time; for one user
+WAIT_S = 1.0  # a short job has ended when it is answered
+READING = "zip", "size"
+
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+async def begin(call: Call) -> Job:
+    """The same order under the same UUID is done once, however often it is sent."""
+    name, order = _name(call), await call.json(Order)
+    jobs, uid = call.parts.jobs, call.visitor.account.uid
+    if await jobs.of(uid).read(name) is None:
+        await _check(call, order)
+        await jobs.make_room(uid)
+        run = Run(call, name, order)
+        if await jobs.of(uid).add(name, run.record()):
+            run.start()
+            await call.parts.env.clock.wait(run.ended, WAIT_S)
+    record = await _record(call)
+    if record.order != order:
+        raise WebError(409, "exists", "Another job has that UUID.", "Choose a new one.")
+    return jobs.shown(record)
+
+
+async def look(call: Call) -> Job:
+    return call.parts.jobs.shown(await _record(call))
+
+
+async def stop(call: Call) -> Job:
+    record, records = await _record(call), call.parts.jobs.of(call.visitor.account.uid)
+    _must_be_allowed(call, record.order)
+    if record.job.state == "running":
+        await records.change(_name(call), lambda old: replace(old, shall_stop=True))
+    return await look(call)
+
+
+def _name(call: Call) -> str:
+    name = call.segments["uuid"].lower()
+    if not _UUID.fullmatch(name):
+        raise invalid("That is no UUID.", "Name the job by a random UUID.")
+    return name
+
+
+async def _record(call: Call) -> Record:
+    """A token that is limited to a folder sees only jobs with the same limit."""
+    record = await call.parts.jobs.of(call.visitor.account.uid).read(_name(call))
+    if record is None or call.visitor.top not in (0, record.top):
+        raise WebError(404, "not_found", "There is no such job.", "Old jobs are forgotten.")
+    return record
+
+
+def _must_be_allowed(call: Call, order: Order) -> None:
+    if order.do not in READING and not call.visitor.may_change:
+        raise os_failure(errno.EACCES)
+
+
+async def _check(call: Call, order: Order) -> None:
+    _must_be_allowed(call, order)
+    if order.do in ("copy", "move") and order.to is None:
+        raise invalid(f"The job {order.do} needs a folder.", "Name it in `to`.")
+    if order.do in ("copy", "move", "restore") and order.to is not None:
+        to = await call.node(order.to)
+        if not to.is_folder:
+            raise os_failure(errno.ENOTDIR)
+        to.caller_for(CHANGE)
+    running = call.parts.jobs.running
+    if len(running) >= RUNNING_MAX or running.count(call.visitor.account.uid) >= OF_ONE_MAX:
+        text = "Too many jobs are running."
+        raise WebError(429, "too_many", text, "Wait until one has ended.", headers=RETRY)
+
+
+ROUTES = (
+    Route("PUT", API + "/jobs/{uuid}", begin, "Begin a job", Job, Order),
+    Route("GET", API + "/jobs/{uuid}", look, "The progress and the results of a job", Job),
+    Route("DELETE", API + "/jobs/{uuid}", stop, "Ask a job to stop", Job),
+)

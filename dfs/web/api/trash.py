@@ -1,0 +1,159 @@
+"""Deleting, the trash, and the earlier versions of a file."""
+
+from __future__ import annotations
+
+import errno
+import heapq
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Literal
+
+from msgspec import Struct
+
+from dfs.errors import Failure
+from dfs.files.acting import is_errno
+from dfs.files.history import InTrash, right_to_history
+from dfs.files.rights import Node
+from dfs.messages.trash import FindLosses, How, Losses
+from dfs.web import kept
+from dfs.web.api import files
+from dfs.web.api.shapes import File
+from dfs.web.call import API, Call, Route, bytes_of
+from dfs.web.errors import not_found
+from dfs.web.kept import Kept
+from dfs.web.work import Work
+
+LISTED, LISTED_MAX = 1000, 5000
+LOOKED_AT_MAX = 100_000  # lost names, for one listing
+LOOK_S = 10.0
+
+
+class Deleted(Struct):
+    """`kept_id` is null if the folder keeps nothing, or the visitor may not see its trash."""
+
+    kept_id: str | None
+
+
+class Trash(Struct):
+    """What was deleted, the newest first. Unless it is `complete`, ask for a smaller folder."""
+
+    kept: list[Kept]
+    complete: bool
+
+
+class Versions(Struct):
+    """The earlier files of a name, the newest first."""
+
+    versions: list[Kept]
+
+
+class Restore(Struct):
+    """By default a version replaces the present file, and a deleted file needs a free name."""
+
+    to: str | None = None
+    on_conflict: Literal["fail", "keep_both", "replace"] | None = None
+
+
+async def delete(call: Call) -> Deleted:
+    return await _delete(call, await call.node())
+
+
+async def delete_at_path(call: Call) -> Deleted:
+    return await _delete(call, await call.finder.by_path(bytes_of(call.segments["path"])))
+
+
+async def _delete(call: Call, node: Node) -> Deleted:
+    is_conditional = "if-match" in call.request.headers
+    return Deleted((await Work(call).delete(node, unchanged=is_conditional)).kept_id)
+
+
+async def trash(call: Call) -> Trash:
+    limit, top = call.number("limit", LISTED, LISTED_MAX), await _top(call)
+    if top is None:
+        return Trash([], True)
+    found, complete = list[tuple[Node, InTrash]](), False
+    with call.parts.env.clock.move_on_after(LOOK_S):
+        complete = await _collect(call, top, found)
+    newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
+    told = [await kept.described(call, *one) for one in newest]
+    return Trash(told, complete and len(found) <= limit)
+
+
+async def _top(call: Call) -> Node | None:
+    visitor, under = call.visitor, call.request.query.get("under")
+    if under is not None:
+        return kept.history_of(call, await call.node(under)).folder
+    if visitor.account.role == "guest":
+        return None
+    if visitor.top:
+        return await call.finder.by_id(visitor.top)
+    return await call.finder.by_path(bytes_of(visitor.account.home))
+
+
+async def _collect(call: Call, top: Node, found: list[tuple[Node, InTrash]]) -> bool:
+    """Add the names that were removed below a folder. Returns whether these are all."""
+    async with aclosing(_folders(call, top)) as folders:
+        async for folder in folders:
+            async with aclosing(kept.history_of(call, folder).lost()) as names:
+                async for one in names:
+                    if len(found) >= LOOKED_AT_MAX:
+                        return False
+                    if one.lost.how == How.REMOVED:
+                        found.append((folder, one))
+    return True
+
+
+async def _folders(call: Call, top: Node) -> AsyncGenerator[Node, None]:
+    """Yield the folders that have lost names, as far as the visitor may see these."""
+    asked: FindLosses | None = FindLosses(top.inode)
+    while asked is not None:
+        page: Losses = await call.parts.client.cluster_call(asked)
+        asked = FindLosses(top.inode, page.after) if page.after else None
+        for inode in page.directories:
+            try:
+                folder = await call.finder.by_id(inode)
+            except Failure as failure:
+                if is_errno(failure, errno.ENOENT):
+                    continue
+                raise
+            if right_to_history(folder) is not None:
+                yield folder
+
+
+async def versions(call: Call) -> Versions:
+    node = await call.node()
+    folder = node.parent
+    if folder is None or node.is_folder or right_to_history(folder) is None:
+        return Versions([])
+    history = kept.history_of(call, folder)
+    lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
+    told = [await kept.described(call, folder, one) for one in (*lost, *frozen)]
+    earlier = [one for one in told if one.kind == "file"]
+    return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
+
+
+async def restore(call: Call) -> File:
+    id, has_body = call.segments["kept_id"], call.request.body.length_bytes != 0
+    asked = await call.json(Restore) if has_body else Restore()
+    history, version = await kept.find(call, id)
+    to = None if asked.to is None else await call.node(asked.to)
+    is_deleted = isinstance(version, InTrash) and version.lost.how == How.REMOVED
+    on_conflict = asked.on_conflict or ("fail" if is_deleted or to else "replace")
+    result = await Work(call, on_conflict).restore(id, history, version, to)
+    if result is None or result.new_file_id is None:
+        raise not_found()
+    return await files.described(call, await call.node(result.new_file_id))
+
+
+_FILE, _KEPT, _WHERE = (
+    API + "/files/{file_id}",
+    API + "/kept/{kept_id}",
+    {"under": str, "limit": int},
+)
+ROUTES = (
+    Route("DELETE", _FILE, delete, "Put a file or a folder into the trash", Deleted),
+    Route("DELETE", API + "/content/{path*}", delete_at_path, "Delete by path", Deleted),
+    Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
+    Route("GET", f"{_FILE}/versions", versions, "The earlier versions of a file", Versions),
+    Route("POST", f"{_KEPT}/restore", restore, "Bring an earlier file back", File, Restore),
+)
