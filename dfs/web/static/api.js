@@ -1,0 +1,85 @@
+// The calls of the REST interface, and the shapes of their answers.
+
+/** @typedef {{file_id: string, parent_folder_id: string|null, file_name: string, path: string, kind: string,
+ *   size: number, modified_at: string, owner: string, may: string[], etag: string, type: string}} Entry */
+/** @typedef {{kept_id: string, file_name: string, path: string, kind: string, size: number, when: string,
+ *   by: string, how: string}} Kept */
+
+export const API = "/api/v1";
+const PAGE = 5000;
+
+/** Who is logged in, and how many batches of uploads leaving the page would end. */
+export const session = { me: /** @type {any} */ (null), uploads: 0 };
+
+/** A refused request. Status 0 stands for a lost network. */
+export class Refusal extends Error {
+  /** @param {number} status @param {{code?: string, message?: string, help?: string}|null} [told] */
+  constructor(status, told) {
+    const plain = status ? `The server answered with status ${status}.` : "The server cannot be reached. Check the network.";
+    super(told?.message ? `${told.message} ${told.help ?? ""}` : plain);
+    this.status = status;
+    this.code = told?.code;
+    this.isPassing = [0, 401, 408, 429, 502, 503, 504].includes(status);
+  }
+}
+
+/** @param {string} method @param {string} path @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export async function call(method, path, body, signal) {
+  const headers = body && { "Content-Type": "application/json" };
+  const lost = () => Promise.reject(signal?.aborted ? signal.reason : new Refusal(0));
+  const response = await fetch(API + path, { method, headers, body: JSON.stringify(body), signal }).catch(lost);
+  const text = await response.text().catch(lost);
+  signal?.throwIfAborted();
+  if (response.status === 401 && !session.uploads) location.assign("/login");
+  if (!response.ok) throw new Refusal(response.status, parsed(text));
+  return parsed(text);
+}
+
+/** @param {string} text */
+export function parsed(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null; // no body, or a proxy's page
+  }
+}
+
+/** @type {(path: string, signal?: AbortSignal) => Promise<any>} */
+export const get = (path, signal) => call("GET", path, undefined, signal);
+
+/** @type {(values: Record<string, any>) => string} */
+export const query = (values) =>
+  Object.entries(values).filter(([, value]) => value).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+
+/** @type {(ms: number) => Promise<void>} */
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Yield a folder's entries page by page.
+ * @param {string} id @param {AbortSignal} [signal] @returns {AsyncGenerator<Entry[]>} */
+export async function* children(id, signal) {
+  for (let after = ""; after !== null; ) {
+    const page = await get(`/files/${id}/children?limit=${after ? PAGE : PAGE / 10}${after && `&after=${after}`}`, signal);
+    yield page.files;
+    after = page.next ?? null;
+  }
+}
+
+/** @param {string} id @returns {Promise<Entry[]>} */
+export async function subfolders(id) {
+  const found = [];
+  for await (const page of children(id)) found.push(...page.filter((file) => file.kind === "folder"));
+  return found;
+}
+
+/** Return the folders from the highest one down to this one.
+ * @param {string} id @param {AbortSignal} [signal] @returns {Promise<Entry[]>} */
+export async function trail(id, signal) {
+  const [{ folders }, folder] = await Promise.all([get(`/files/${id}/ancestors`, signal), get(`/files/${id}`, signal)]);
+  return [...folders, folder];
+}
+
+/** Return the id of the folder in which the user begins. @returns {Promise<string>} */
+export const homeId = async () => session.me.home_folder_id ?? (await get("/files?path=/")).file_id;
+
+/** @type {(folder: Entry) => string} */
+export const folderName = (folder) => (folder.file_id === session.me.home_folder_id ? "My files" : folder.file_name || "All files");

@@ -1,0 +1,138 @@
+// Elements, dialogs, notes and the wording of sizes and times. Text only ever becomes text nodes.
+
+/** @type {(id: string) => any} */
+export const byId = (id) => document.getElementById(id);
+
+/** Return an element. `on…` attributes are listeners, and the user is told of their errors.
+ * @param {string} tag @param {Record<string, any>} attributes @param {...any} children @returns {any} */
+export function h(tag, attributes = {}, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (name.startsWith("on")) element.addEventListener(name.slice(2), telling(value));
+    else if (value !== false && value != null) element.setAttribute(name, value === true ? "" : value);
+  }
+  return fill(element, ...children);
+}
+
+/** Replace the children. Empty ones are left out. @param {Element} element @param {...any} children */
+export function fill(element, ...children) {
+  element.replaceChildren();
+  for (const child of children.flat()) if (child) element.append(child);
+  return element;
+}
+
+/** @type {(text: string, onclick: Function, more?: object) => HTMLButtonElement} */
+export const button = (text, onclick, more = {}) => h("button", { type: "button", onclick, ...more }, text);
+
+/** @type {(act: Function) => (...values: any[]) => Promise<void>} */
+export const telling = (act) => async (...values) => {
+  try {
+    await act(...values);
+  } catch (error) {
+    tell(error);
+  }
+};
+
+/** Show an error: in the open dialog, which hides the notes, or else as a note. @param {any} error */
+export function tell(error) {
+  if (error.name === "AbortError") return;
+  const place = [...document.querySelectorAll("dialog[open] > .error")].at(-1);
+  if (place) place.textContent = error.message;
+  else new Note().end(h("span", { class: "error", role: "alert" }, error.message));
+}
+
+const NOTES_KEPT = 3;
+const NOTE_MS = 15000;
+
+/** A message in the corner. */
+export class Note {
+  element = byId("notes").appendChild(h("div", { class: "note" }));
+
+  /** @param {...any} parts */
+  show(...parts) {
+    fill(this.element, ...parts);
+    return this;
+  }
+
+  /** Show the last words, which go away unless the user is at them. @param {...any} parts */
+  end(...parts) {
+    this.keep(...parts).element.classList.add("ended");
+    for (const old of [...byId("notes").querySelectorAll(".ended")].slice(0, -NOTES_KEPT)) old.remove();
+    const fade = () => (this.element.matches(":hover, :focus-within") ? setTimeout(fade, NOTE_MS) : this.close());
+    setTimeout(fade, NOTE_MS);
+  }
+
+  /** Show words that stay until they are dismissed. @param {...any} parts */
+  keep(...parts) {
+    return this.show(...parts, button("×", () => this.close(), { "aria-label": "Dismiss", class: "plain" }));
+  }
+
+  close() {
+    this.element.remove();
+  }
+}
+
+/** Open a modal dialog. @param {string} title @param {...any} parts @returns {HTMLDialogElement} */
+export function dialog(title, ...parts) {
+  const box = h("dialog", { "aria-label": title }, h("h2", {}, title), ...parts, h("p", { class: "error", role: "alert" }));
+  box.addEventListener("close", () => {
+    box.remove();
+    if (document.activeElement === document.body) byId("list").focus();
+  });
+  document.body.append(box);
+  box.showModal();
+  return box;
+}
+
+/** @type {(...buttons: any[]) => HTMLElement} */
+export const footer = (...buttons) => h("div", { class: "line footer" }, ...buttons);
+
+/** @type {(text?: string) => HTMLButtonElement} */
+export const closer = (text = "Cancel") => button(text, (/** @type {any} */ event) => event.target.closest("dialog").close());
+
+/** Ask for a name. The dialog stays until `use` has succeeded.
+ * @param {string} title @param {string} verb @param {string} value @param {(name: string) => Promise<void>} use */
+export function askName(title, verb, value, use) {
+  const input = h("input", { value, required: true, autocomplete: "off" });
+  const onsubmit = async (/** @type {Event} */ event) => {
+    event.preventDefault();
+    await use(input.value);
+    box.close();
+  };
+  const buttons = footer(closer(), h("button", { class: "primary" }, verb));
+  const box = dialog(title, h("form", { onsubmit }, h("label", {}, "Name", input), buttons));
+  input.setSelectionRange(0, value.lastIndexOf(".") > 0 ? value.lastIndexOf(".") : value.length);
+}
+
+/** Ask what to do with names that exist. Escape means to skip.
+ * @param {string} name @returns {Promise<string>} */
+export function askConflict(name) {
+  const choices = Object.entries({ skip: "Skip", keep_both: "Keep both", replace: "Replace" });
+  const text = h("p", {}, `“${name}” exists already. Your answer counts for all such files.`);
+  const box = dialog("Exists already", text, footer(choices.map(([how, word]) => button(word, () => box.close(how)))));
+  return new Promise((resolve) => box.addEventListener("close", () => resolve(box.returnValue || "skip")));
+}
+
+/** Return a note's list of what has failed. @param {string[]} lines */
+export function failures(lines) {
+  const items = lines.slice(0, 100).map((line) => h("li", {}, line));
+  return h("details", { class: "error", open: lines.length < 4 }, h("summary", {}, `${lines.length} failed`), h("ul", {}, items));
+}
+
+/** @param {number} bytes */
+export function sizeText(bytes) {
+  const power = Math.min(5, Math.floor(Math.log10(Math.max(bytes, 1)) / 3));
+  const value = bytes / 1000 ** power;
+  return `${value.toFixed(power && value < 10 ? 1 : 0)} ${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
+}
+
+const TIMES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+
+/** @type {(time?: string|null) => string} */
+export const timeText = (time) => (time ? TIMES.format(new Date(time)) : "");
+
+/** @type {(count: number, noun?: string) => string} */
+export const counted = (count, noun = "item") => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
+
+/** Let the browser save what is at an address. @param {string} href */
+export const save = (href) => h("a", { href, download: true }).click();

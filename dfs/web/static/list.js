@@ -1,0 +1,282 @@
+// The one list: its rows, their order, the filter, the selection and the line of actions.
+// Only the visible rows are in the document.
+
+import { button, byId, counted, fill, h, sizeText, telling, timeText } from "./dom.js";
+
+/** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
+ *   item: any, order?: string}} Row */
+/** @typedef {{label: string, run: () => any, key?: string, primary?: boolean}} Action */
+/** @typedef {{columns: string[], empty: string, sort?: string, open: (item: any) => any,
+ *   actions: (items: any[]) => Action[], reload?: () => any}} View */
+
+const ROW_PX = 44; // as in files.css
+const SPARE_ROWS = 8;
+const FIELDS = ["order", "detail", "when", "size"];
+
+/** Return what sorts names as people do: without case and accents, and 2 before 10. @param {string} name */
+const orderOf = (name) => name.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase().replace(/\d+/g, (digits) => digits.padStart(16, "0"));
+/** @type {(name: string) => string} */
+const folded = (name) => name.normalize().toLowerCase();
+/** @type {(a: any, b: any) => number} */
+const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
+
+class List {
+  /** @type {View} */ view = { columns: [], empty: "", open() {}, actions: () => [] };
+  /** @type {Map<string, Row>} */ rows = new Map();
+  /** @type {Row[]} */ shown = [];
+  /** @type {Set<string>} */ chosen = new Set();
+  /** @type {Map<Row, HTMLElement>} */ #drawn = new Map();
+  #grid = byId("list");
+  #head = h("div", { role: "row", class: "row head", "aria-rowindex": 1 });
+  #body = h("div", { role: "rowgroup", class: "rows" });
+  #sort = { field: "order", sign: 1 };
+  #at = 0; // the row that the keys act on
+  #anchor = 0; // where a range begins
+  #isHeld = false;
+  #isLoading = true;
+  #remark = "";
+  #labels = "";
+
+  constructor() {
+    this.#grid.append(this.#head, this.#body);
+    this.#grid.addEventListener("scroll", () => this.#draw());
+    this.#grid.addEventListener("keydown", telling((/** @type {KeyboardEvent} */ event) => this.#key(event)));
+    this.#body.addEventListener("pointerleave", () => this.#isHeld && this.arrange());
+    byId("filter").addEventListener("input", () => this.#rearrange());
+    new ResizeObserver(() => this.#draw()).observe(this.#grid);
+  }
+
+  /** Begin another view, without rows. @param {View} view */
+  begin(view) {
+    this.view = view;
+    this.rows = new Map();
+    this.chosen.clear();
+    this.#isLoading = true;
+    this.#remark = byId("filter").value = "";
+    this.#sort = view.sort ? { field: view.sort, sign: -1 } : { field: "order", sign: 1 };
+    this.#drawHead();
+    this.#rearrange();
+  }
+
+  /** @param {Row[]} rows */
+  put(rows) {
+    for (const row of rows) this.rows.set(row.key, row);
+  }
+
+  /** Show these rows and no others. @param {Row[]} rows */
+  set(rows, remark = "") {
+    this.rows = new Map();
+    this.#isLoading = false;
+    this.#remark = remark;
+    this.put(rows);
+    this.arrange();
+  }
+
+  /** Filter and sort the rows. A list that is scrolled keeps its first visible row. */
+  arrange() {
+    const first = Math.floor(this.#grid.scrollTop / ROW_PX);
+    const [top, current] = [this.shown[first]?.key, this.shown[this.#at]?.key];
+    this.shown = this.#sorted(this.#filtered());
+    this.#isHeld = false;
+    if (this.#at) this.#at = this.#index(current, Math.max(0, Math.min(this.#at, this.shown.length - 1)));
+    this.#changed(first ? (this.#index(top, first) - first) * ROW_PX : 0);
+  }
+
+  /** Show what others changed. Under the pointer all rows keep their places, and new ones come last. */
+  arrangeGently() {
+    if (!matchMedia("(hover: hover)").matches || !this.#body.matches(":hover")) return this.arrange();
+    const placed = new Set(this.shown.map((row) => row.key));
+    const added = this.#filtered().filter((row) => !placed.has(row.key));
+    this.shown = this.shown.map((row) => this.rows.get(row.key) ?? row).concat(added);
+    this.#isHeld = true;
+    this.#changed(0);
+  }
+
+  /** Select one row, and scroll to it. @param {string} key */
+  reveal(key) {
+    const index = this.#index(key, -1);
+    if (index >= 0) this.#choose(index, {});
+  }
+
+  /** @type {(key: string|undefined, otherwise: number) => number} */
+  #index(key, otherwise) {
+    const index = this.shown.findIndex((row) => row.key === key);
+    return index < 0 ? otherwise : index;
+  }
+
+  #rearrange() {
+    this.#at = this.#anchor = this.#grid.scrollTop = 0;
+    this.arrange();
+  }
+
+  #filtered() {
+    const [text, rows] = [folded(byId("filter").value), [...this.rows.values()]];
+    return text ? rows.filter((row) => folded(row.name).includes(text)) : rows;
+  }
+
+  /** @param {any[]} rows */
+  #sorted(rows) {
+    const { field, sign } = this.#sort;
+    for (const row of rows) row.order ??= orderOf(row.name);
+    const foldersFirst = (/** @type {Row} */ a, /** @type {Row} */ b) => +(b.kind === "folder") - +(a.kind === "folder");
+    return rows.sort((a, b) => (!this.view.sort && foldersFirst(a, b)) || sign * compare(a[field], b[field]) || compare(a.order, b.order));
+  }
+
+  /** No action may reach a row that is hidden or gone. @param {number} scrollPx */
+  #changed(scrollPx) {
+    if (this.chosen.size) this.chosen = new Set(this.#present().filter((key) => this.chosen.has(key)));
+    const top = this.#grid.scrollTop;
+    this.#body.style.height = `${this.shown.length * ROW_PX}px`;
+    if (scrollPx) this.#grid.scrollTop = top + scrollPx;
+    this.#grid.setAttribute("aria-rowcount", this.shown.length + 1);
+    this.#grid.setAttribute("aria-busy", this.#isLoading);
+    byId("empty").hidden = this.#isLoading || this.shown.length > 0;
+    byId("empty").textContent = this.rows.size ? "No name fits the filter." : this.view.empty;
+    this.#selected();
+  }
+
+  #present() {
+    return this.shown.map((row) => row.key).filter((key) => this.rows.has(key));
+  }
+
+  #selected() {
+    const [all, chosen] = [this.#head.querySelector("input"), this.chosen.size];
+    if (all) Object.assign(all, { checked: chosen > 0, indeterminate: chosen > 0 && chosen < this.shown.length });
+    const parts = [counted(this.shown.length), chosen && `${chosen.toLocaleString()} selected`, this.#isLoading && "loading…", this.#remark];
+    byId("count").textContent = parts.filter(Boolean).join(" · ");
+    this.#drawActions();
+    this.#draw();
+  }
+
+  #actions() {
+    return this.view.actions([...this.chosen].map((key) => this.rows.get(key)?.item).filter(Boolean));
+  }
+
+  /** The buttons stay while their labels do, so that news do not take the focus away. */
+  #drawActions() {
+    const actions = this.#actions();
+    const labels = actions.map((action) => action.label).join();
+    if (labels === this.#labels) return;
+    this.#labels = labels;
+    if (byId("actions").contains(document.activeElement)) this.#grid.focus();
+    const run = (/** @type {string} */ label) => this.#actions().find((action) => action.label === label)?.run();
+    fill(byId("actions"), actions.map(({ label, key, primary }) => button(label, () => run(label), { class: primary && "primary", "aria-keyshortcuts": key })));
+  }
+
+  #drawHead() {
+    const all = h("input", { type: "checkbox", "aria-label": "Select all", onclick: () => this.#chooseAll(!this.chosen.size) });
+    const cells = FIELDS.map((field, index) =>
+      h("div", { role: "columnheader", class: field }, button(this.view.columns[index], () => this.#sortBy(field))));
+    fill(this.#head, h("label", { role: "columnheader" }, all), cells);
+    this.#markSort();
+  }
+
+  /** @param {string} field */
+  #sortBy(field) {
+    this.#sort = { field, sign: field === this.#sort.field ? -this.#sort.sign : ["when", "size"].includes(field) ? -1 : 1 };
+    this.#markSort();
+    this.#rearrange();
+  }
+
+  #markSort() {
+    this.#head.querySelector("[aria-sort]")?.removeAttribute("aria-sort");
+    this.#head.querySelector(`.${this.#sort.field}`).setAttribute("aria-sort", this.#sort.sign > 0 ? "ascending" : "descending");
+  }
+
+  /** Rows that stay visible keep their elements, so that no click is lost. */
+  #draw() {
+    const first = Math.max(0, Math.floor(this.#grid.scrollTop / ROW_PX) - SPARE_ROWS);
+    const rows = this.shown.slice(first, first + Math.ceil(this.#grid.clientHeight / ROW_PX) + 2 * SPARE_ROWS);
+    const drawn = new Map(rows.map((row) => [row, this.#drawn.get(row) ?? this.#element(row)]));
+    for (const [row, element] of this.#drawn) if (!drawn.has(row)) element.remove();
+    this.#drawn = drawn;
+    this.#grid.removeAttribute("aria-activedescendant");
+    [...drawn].forEach(([row, element], offset) => {
+      if (this.#body.children[offset] !== element) this.#body.insertBefore(element, this.#body.children[offset] ?? null);
+      this.#place(element, row, first + offset);
+    });
+  }
+
+  /** @param {any} element @param {Row} row @param {number} index */
+  #place(element, row, index) {
+    element.style.top = `${index * ROW_PX}px`;
+    element.id = `row-${index}`;
+    element.setAttribute("aria-rowindex", index + 2);
+    element.setAttribute("aria-selected", this.chosen.has(row.key));
+    element.setAttribute("aria-disabled", !this.rows.has(row.key));
+    element.querySelector("input").checked = this.chosen.has(row.key);
+    element.classList.toggle("current", index === this.#at);
+    if (index === this.#at) this.#grid.setAttribute("aria-activedescendant", element.id);
+  }
+
+  /** @param {Row} row */
+  #element(row) {
+    const cell = (/** @type {string} */ name, /** @type {any[]} */ ...parts) => h("div", { role: "gridcell", class: name }, ...parts);
+    const icon = row.kind === "folder" ? h("i", { class: "icon folder", role: "img", "aria-label": "Folder" }) : h("i", { class: `icon ${row.type?.split("/")[0] ?? ""}` });
+    return h("div", { role: "row", class: "row", onclick: (/** @type {any} */ event) => this.#click(event, row) },
+      h("label", { role: "gridcell" }, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` })),
+      cell("order", icon, h("button", { class: "name", tabindex: -1, title: row.name }, row.name)),
+      cell("detail", row.detail), cell("when", timeText(row.when)), cell("size", row.kind === "file" && sizeText(row.size)));
+  }
+
+  /** @param {any} event @param {Row} row */
+  #click(event, row) {
+    const { target, shiftKey } = event;
+    if (target.matches("label") || !this.rows.has(row.key)) return; // a label passes the click to its box
+    const toggles = target.matches("input") || event.ctrlKey || event.metaKey;
+    this.#grid.focus();
+    const opens = !toggles && !shiftKey && (target.matches(".name") ? event.detail < 2 : event.detail === 2);
+    if (!opens) return this.#choose(this.shown.indexOf(row), { toggles, spans: shiftKey });
+    this.#at = this.shown.indexOf(row);
+    return this.view.open(row.item);
+  }
+
+  /** @param {number} index @param {{toggles?: boolean, spans?: boolean, onlyMoves?: boolean}} how */
+  #choose(index, { toggles, spans, onlyMoves }) {
+    this.#at = Math.max(0, Math.min(index, this.shown.length - 1));
+    if (!spans) this.#anchor = this.#at;
+    const range = this.shown.slice(Math.min(this.#at, this.#anchor), Math.max(this.#at, this.#anchor) + 1);
+    const keys = range.map((row) => row.key).filter((key) => this.rows.has(key));
+    if (toggles) for (const key of keys) (!spans && this.chosen.delete(key)) || this.chosen.add(key);
+    else if (!onlyMoves) this.chosen = new Set(keys);
+    const top = this.#at * ROW_PX;
+    this.#grid.scrollTop = Math.min(top, Math.max(this.#grid.scrollTop, top + 2 * ROW_PX - this.#grid.clientHeight));
+    this.#selected();
+  }
+
+  /** @param {boolean} all */
+  #chooseAll(all) {
+    this.chosen = new Set(all ? this.#present() : []);
+    this.#selected();
+  }
+
+  /** @param {KeyboardEvent} event */
+  #key(event) {
+    if (event.altKey || (event.target !== this.#grid && [" ", "Enter"].includes(event.key))) return;
+    const act = this.#meaning(event.key, event.ctrlKey || event.metaKey, event.shiftKey);
+    if (act) event.preventDefault();
+    return act?.();
+  }
+
+  /** @param {string} key @param {boolean} control @param {boolean} spans @returns {(() => any)|undefined} */
+  #meaning(key, control, spans) {
+    const page = Math.floor(this.#grid.clientHeight / ROW_PX) - 1;
+    const down = this.chosen.size || this.#at || control ? 1 : 0; // the first press selects the first row
+    const step = { ArrowDown: down, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[key];
+    if (step !== undefined) return () => this.#choose(this.#at + step, { spans, onlyMoves: control });
+    if (key === " ") return () => this.#choose(this.#at, { toggles: true });
+    if (key === "Enter") return () => this.shown[this.#at] && this.view.open(this.shown[this.#at].item);
+    if (key === "Escape" || (key === "a" && control)) return () => this.#chooseAll(key === "a");
+    return this.#actions().find((action) => action.key === key)?.run;
+  }
+}
+
+export const list = new List();
+
+/** Show where the user is. @param {{text: string, href?: string}[]} steps */
+export function showCrumbs(steps) {
+  const last = steps[steps.length - 1].text;
+  fill(byId("crumbs"), steps.slice(0, -1).map(({ text, href }) => h("a", { href }, text)), h("h1", { "aria-current": "page" }, last));
+  byId("crumbs").scrollLeft = byId("crumbs").scrollWidth;
+  document.title = `${last} – dfs`;
+}

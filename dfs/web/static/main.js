@@ -1,0 +1,103 @@
+// Starts the page, chooses the view by the address, and takes what is dropped, picked or typed.
+
+import { get, homeId, session } from "./api.js";
+import { byId, fill, sizeText, telling } from "./dom.js";
+import { here, open, showFolder, showSearch } from "./folder.js";
+import { showTrash } from "./history.js";
+import { list, showCrumbs } from "./list.js";
+import { showShares } from "./share.js";
+import { dropped, picked, upload } from "./upload.js";
+
+let visit = new AbortController();
+/** @type {string|undefined} The folder that the address names. */
+let under;
+
+/** @type {(target: EventTarget, name: string, act: (event: any) => any) => void} */
+const on = (target, name, act) => target.addEventListener(name, telling(act));
+
+/** Addresses: #/, #/folder/ID, #/search/ID/TEXT, #/trash, #/trash/ID and #/shared. */
+async function route() {
+  visit.abort();
+  const { signal } = (visit = new AbortController());
+  const [, named, id, text] = location.hash.split("/");
+  const place = named || (session.me.role === "guest" && !session.me.home_folder_id ? "shared" : "folder");
+  [under, here.folder] = [/^\d+$/.test(id) ? id : undefined, null];
+  clear(place);
+  try {
+    await show(place, text, signal);
+  } catch (/** @type {any} */ error) {
+    if (signal.aborted) return;
+    if (!here.folder) showCrumbs([{ text: "Not available" }]);
+    list.view.empty = error.message;
+    list.set([]);
+  }
+}
+
+/** @param {string} place @param {string} text @param {AbortSignal} signal */
+async function show(place, text, signal) {
+  if (place === "shared") return showShares(signal, open);
+  if (place === "trash") return showTrash(under, signal);
+  const id = under ?? (await homeId());
+  if (place === "search") return showSearch(id, decodeURIComponent(text ?? ""), signal);
+  byId("search").reset();
+  return showFolder(id, signal);
+}
+
+/** Take away all that belongs to the view before. @param {string} place */
+function clear(place) {
+  const links = [...byId("places").children];
+  links.forEach((link, at) => (link.ariaCurrent = at === Math.max(0, ["", "shared", "trash"].indexOf(place)) ? "page" : null));
+  links[2].href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
+  for (const box of document.querySelectorAll("dialog")) if (box.matches(".viewer")) box.close();
+  fill(byId("narrow"));
+  list.begin({ columns: ["Name", "Owner", "Modified", "Size"], empty: "", open() {}, actions: () => [] });
+}
+
+/** @param {KeyboardEvent & {target: Element}} event */
+function shortcut(event) {
+  if (event.target.closest("dialog, select, input:not([type=checkbox])")) return;
+  if (event.key === "/") (event.preventDefault(), byId("filter").focus());
+  if (event.key === "Backspace") /** @type {any} */ (byId("crumbs").querySelector("a:last-of-type"))?.click();
+  if (event.key === "z" && (event.ctrlKey || event.metaKey)) [...byId("notes").querySelectorAll(".undo")].at(-1)?.click();
+}
+
+function takeUploads() {
+  const target = () => (here.folder?.may.includes("write") && !document.querySelector("dialog") ? here.folder.file_id : null);
+  const mark = (/** @type {boolean} */ isOver) => document.body.classList.toggle("dropping", isOver);
+  on(document, "dragover", (event) => {
+    if (!event.dataTransfer.types.includes("Files")) return;
+    event.preventDefault();
+    event.dataTransfer.dropEffect = mark(Boolean(target())) ? "copy" : "none";
+  });
+  on(document, "dragleave", (event) => event.relatedTarget || mark(false));
+  on(document, "drop", async (event) => {
+    const id = target();
+    if (event.dataTransfer.types.includes("Files")) event.preventDefault();
+    mark(false);
+    if (id) await upload(id, await dropped(event.dataTransfer));
+  });
+  for (const input of [byId("pick-files"), byId("pick-folder")]) on(input, "change", () => {
+    const [id, items] = [target(), picked(input.files)];
+    input.value = "";
+    return id && upload(id, items);
+  });
+  on(window, "beforeunload", (event) => session.uploads && event.preventDefault());
+}
+
+async function start() {
+  const me = (session.me = await get("/me"));
+  byId("account").textContent = me.name;
+  byId("account").ariaLabel = `Account of ${me.name}`;
+  if (me.space) byId("space").textContent = `${sizeText(me.space.free)} free`;
+  on(byId("search"), "submit", async (event) => {
+    event.preventDefault();
+    location.hash = `#/search/${under ?? (await homeId())}/${encodeURIComponent(event.target.q.value)}`;
+  });
+  on(byId("filter"), "keydown", (event) => ["Enter", "ArrowDown"].includes(event.key) && byId("list").focus());
+  on(document, "keydown", shortcut);
+  on(window, "hashchange", () => (byId("list").focus(), route()));
+  takeUploads();
+  await route();
+}
+
+telling(start)();

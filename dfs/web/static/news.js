@@ -1,0 +1,47 @@
+// Waits for what others change. Only a visible tab waits, since a browser has six connections.
+
+import { get, query, sleep } from "./api.js";
+
+const RETRY_MS = 3000;
+const BREATH_MS = 300;
+
+/** Return the cursor of now; null if there are no news to be had.
+ * @param {string} under @param {AbortSignal} signal @returns {Promise<string|null>} */
+export const presentCursor = (under, signal) => get(`/sync/delta?under=${under}`, signal).then((news) => news.next_cursor, () => null);
+
+/** Pass the changes on until the signal ends it. `reload` is called when some were missed.
+ * @param {string} under @param {string|null} cursor @param {AbortSignal} signal
+ * @param {(changes: any[]) => Promise<void>} apply @param {() => Promise<void>} reload */
+export async function follow(under, cursor, signal, apply, reload) {
+  while (!signal.aborted) {
+    if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+    try {
+      cursor = cursor ? await next(under, cursor, signal, apply) : await beginAgain(under, signal, reload);
+    } catch (/** @type {any} */ error) {
+      if (error.status === 410) cursor = null;
+      else if (error.status === 404 || error.status === 403) return;
+      else if (error.name !== "AbortError") await sleep(RETRY_MS);
+    }
+  }
+}
+
+/** @param {string} under @param {AbortSignal} signal @param {() => Promise<void>} reload */
+async function beginAgain(under, signal, reload) {
+  await sleep(RETRY_MS);
+  const news = await get(`/sync/delta?under=${under}`, signal);
+  await reload();
+  return news.next_cursor;
+}
+
+/** @param {string} under @param {string} cursor @param {AbortSignal} signal @param {(changes: any[]) => Promise<void>} apply */
+async function next(under, cursor, signal, apply) {
+  const waiting = new AbortController();
+  const stop = () => waiting.abort();
+  signal.throwIfAborted();
+  signal.addEventListener("abort", stop, { signal: waiting.signal });
+  document.addEventListener("visibilitychange", stop, { signal: waiting.signal });
+  const news = await get(`/sync/delta?${query({ under, cursor, wait: 30 })}`, waiting.signal).finally(stop);
+  await apply(news.changes);
+  if (!news.has_more) await sleep(BREATH_MS);
+  return news.next_cursor;
+}

@@ -1,0 +1,68 @@
+// Shows one file over the list: a picture, a PDF, sound, video, Markdown or text.
+
+import { API, Refusal, get } from "./api.js";
+import { button, closer, dialog, fill, h, sizeText } from "./dom.js";
+
+/** @typedef {import("./api.js").Entry} Entry */
+
+const TEXT_BYTES = 512 << 10;
+const PLAIN_PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp|svg\+xml)$/;
+const TAGS = new Set("p h1 h2 h3 h4 h5 h6 ul ol li blockquote pre code em strong s del a hr br table thead tbody tr th td".split(" "));
+
+/** @param {Entry} file @param {Entry[]} neighbours the files that the arrows lead to */
+export function showFile(file, neighbours) {
+  let at = neighbours.indexOf(file);
+  const [stage, link] = [h("div", { class: "stage", tabindex: 0, autofocus: true }), h("a", { class: "button", download: true }, "Download")];
+  const show = async (/** @type {Entry} */ next) => {
+    file = next;
+    box.ariaLabel = box.children[0].textContent = next.file_name;
+    link.href = `${API}/files/${next.file_id}/download`;
+    fill(stage);
+    const content = await contentOf(next).catch((error) => h("p", { class: "error" }, error.message));
+    if (file === next) fill(stage, content);
+  };
+  const hasMore = at >= 0 && neighbours.length > 1;
+  const step = (/** @type {number} */ by) => hasMore && show(neighbours[(at = (at + by + neighbours.length) % neighbours.length)]);
+  const arrows = hasMore ? [button("‹", () => step(-1), { "aria-label": "Previous" }), button("›", () => step(1), { "aria-label": "Next" })] : [];
+  const box = dialog(file.file_name, h("div", { class: "line" }, arrows, link, closer("Close")), stage);
+  box.classList.add("viewer");
+  box.addEventListener("keydown", ({ key, target }) => {
+    if (!(target instanceof HTMLMediaElement) && ["ArrowLeft", "ArrowRight"].includes(key)) step(key === "ArrowLeft" ? -1 : 1);
+  });
+  show(file);
+}
+
+/** @param {Entry} file @returns {Promise<HTMLElement>} */
+async function contentOf(file) {
+  const [path, family] = [`/files/${file.file_id}`, file.type.split("/")[0]];
+  const src = `${API}${path}/download?inline`;
+  const onerror = (/** @type {any} */ event) => event.target.replaceWith(noPreview(file));
+  if (file.kind !== "file") return noPreview(file);
+  if (family === "image" || /\.hei[cf]$/i.test(file.file_name)) {
+    return h("img", { alt: file.file_name, onerror, src: PLAIN_PICTURES.test(file.type) ? src : `${API}${path}/thumbnail?size=2048` });
+  }
+  if (family === "audio" || family === "video") return h(family, { src, controls: true, onerror });
+  if (file.type === "application/pdf") return h("iframe", { src, title: file.file_name });
+  const tree = file.type === "text/markdown" && (await get(`${path}/markdown`).catch(() => null));
+  return tree ? h("article", {}, tree.nodes.map(built)) : textOf(file, src);
+}
+
+/** @type {(file: Entry) => HTMLElement} */
+const noPreview = (file) => h("p", { class: "quiet" }, `This file (${sizeText(file.size)}) cannot be shown here. Download it instead.`);
+
+/** Any file whose beginning has no zero byte counts as text. @param {Entry} file @param {string} src */
+async function textOf(file, src) {
+  const isCut = file.size > TEXT_BYTES;
+  const response = await fetch(src, { headers: isCut ? { Range: `bytes=0-${TEXT_BYTES - 1}` } : {} });
+  if (!response.ok) throw new Refusal(response.status, await response.json().catch(() => null));
+  const text = await response.text();
+  if (text.includes("\0")) return noPreview(file);
+  return h("article", {}, h("pre", {}, text), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
+}
+
+/** Return a node of Markdown as an element or as text. @param {any} node @returns {any} */
+function built(node) {
+  const inside = node.children?.length ? node.children.map(built) : node.text ?? "";
+  const href = node.tag === "a" && /^(https?|mailto):/i.test(node.href ?? "") && node.href;
+  return h(TAGS.has(node.tag) ? node.tag : "span", href ? { href, target: "_blank", rel: "noopener noreferrer" } : {}, inside);
+}
