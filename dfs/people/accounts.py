@@ -1,14 +1,21 @@
-"""Accounts: one document for each uid, at `people/UID`."""
+"""Accounts: one document for each uid, at `people/UID`.
+
+With `people = "dfs"` the document is the truth. With `people = "system"` the name and the groups
+are the machine's, and an account whose uid the machine does not know does not count.
+"""
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.messages.common import Credentials
+from dfs.people.groups import Groups
+from dfs.people.machine import Machine
 from dfs.runtime import Env
 
 Role = Literal["admin", "user", "guest"]
@@ -25,6 +32,13 @@ class Account(msgspec.Struct, frozen=True, omit_defaults=True):
     home: str = ""  # a path
     email: str = ""
     enabled: bool = True
+    password: str = ""  # its argon2 hash; "": he cannot log in
+    factor: str = ""  # the secret of his second factor, in base 32
+    factor_offered: str = ""  # a secret that he has not confirmed yet
+    factor_step: int = 0  # the time of the last code that he has used
+    recovery: tuple[str, ...] = ()  # digests of the recovery codes that are left
+    invitation: str = ""  # the digest of a secret with which he may choose a password
+    invitation_ends_ns: int = 0
 
     @property
     def credentials(self) -> Credentials:
@@ -32,18 +46,30 @@ class Account(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Accounts:
-    """All accounts."""
+    """All accounts. Without a `machine` only the documents have names."""
 
-    def __init__(self, env: Env, client: Client) -> None:
+    def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
         self.documents = Documents(env, client, Account, "people")
+        self.groups = Groups(env, client, machine)
+        self.machine = machine
 
     async def add(self, account: Account) -> bool:
         """Make an account. Returns False if its uid has one."""
         return await self.documents.add(str(account.uid), account)
 
+    async def set(self, uid: int, /, **values: Any) -> Account | None:
+        """Change fields of an account. Returns None if there is none."""
+        return await self.documents.change(str(uid), lambda old: replace(old, **values))
+
     async def find(self, uid: int) -> Account | None:
         """Return the account as it is now, or None."""
-        return await self.documents.read(str(uid))
+        account = await self.documents.read(str(uid))
+        if account is None or self.machine is None or not self.machine.rules:
+            return account
+        user = await self.machine.user(uid)
+        if user is None:
+            return replace(account, enabled=False)
+        return replace(account, name=user.name, gid=user.gid, groups=user.groups)
 
     async def active(self, uid: int) -> Account | None:
         """Return the account if it may be used now. Nobody acts as root."""
@@ -52,14 +78,15 @@ class Accounts:
 
     async def all(self) -> list[Account]:
         """Return all accounts."""
-        found = [await self.documents.read(name) for name in await self.documents.names()]
+        found = [await self.find(int(name)) for name in await self.documents.names()]
         return [account for account in found if account is not None]
 
     async def by_name(self, name: str) -> Account | None:
-        """Return the account with that name, or None."""
-        return next((account for account in await self.all() if account.name == name), None)
+        """Return the account with that name, or None. One that is enabled comes first."""
+        found = [account for account in await self.all() if account.name == name]
+        return min(found, key=lambda account: not account.enabled, default=None)
 
     async def shown(self, uid: int) -> str:
         """Return the name under which listings show a uid."""
-        account = await self.find(uid)
-        return f"user {uid}" if account is None else account.name
+        known = await self.find(uid) or (self.machine and await self.machine.user(uid))
+        return known.name if known else f"user {uid}"

@@ -1,0 +1,90 @@
+"""Starts the web gateway of a local cluster, and makes its first account."""
+
+from __future__ import annotations
+
+import json
+import os
+from dataclasses import asdict, dataclass
+
+from msgspec.structs import replace
+
+from dfs import config
+from dfs.client import Client, open_client
+from dfs.local import gateway, processes
+from dfs.local.launcher import Launcher
+from dfs.local.layout import WEB, Member, Root
+from dfs.local.state import State, write_file
+from dfs.people.accounts import Account
+from dfs.people.machine import Machine
+from dfs.people.passwords import Passwords
+from dfs.people.registry import Registry
+from dfs.people.tokens import Token
+from dfs.runtime import Env
+
+MEMBER = Member(WEB, 1)
+ADMINISTRATOR = "admin"
+PASSWORD_BYTES = 10
+
+
+@dataclass(frozen=True)
+class Login:
+    """The first login, as ROOT/web-login.json has it. No password: the account had one before."""
+
+    name: str
+    password: str
+    token: str
+
+
+async def start(
+    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, tell: gateway.Tell
+) -> None:
+    """Start the gateway unless it runs. Returns when it accepts connections. Raises Failure."""
+    settings = config.load(config.Client, root.client_config)
+    if not _has_login(root):
+        async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
+            login = await _make_login(env, client, Machine(env, rules=settings.people == "system"))
+        write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
+    if processes.running(root, MEMBER) is None:
+        tell(f"serving browsers at http://{wanted.address(MEMBER)}")
+        await gateway.launch(env, root, MEMBER, wanted.address(MEMBER), launcher, timeout_s)
+
+
+def _has_login(root: Root) -> bool:
+    return os.path.exists(root.web_login)
+
+
+def first_login(root: Root) -> Login:
+    """Return what `start` has stored."""
+    with open(root.web_login, encoding="utf-8") as file:
+        return Login(**json.load(file))
+
+
+def _caller() -> tuple[int, int]:
+    """Uid and gid of whoever has typed the command, also under sudo."""
+    uid, gid = os.environ.get("SUDO_UID", ""), os.environ.get("SUDO_GID", "")
+    if os.getuid() == 0 and uid.isdecimal():
+        return int(uid), int(gid if gid.isdecimal() else uid)
+    return os.getuid(), os.getgid()
+
+
+async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
+    registry, (uid, gid) = Registry(env, client, machine), _caller()
+    accounts = registry.accounts
+    account = await (accounts.find(uid) if uid else accounts.by_name(ADMINISTRATOR))
+    if account is None:
+        account = await _draft(registry, machine, uid, gid)
+        owns_all = (await client.attributes(client.root_inode)).uid == account.uid
+        await registry.add(replace(account, home="/" if owns_all else f"/home/{account.name}"))
+    password = "" if account.password else env.random.token(PASSWORD_BYTES).hex()
+    if password:
+        await accounts.set(account.uid, password=await Passwords(env).hash(password))
+    token = Token(account.uid, "dfs local up", created_ns=env.clock.wall_ns())
+    return Login(account.name, password, await registry.tokens.create(token))
+
+
+async def _draft(registry: Registry, machine: Machine, uid: int, gid: int) -> Account:
+    if uid == 0:  # who cannot log in
+        return await registry.draft(ADMINISTRATOR, "admin")
+    user = await machine.user(uid)
+    name, groups = (user.name, user.groups) if user else (f"user{uid}", ())
+    return Account(uid, name, gid, groups, "admin")
