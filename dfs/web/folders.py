@@ -1,0 +1,58 @@
+"""A folder's entries as a visitor sees them, and names for a second file of one name."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import AsyncIterator
+
+import trio
+
+from dfs.errors import os_failure
+from dfs.files.rights import Node
+from dfs.layout import NAME_MAX_BYTES
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.web.call import Call
+
+PAGE = 1000
+ENDING_MAX_BYTES = 16
+
+
+def must_be_folder(node: Node) -> Node:
+    """Return the node. Raises ENOTDIR."""
+    if not node.is_folder:
+        raise os_failure(errno.ENOTDIR)
+    return node
+
+
+async def page(call: Call, folder: Node, after: bytes, limit: int) -> tuple[list[Node], bool]:
+    """Return up to `limit` entries behind a name, and whether they are the last. Raises EACCES."""
+    must_be_folder(folder).caller_for(READ | EXECUTE)
+    found, ends = list[Node](), False
+    while not ends and len(found) < limit:
+        wanted = min(PAGE, limit - len(found))
+        listed, ends = await call.parts.client.entries_after(folder.inode, after, wanted, b"")
+        after = listed[-1].name if listed else after
+        found += filter(None, (folder.below(one.name, one.attributes) for one in listed))
+        await trio.lowlevel.checkpoint()
+    return found, ends
+
+
+async def entries(call: Call, folder: Node) -> AsyncIterator[Node]:
+    """Yield all entries in the order of their names' bytes. Raises EACCES."""
+    found, ends = list[Node](), False
+    while not ends:
+        found, ends = await page(call, folder, found[-1].name if found else b"", PAGE)
+        for node in found:
+            yield node
+
+
+def numbered(name: bytes, number: int) -> bytes:
+    """Return `a (2).txt` for `a.txt`. A long name is shortened to make room."""
+    stem, ending = os.path.splitext(name)
+    if len(ending) > ENDING_MAX_BYTES:
+        stem, ending = name, b""
+    ending = b" (%d)%s" % (number, ending)
+    if len(stem + ending) > NAME_MAX_BYTES:
+        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
+    return stem + ending

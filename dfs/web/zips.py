@@ -1,0 +1,163 @@
+"""Sends files and folders as one zip archive.
+
+The folders are walked first, so the answer has a length. If a file cannot be read to its end
+afterwards, the answer stops short of that length, and the client knows that it is broken. Links,
+special files and what the visitor may not read are left out, and a note in the archive names them.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import re
+import stat
+import zlib
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from itertools import count
+
+import trio
+
+from dfs.errors import Code, Failure, os_failure
+from dfs.files.acting import READ_BYTES
+from dfs.files.content import Content
+from dfs.files.rights import Node
+from dfs.http.connection import Response
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.common import Credentials
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.runtime import Buffer
+from dfs.web import zip_format
+from dfs.web.api.shapes import text_of
+from dfs.web.call import Call
+from dfs.web.download import UNPRINTABLE, headers_for
+from dfs.web.errors import WebError
+from dfs.web.folders import entries, numbered
+from dfs.web.zip_format import Entry
+
+log = logging.getLogger(__name__)
+
+ENTRIES_MAX = 200_000
+NAMES_MAX_BYTES = 32 << 20  # of all paths together
+NOTE = "left out.txt"
+_NOTE_HEAD = "These are links or special files, or you may not read them:\n"
+_LEADS_OUT = re.compile(r"\\|(?<=^[A-Za-z]):|^[. ]+$")  # on Windows
+
+Source = tuple[int, Credentials] | bytes  # an inode and its reader, or the bytes themselves
+
+
+async def send_zip(call: Call, nodes: Sequence[Node], name: bytes) -> Response:
+    """Return the answer with these files and folders as an archive, called `name` and ".zip"."""
+    archive = _Archive(call)
+    await archive.plan(nodes)
+    headers = headers_for((name or b"files") + b".zip")
+    return Response(200, headers, pieces=archive.pieces(), length_bytes=archive.length_bytes)
+
+
+def _free_name(name: str, taken: set[str]) -> str:
+    """Return a harmless name that differs from the taken ones in more than case, and take it."""
+    name = _LEADS_OUT.sub("_", UNPRINTABLE.sub("_", name)) or "files"
+    free = name
+    for number in count(len(taken) + 1 if len(taken) > 100 else 2):  # many equal names stay cheap
+        if free.casefold() not in taken:
+            break
+        free = text_of(numbered(name.encode(), number))
+    taken.add(free.casefold())
+    return free
+
+
+class _Archive:
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._entries: list[tuple[Entry, Source]] = []
+        self._left_out: list[str] = []
+        self._offset = self._listed_bytes = self._names_bytes = 0
+
+    @property
+    def length_bytes(self) -> int:
+        return self._offset + self._listed_bytes + len(self._end())
+
+    def _end(self) -> bytes:
+        return zip_format.end(len(self._entries), self._offset, self._listed_bytes)
+
+    async def plan(self, nodes: Sequence[Node]) -> None:
+        top: set[str] = set()
+        waiting = [found for node in nodes if (found := self._take(node, "", top))]
+        while waiting:
+            (folder, path), taken = waiting.pop(), set[str]()
+            async for node in entries(self._call, folder):
+                if found := self._take(node, path, taken):
+                    waiting.append(found)
+        if self._left_out:
+            text = (_NOTE_HEAD + "".join(f"{path}\n" for path in self._left_out)).encode()
+            name, now_ns = _free_name(NOTE, top).encode(), self._call.parts.env.clock.wall_ns()
+            self._add(Entry(name, stat.S_IFREG | 0o644, len(text), now_ns), text)
+
+    def _take(self, node: Node, above: str, taken: set[str]) -> tuple[Node, str] | None:
+        """Add an entry. Returns it with its path if it is a folder."""
+        path, found = above + _free_name(text_of(node.name), taken), node.attributes
+        self._count(path)
+        right = node.right_to(READ | EXECUTE if node.is_folder else READ)
+        mode = stat.S_IFMT(found.mode) | found.mode & 0o777
+        if right is None or not (node.is_folder or stat.S_ISREG(mode)):
+            self._left_out.append(path)
+        elif node.is_folder:
+            self._add(Entry(path.encode() + b"/", mode, 0, found.mtime_ns), b"")
+            return node, path + "/"
+        else:
+            entry = Entry(path.encode(), mode, found.size_bytes, found.mtime_ns)
+            self._add(entry, (node.inode, right.caller))
+        return None
+
+    def _count(self, path: str) -> None:
+        self._names_bytes += len(path.encode())
+        is_many = len(self._entries) + len(self._left_out) >= ENTRIES_MAX
+        if is_many or self._names_bytes > NAMES_MAX_BYTES or len(path) > PATH_MAX_BYTES:
+            text = "These folders have too many files for one zip, or are too deep."
+            raise WebError(413, "too_large", text, "Download their subfolders one by one.")
+
+    def _add(self, entry: Entry, source: Source) -> None:
+        entry.offset = self._offset
+        self._offset += len(entry.header()) + entry.size_bytes + len(entry.descriptor())
+        self._listed_bytes += len(entry.listed())
+        self._entries.append((entry, source))
+
+    async def pieces(self) -> AsyncGenerator[Buffer, None]:
+        """Yield the archive. Small records are sent together, and large pieces without a copy."""
+        small = bytearray()
+        try:
+            async with aclosing(self._records()) as records:
+                async for record in records:
+                    if len(small) + len(record) >= READ_BYTES // 4:
+                        yield small
+                        yield record
+                        small = bytearray()
+                        await trio.lowlevel.checkpoint()
+                    else:
+                        small += record
+        except Failure as failure:
+            level = logging.INFO if failure.code is Code.ERRNO else logging.WARNING
+            log.log(level, "%s: a zip is broken off: %r", self._call.parts.env.name, failure.message)
+        yield small
+
+    async def _records(self) -> AsyncGenerator[Buffer, None]:
+        for entry, source in self._entries:
+            yield entry.header()
+            missing = entry.size_bytes
+            async with aclosing(await self._content(source, entry.size_bytes)) as content:
+                async for piece in content:
+                    entry.crc, missing = zlib.crc32(piece, entry.crc), missing - len(piece)
+                    yield piece
+            if missing:
+                raise os_failure(errno.ESTALE, "a file has become shorter")
+            yield entry.descriptor()
+        for entry, _ in self._entries:
+            yield entry.listed()
+        yield self._end()
+
+    async def _content(self, source: Source, size_bytes: int) -> Content:
+        if isinstance(source, bytes):
+            return Content(None, source, 0, size_bytes)
+        inode, files = source[0], self._call.files(source[1])
+        known = await files.contents(inode)
+        return Content(await files.open(inode) if known is None else None, known or b"", 0, size_bytes)
