@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Awaitable
 
 from dfs.client import Client
 from dfs.errors import Failure, os_failure
@@ -68,3 +69,13 @@ class Loans:
         if maker is None or maker.role == "guest":
             return None
         return Right(await self.top_of(share), maker.credentials, share.may_change, share.id)
+
+
+async def reached(finding: Awaitable[Node]) -> Node | None:
+    """Return what a finder finds; None if it is out of reach."""
+    try:
+        return await finding
+    except Failure as failure:
+        if is_errno(failure, errno.ENOENT):
+            return None
+        raise

@@ -14,6 +14,7 @@ from dfs.people.visitor import Visitor
 from dfs.runtime import Env
 from dfs.web.loans import Loans
 from dfs.web.news import Feed
+from dfs.web.thumbnails import Thumbnails
 
 
 class Parts:
@@ -30,6 +31,7 @@ class Parts:
         # -- shares
         self.shares = Shares(env, client)
         self.loans = Loans(client, self.ways, self.accounts, self.shares)
+        self.thumbnails = Thumbnails(env)
         self.feed = Feed(env, client)
 
         # -- uploads

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import files, sync
+from dfs.web.api import files, previews, search, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
@@ -20,6 +20,8 @@ ROUTES: tuple[Route, ...] = (
     # -- people
     # -- shares and links
     *sync.ROUTES,
+    *search.ROUTES,
+    *previews.ROUTES,
     # -- jobs, trash, search, news
     # -- the page of files
     *assets.ROUTES,

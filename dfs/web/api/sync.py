@@ -6,7 +6,6 @@ were told, and a checksum of them all: a page that has changed meanwhile is told
 
 from __future__ import annotations
 
-import errno
 import re
 import zlib
 
@@ -14,7 +13,6 @@ from msgspec import Struct
 
 from dfs.client.feed import Cursor
 from dfs.errors import Code, Failure
-from dfs.files.acting import is_errno
 from dfs.files.rights import Node
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.web import admission
@@ -22,6 +20,7 @@ from dfs.web.api.files import described
 from dfs.web.api.shapes import File, text_of
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import WebError, invalid
+from dfs.web.loans import reached
 from dfs.web.news import Page
 
 CHANGES_MAX = 1000
@@ -108,13 +107,8 @@ async def _visible(call: Call, page: Page, top: int) -> list[tuple[Node, bytes, 
 
 
 async def _listable(call: Call, directory: int) -> Node | None:
-    try:
-        folder = await call.finder.by_id(directory)
-    except Failure as failure:
-        if is_errno(failure, errno.ENOENT):
-            return None
-        raise
-    return folder if folder.right_to(READ | EXECUTE) else None
+    folder = await reached(call.finder.by_id(directory))
+    return folder if folder and folder.right_to(READ | EXECUTE) else None
 
 
 async def _change(call: Call, folder: Node, name: bytes, inode: int) -> Change:

@@ -1,0 +1,66 @@
+"""Thumbnails of pictures, and Markdown as a tree."""
+
+from __future__ import annotations
+
+import stat
+from functools import partial
+
+from msgspec import Struct
+
+from dfs.files.acting import Files
+from dfs.files.rights import Node
+from dfs.http.connection import Response
+from dfs.namespace.permissions import READ
+from dfs.web.api.shapes import etag_of
+from dfs.web.call import API, Call, Route
+from dfs.web.errors import WebError
+from dfs.web.markdown import Element, elements_of
+from dfs.web.thumbnails import PICTURE_MAX_BYTES, start_of
+
+SIZE, SIZE_MAX = 256, 2048
+MARKDOWN_MAX_BYTES = 256 << 10
+
+
+class Document(Struct):
+    """The elements of a text."""
+
+    nodes: list[Element]
+
+
+async def thumbnail(call: Call) -> Response:
+    node, size = await call.node(), call.number("size", SIZE, SIZE_MAX) or 1
+    files = _reading(call, node, PICTURE_MAX_BYTES)
+    headers = {"ETag": f'{etag_of(node.attributes)[:-1]}-{size}"'}
+    if call.request.headers.get("if-none-match") == headers["ETag"]:
+        return Response(304, headers)
+    picture = await call.parts.thumbnails.of(files, node.attributes, size)
+    if not picture:
+        raise _no_preview("The file is no picture that the server can read.")
+    return Response(200, headers | {"Content-Type": "image/webp"}, picture)
+
+
+async def markdown(call: Call) -> Document:
+    node = await call.node()
+    data = await start_of(_reading(call, node, MARKDOWN_MAX_BYTES), node.inode, MARKDOWN_MAX_BYTES)
+    work = partial(elements_of, data.decode("utf-8-sig", errors="replace"))
+    return Document(await call.parts.env.run_blocking(work, "markdown"))
+
+
+def _reading(call: Call, node: Node, most_bytes: int) -> Files:
+    files = call.files(node.caller_for(READ))
+    if not stat.S_ISREG(node.attributes.mode):
+        raise _no_preview("Only files have previews.")
+    if node.attributes.size_bytes > most_bytes:
+        raise _no_preview(f"The file has more than {most_bytes} bytes.")
+    return files
+
+
+def _no_preview(why: str) -> WebError:
+    return WebError(415, "no_preview", why, "Download it instead.")
+
+
+_FILE = API + "/files/{file_id}"
+ROUTES = (
+    Route("GET", f"{_FILE}/thumbnail", thumbnail, "A small picture", bytes, query={"size": int}),
+    Route("GET", f"{_FILE}/markdown", markdown, "Markdown as a tree of elements", Document),
+)

@@ -1,0 +1,79 @@
+"""Makes thumbnails with `shrinker.py`, two at a time, and keeps the latest ones in memory."""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from collections import OrderedDict
+from functools import partial
+
+import trio
+
+from dfs.files.acting import Files, Stamp, pieces, stamp_of
+from dfs.messages.common import Attributes
+from dfs.runtime import Env
+from dfs.runtime.programs import filtered
+from dfs.web import errors
+
+log = logging.getLogger(__name__)
+
+AT_ONCE = 2
+WAITING_MAX = 200
+TIMEOUT_S = 30.0
+PICTURE_MAX_BYTES = 64 << 20
+KEPT_BYTES = 32 << 20
+THUMBNAIL_MAX_BYTES = 8 << 20
+ENTRY_BYTES = 500  # what a kept thumbnail takes beside its bytes
+_SHRINKER = os.path.join(os.path.dirname(__file__), "shrinker.py")
+
+
+class Thumbnails:
+    """The thumbnails of one gateway. The caller checks that the visitor may read the file."""
+
+    def __init__(self, env: Env) -> None:
+        self._env, self._turns = env, trio.Semaphore(AT_ONCE)
+        self._kept: OrderedDict[tuple[Stamp, int], bytes] = OrderedDict()
+        self._kept_bytes = 0
+
+    async def of(self, files: Files, picture: Attributes, size: int) -> bytes:
+        """Return a WebP with sides of at most `size`; b"" if the file is no picture for us."""
+        key = stamp_of(picture), size
+        if key in self._kept:
+            self._kept.move_to_end(key)
+            return self._kept[key]
+        if self._turns.statistics().tasks_waiting >= WAITING_MAX:
+            text = "Too many thumbnails are wanted."
+            raise errors.WebError(503, "busy", text, "Try again in a moment.", headers=errors.RETRY)
+        async with self._turns:
+            if key not in self._kept:
+                data = await start_of(files, picture.inode, PICTURE_MAX_BYTES)
+                self._keep(key, await self._shrunk(data, size))
+            return self._kept[key]
+
+    async def _shrunk(self, data: bytes, size: int) -> bytes:
+        command = sys.executable, "-I", _SHRINKER, str(size), *filter(os.path.isabs, sys.path)
+        work = partial(filtered, command, data, TIMEOUT_S, THUMBNAIL_MAX_BYTES)
+        try:
+            return await self._env.run_blocking(work, "thumbnails")
+        except OSError as error:
+            log.warning("%s: no process for a thumbnail: %s", self._env.name, error)
+            raise errors.internal() from None
+
+    def _keep(self, key: tuple[Stamp, int], thumbnail: bytes) -> None:
+        if key not in self._kept:
+            self._kept[key] = thumbnail
+            self._kept_bytes += len(thumbnail) + ENTRY_BYTES
+        while self._kept_bytes > KEPT_BYTES:
+            self._kept_bytes -= len(self._kept.popitem(last=False)[1]) + ENTRY_BYTES
+
+
+async def start_of(files: Files, inode: int, most_bytes: int) -> bytes:
+    """Return the first bytes of a file, however it grows meanwhile."""
+    file = await files.open(inode)
+    try:
+        stop = min(file.size_bytes, most_bytes)
+        return b"".join([bytes(piece) async for piece in pieces(file, 0, stop)])
+    finally:
+        with files.clearing_up():
+            await file.close()
