@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import files, previews, search, sync
+from dfs.web.api import content, files, previews, search, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
@@ -17,6 +17,7 @@ ROUTES: tuple[Route, ...] = (
     # -- uploads
     # -- files
     *files.ROUTES,
+    *content.ROUTES,
     # -- people
     # -- shares and links
     *sync.ROUTES,

@@ -137,7 +137,9 @@ class _Archive:
                         small += record
         except Failure as failure:
             level = logging.INFO if failure.code is Code.ERRNO else logging.WARNING
-            log.log(level, "%s: a zip is broken off: %r", self._call.parts.env.name, failure.message)
+            log.log(
+                level, "%s: a zip is broken off: %r", self._call.parts.env.name, failure.message
+            )
         yield small
 
     async def _records(self) -> AsyncGenerator[Buffer, None]:
@@ -160,4 +162,6 @@ class _Archive:
             return Content(None, source, 0, size_bytes)
         inode, files = source[0], self._call.files(source[1])
         known = await files.contents(inode)
-        return Content(await files.open(inode) if known is None else None, known or b"", 0, size_bytes)
+        return Content(
+            await files.open(inode) if known is None else None, known or b"", 0, size_bytes
+        )
