@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from urllib.parse import unquote
 
 from dfs.http.connection import Request
-from dfs.web.api import files
+from dfs.web import assets
+from dfs.web.api import content, files, previews, search, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
@@ -16,10 +17,15 @@ ROUTES: tuple[Route, ...] = (
     # -- uploads
     # -- files
     *files.ROUTES,
+    *content.ROUTES,
     # -- people
     # -- shares and links
+    *sync.ROUTES,
+    *search.ROUTES,
+    *previews.ROUTES,
     # -- jobs, trash, search, news
     # -- the page of files
+    *assets.ROUTES,
 )
 
 
