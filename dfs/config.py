@@ -398,6 +398,7 @@ class Client:
     log: Log = field(default_factory=Log)
     watch: Watch = field(default_factory=Watch)
     encrypt: bool = True  # encrypt the connections that this process makes to other machines
+    people: str = "dfs"  # or "system": names and groups of accounts come from this machine
 
 
 def load_key(path: str) -> bytes:

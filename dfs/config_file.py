@@ -91,7 +91,7 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
     said = {key: value for key, value in instead.items() if value is not None}
     made = typing.cast(C, dataclasses.replace(typing.cast(Any, made), **said))
     _check_addresses(made, path)
-    _check_log(made, path)
+    _check_choices(made, path)
     made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(path)))
     _check_directories(getattr(made, "data_dirs", ()), path)
     return made
@@ -207,8 +207,9 @@ def check_address(address: str, about: str) -> None:
         raise Failure(Code.CONFIG, f"{about}: {address!r} is not host:port")
 
 
-def _check_log(made: object, about: str) -> None:
-    for key, known in (("log_format", LOG_FORMATS), ("log_level", LOG_LEVELS)):
+def _check_choices(made: object, about: str) -> None:
+    choices = {"log_format": LOG_FORMATS, "log_level": LOG_LEVELS, "people": ("dfs", "system")}
+    for key, known in choices.items():
         value = getattr(made, key, known[0])
         if value not in known:
             text = f"{about}: {key}: {value!r} is none of {', '.join(known)}"

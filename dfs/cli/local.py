@@ -43,6 +43,7 @@ def command() -> None:
 @_root_option
 @click.option("--mount", metavar="DIR", help="Mount at this directory too; remembered.")
 @click.option("--s3", is_flag=True, help="Serve S3 as well; remembered.")
+@click.option("--web", is_flag=True, help="Serve browsers as well; remembered.")
 @click.option("--masters", type=click.IntRange(1, MASTERS_MAX), help="At the first start; 3.")
 @click.option(
     "--chunkservers", type=click.IntRange(1, CHUNKSERVERS_MAX), help="3; more may follow later."
@@ -57,6 +58,7 @@ def up_command(
     root_path: str | None,
     mount: str | None,
     s3: bool,
+    web: bool,
     masters: int | None,
     chunkservers: int | None,
     base_port: int | None,
@@ -70,7 +72,7 @@ def up_command(
 
     root = _root(root_path)
     directory = os.path.realpath(mount) if mount else None
-    wish = Wish(masters, chunkservers, base_port, directory, s3, timeout_s)
+    wish = Wish(masters, chunkservers, base_port, directory, s3, timeout_s, web)
     _greet(root, _run(lambda env: up(env, root, wish, output.remark)))
     return Exit.OK
 
@@ -146,8 +148,21 @@ def _greet(root: Root, state: State) -> None:
         if os.getuid() == 0:
             text = "this key is root's, and no policy holds for root, not even a Deny: make others"
             output.remark(f"{text} with `dfs s3 key create --uid UID`")
+    if state.web:
+        _greet_web(root, state)
     if root.path != os.path.realpath(default_root()):
         output.line(f"export DFS_CONFIG={root.client_config}")
+
+
+def _greet_web(root: Root, state: State) -> None:
+    from dfs.local import web
+
+    login, address = web.first_login(root), f"http://{state.address(web.MEMBER)}"
+    password = f", first password {login.password}" if login.password else ""
+    output.line(f"Files in the browser: {address}")
+    output.line(f"log in as {login.name}{password}")
+    output.line(f"export DFS_WEB_URL={address}")
+    output.line(f"export DFS_WEB_TOKEN={login.token}")
 
 
 def _table(rows: list[Row]) -> list[str]:

@@ -54,6 +54,9 @@ SECTIONS: dict[str, dict[str, str]] = {
     "S3": {
         "s3": "Serve the same files to programs that speak S3.",
     },
+    "In the browser": {
+        "web": "Serve the same files to browsers, and to scripts by REST.",
+    },
     "For operators": {
         "status": "Is the data safe, why not, and what is being done about it.",
         "node": "Chunkservers: list, drain, maintenance, back, remove.",
@@ -80,6 +83,7 @@ PACKAGES = {
     "Files, without a mount": "dfs.cli.files",
     "For operators": "dfs.cli.operators",
     "S3": "dfs.cli.operators",
+    "In the browser": "dfs.cli.operators",
 }
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is
 # harmless.

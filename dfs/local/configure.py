@@ -14,7 +14,7 @@ from collections.abc import Mapping
 
 from dfs import config
 from dfs.errors import Failure
-from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, Member, Root
+from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
 from dfs.local.state import State, write_file
 from dfs.runtime import Env
 
@@ -124,7 +124,7 @@ def _chunkserver(root: Root, state: State, member: Member) -> dict[str, TomlValu
 
 def metrics_listen(root: Root, state: State, member: Member) -> str:
     """Return a process's address for metrics from its own file, or "" if there is none."""
-    if member.role == GATEWAY:
+    if member.role in (GATEWAY, WEB):
         return ""
     if member.role == MOUNT:
         return state.metrics_address(member)

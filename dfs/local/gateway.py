@@ -32,8 +32,16 @@ async def start(
         return
     address = wanted.address(MEMBER)
     tell(f"serving S3 at http://{address}")
-    arguments = ["s3", "run", "--config", root.client_config, "--listen", address]
-    children = {MEMBER: launcher.start(root, MEMBER, arguments)}
+    await launch(env, root, MEMBER, address, launcher, timeout_s)
+
+
+async def launch(
+    env: Env, root: Root, member: Member, address: str, launcher: Launcher, timeout_s: float
+) -> None:
+    """Start a gateway of either kind, and wait until it accepts connections. Raises Failure."""
+    settings = config.load(config.Client, root.client_config)
+    arguments = [member.role, "run", "--config", root.client_config, "--listen", address]
+    children = {member: launcher.start(root, member, arguments)}
 
     async def ready() -> None:
         backoff = Backoff(env, settings.rpc)
@@ -45,7 +53,7 @@ async def start(
                 await backoff.wait()
 
     if not await readiness.until(env, root, children, ready, timeout_s):
-        text = f"{address} takes no connections after {timeout_s:.0f} s; see {root.log(MEMBER)}"
+        text = f"{address} takes no connections after {timeout_s:.0f} s; see {root.log(member)}"
         raise Failure(Code.TIMEOUT, text)
 
 

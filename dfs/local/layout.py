@@ -5,6 +5,7 @@ ROOT/cluster.json           the requested cluster: ports, counts, mounts (`state
 ROOT/cluster.key            the cluster's key, mode 0600
 ROOT/client.toml            for --config and DFS_CONFIG
 ROOT/s3-key.json            the first key of the S3 gateway, mode 0600
+ROOT/web-login.json         the first login and token of the web gateway, mode 0600
 ROOT/master-1.toml          configuration of one process; also chunkserver-1.toml
 ROOT/master-1/              its data; also chunkserver-1/
 ROOT/logs/master-1.log      its standard output and error
@@ -16,7 +17,7 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 
-MASTER, CHUNKSERVER, MOUNT, GATEWAY = "master", "chunkserver", "mount", "s3"
+MASTER, CHUNKSERVER, MOUNT, GATEWAY, WEB = "master", "chunkserver", "mount", "s3", "web"
 
 
 def default_root() -> str:
@@ -62,6 +63,10 @@ class Root:
     @property
     def s3_key(self) -> str:
         return os.path.join(self.path, "s3-key.json")
+
+    @property
+    def web_login(self) -> str:
+        return os.path.join(self.path, "web-login.json")
 
     @property
     def logs(self) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 from dfs import config
 from dfs.client.masters.asking import ask_all, leader_among
 from dfs.local import configure, processes, state
-from dfs.local.layout import GATEWAY, MASTER, MOUNT, Member, Root
+from dfs.local.layout import GATEWAY, MASTER, MOUNT, WEB, Member, Root
 from dfs.local.state import State
 from dfs.mountinfo import mount_table
 from dfs.runtime import Env
@@ -39,6 +39,7 @@ async def report(env: Env, root: Root) -> list[Row]:
     leader = await _leader_address(env, root, known)
     servers = [_server(root, known, member, leader) for member in known.members()]
     gateways = [_server(root, known, Member(GATEWAY, 1), leader)] if known.s3 else []
+    gateways += [_server(root, known, Member(WEB, 1), leader)] if known.web else []
     mounts = [_mount(root, known, member) for member in known.mount_members()]
     return servers + gateways + mounts
 
@@ -59,7 +60,7 @@ def _server(root: Root, known: State, member: Member, leader: str) -> Row:
         id=member.id,
         pid=process.pid if process else None,
         address=address,
-        data_dir="" if member.role == GATEWAY else root.data(member),
+        data_dir="" if member.role in (GATEWAY, WEB) else root.data(member),
         alive=process is not None,
         leader=address == leader,
         metrics=configure.metrics_listen(root, known, member),

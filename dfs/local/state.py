@@ -3,7 +3,8 @@
 A JSON object, replaced atomically:
 
     {"magic": "dfs-local", "version": 1, "name": text, "base_port": int, "masters": int,
-     "chunkservers": int, "mounts": {"1": directory, ...}, "metrics_port": int, "s3": bool}
+     "chunkservers": int, "mounts": {"1": directory, ...}, "metrics_port": int, "s3": bool,
+     "web": bool}
 
 Files of older releases lack `metrics_port`. Then it is 0, and the processes have no metrics.
 
@@ -21,7 +22,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from dfs.errors import Code, Failure
-from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, Member, Root
+from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
 
 MAGIC, VERSION = "dfs-local", 1
 MASTERS_MAX = 9  # one port each, below the chunkservers' ports
@@ -38,6 +39,7 @@ class State:
 
     Ports: masters begin at `base_port`, and chunkservers at +10. The servers' metrics begin at
     `metrics_port`, in the same order, and those of mounts at +50. The S3 gateway has the last port.
+    The web gateway has the one after the masters' metrics.
     """
 
     name: str
@@ -47,6 +49,7 @@ class State:
     mounts: dict[int, str] = field(default_factory=dict)
     metrics_port: int = 0  # 0: no metrics
     s3: bool = False  # whether there is an S3 gateway
+    web: bool = False  # whether there is a web gateway
 
     def members(self) -> list[Member]:
         """Return all servers, in the order in which they are started."""
@@ -68,7 +71,8 @@ class State:
 
     def ports(self) -> list[int]:
         """Return all ports of the servers and their metrics."""
-        addresses = [self.address(member) for member in (*self.members(), Member(GATEWAY, 1))]
+        gateways = Member(GATEWAY, 1), Member(WEB, 1)
+        addresses = [self.address(member) for member in (*self.members(), *gateways)]
         addresses += [self.metrics_address(member) for member in self.members()]
         return [int(address.rpartition(":")[2]) for address in addresses if address]
 
@@ -94,6 +98,8 @@ def _offset(member: Member) -> int:
     """The position of a process's port."""
     if member.role == GATEWAY:
         return PORTS - 1
+    if member.role == WEB:
+        return _SERVERS_MAX + MASTERS_MAX
     before = {MASTER: 0, CHUNKSERVER: MASTERS_MAX + 1, MOUNT: _SERVERS_MAX}
     return before[member.role] + member.id - 1
 
@@ -141,6 +147,7 @@ def _parse(value: dict[str, object]) -> State:
         mounts={int(number): str(directory) for number, directory in mounts.items()},
         metrics_port=int(str(value.get("metrics_port", 0))),
         s3=value.get("s3") is True,
+        web=value.get("web") is True,
     )
 
 
@@ -156,6 +163,7 @@ def save(root: Root, state: State) -> None:
         "mounts": {str(number): directory for number, directory in state.mounts.items()},
         "metrics_port": state.metrics_port,
         "s3": state.s3,
+        "web": state.web,
     }
     write_file(root.state, json.dumps(value, indent=2) + "\n")
 

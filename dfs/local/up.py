@@ -39,6 +39,7 @@ class Wish:
     mount: str | None = None  # an absolute path without symlinks
     s3: bool = False  # with an S3 gateway from now on
     timeout_s: float = 60.0
+    web: bool = False  # with a web gateway from now on
 
 
 async def up(env: Env, root: Root, wish: Wish, tell: Tell) -> State:
@@ -54,7 +55,7 @@ async def up(env: Env, root: Root, wish: Wish, tell: Tell) -> State:
                 await _raise_replicas(env, root, before, wanted, tell)
             elif before < known.chunkservers:
                 tell(_few_copies(before, known.chunkservers))
-        wanted.s3 = wanted.s3 or wish.s3
+        wanted.s3, wanted.web = wanted.s3 or wish.s3, wanted.web or wish.web
         if wanted != state.load(root):
             # First, since files without this state would belong to no cluster.
             state.save(root, wanted)
@@ -65,6 +66,10 @@ async def up(env: Env, root: Root, wish: Wish, tell: Tell) -> State:
                 await _mount(env, root, wanted, mount, launcher, wish.timeout_s, tell)
             if wanted.s3:
                 await gateway.start(env, root, wanted, launcher, wish.timeout_s, tell)
+            if wanted.web:
+                from dfs.local import web  # others need not wait for its libraries
+
+                await web.start(env, root, wanted, launcher, wish.timeout_s, tell)
     return wanted
 
 

@@ -12,10 +12,11 @@ class Visitor:
     """A person, and what the token or the session that he has shown allows.
 
     `top` is the directory to which a token is limited; 0 for none. `session` names the session of
-    a browser; "" for a token.
+    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never.
     """
 
     account: Account
     may_change: bool = True
     top: int = 0
     session: str = ""
+    ends_ns: int = 0

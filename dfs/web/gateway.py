@@ -14,6 +14,7 @@ from dfs.http import server
 from dfs.http.connection import Refusal, Request, Response
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
+from dfs.people.machine import Machine
 from dfs.runtime import Env
 from dfs.web import admission, errors
 from dfs.web.api.shapes import Error
@@ -31,13 +32,20 @@ ALWAYS = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "private, no-cache",
 }
+# Pages of other sites may use tokens. With `*` a browser sends no cookie.
+FOR_TOKENS = {"Access-Control-Allow-Origin": "*", "Access-Control-Expose-Headers": "*"}
+PREFLIGHT = FOR_TOKENS | {
+    "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
+    "Access-Control-Allow-Headers": "Authorization, *",
+    "Access-Control-Max-Age": "7200",
+}
 
 
 class Gateway:
     """The answers of one process."""
 
-    def __init__(self, env: Env, client: Client) -> None:
-        self._env, self.parts, self._router = env, Parts(env, client), Router(ROUTES)
+    def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
+        self._env, self.parts, self._router = env, Parts(env, client, machine), Router(ROUTES)
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
@@ -54,10 +62,13 @@ class Gateway:
         except Exception:  # a bug in one answer must not end the others
             log.exception("%s: answering %s", self._env.name, request.operation)
             response = refused(errors.internal())
-        response.headers = ALWAYS | response.headers
+        shared = FOR_TOKENS if "authorization" in request.headers else {}
+        response.headers = ALWAYS | shared | response.headers
         return response
 
     async def _answer(self, request: Request) -> Response:
+        if request.method == "OPTIONS" and "access-control-request-method" in request.headers:
+            return Response(204, PREFLIGHT)
         route, segments = self._router.find(request)
         request.operation = f"{route.method} {route.path}"
         visitor = await admission.visitor_of(self.parts, request)

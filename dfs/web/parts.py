@@ -8,25 +8,36 @@ from dfs.client import Client
 from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
 from dfs.people.accounts import Accounts
+from dfs.people.factors import Factors
+from dfs.people.invitations import Invitations
+from dfs.people.machine import Machine
+from dfs.people.passwords import Passwords
+from dfs.people.sessions import Sessions
 from dfs.people.shares import Shares
 from dfs.people.tokens import Tokens
 from dfs.people.visitor import Visitor
 from dfs.runtime import Env
 from dfs.web.loans import Loans
 from dfs.web.news import Feed
+from dfs.web.proofs import Proofs
 from dfs.web.thumbnails import Thumbnails
 
 
 class Parts:
     """The client of the cluster, and what stands on it. None of it is state of the gateway."""
 
-    def __init__(self, env: Env, client: Client) -> None:
+    def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
         self.env, self.client = env, client
         self.ways = Ways(client)
 
         # -- people
-        self.accounts = Accounts(env, client)
+        self.accounts = Accounts(env, client, machine)
         self.tokens = Tokens(env, client)
+        self.sessions = Sessions(env, client)
+        self.passwords = Passwords(env)
+        self.factors = Factors(env, self.accounts)
+        self.invitations = Invitations(env, self.accounts)
+        self.proofs = Proofs(env, self.accounts, self.passwords, self.factors)
 
         # -- shares
         self.shares = Shares(env, client)

@@ -8,9 +8,10 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import content, files, previews, search, sync
+from dfs.web.api import content, files, people, previews, search, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
+from dfs.web.pages import login
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
@@ -19,6 +20,8 @@ ROUTES: tuple[Route, ...] = (
     *files.ROUTES,
     *content.ROUTES,
     # -- people
+    *people.ROUTES,
+    *login.ROUTES,
     # -- shares and links
     *sync.ROUTES,
     *search.ROUTES,

@@ -36,9 +36,10 @@ def command() -> None:
     """
 
 
-def _networks(
+def networks(
     _context: click.Context, _parameter: click.Parameter, told: tuple[str, ...]
 ) -> tuple[Network, ...]:
+    """Read the addresses or networks of an option."""
     from ipaddress import ip_network
 
     try:
@@ -58,7 +59,7 @@ def _networks(
     "trusted_proxies",
     multiple=True,
     metavar="NETWORK",
-    callback=_networks,
+    callback=networks,
     help="Where your balancers are, such as 10.0.0.0/24: their X-Forwarded-For counts.",
 )
 @click.option("--proxy-protocol", is_flag=True, help="Trusted proxies speak it first (v1 or v2).")

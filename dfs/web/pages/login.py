@@ -51,7 +51,9 @@ async def show(call: Call) -> Response:
 async def log_in(call: Call) -> Response:
     form, address = await form_of(call), call.request.address
     try:
-        account = await call.parts.proofs.by_password(form["name"].strip(), form["password"], address)
+        account = await call.parts.proofs.by_password(
+            form["name"].strip(), form["password"], address
+        )
         if account is None:
             log.info("%s: a login from %s has failed", call.parts.env.name, address)
             raise WebError(403, "wrong", "The name or the password is wrong.", "Try again.")
