@@ -8,18 +8,24 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import files, jobs, trash, sync
+from dfs.web.api import content, files, jobs, people, previews, search, sync, trash
 from dfs.web.call import Route
 from dfs.web.errors import WebError
+from dfs.web.pages import login
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
     # -- uploads
     # -- files
     *files.ROUTES,
+    *content.ROUTES,
     # -- people
+    *people.ROUTES,
+    *login.ROUTES,
     # -- shares and links
     *sync.ROUTES,
+    *search.ROUTES,
+    *previews.ROUTES,
     # -- jobs, trash, search, news
     *jobs.ROUTES,
     *trash.ROUTES,
