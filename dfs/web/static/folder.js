@@ -137,19 +137,19 @@ async function apply(id, changes, load) {
   list.arrangeGently();
 }
 
-const KINDS = { "": "Any kind", folder: "Folders", file: "Files" };
-const AGES = { "": "Any time", 1: "Last day", 7: "Last week", 31: "Last month", 366: "Last year" };
+const KINDS = { "": "Any kind", folder: "Folders", file: "Files", image: "Pictures", video: "Videos", audio: "Sound", text: "Text", pdf: "PDF" };
+const AGES = { 0: "Any time", 1: "Last day", 7: "Last week", 31: "Last month", 366: "Last year" };
 
 /** @param {string} under @param {string} q @param {AbortSignal} signal */
 export async function showSearch(under, q, signal) {
   const reload = async () => {
-    const since = age.value && new Date(Date.now() - age.value * 864e5).toISOString();
+    const since = +age.value && new Date(Date.now() - age.value * 864e5).toISOString();
     const { files, complete } = await get(`/search?${query({ q, under, kind: kind.value, since })}`, signal);
     const rows = files.map((/** @type {Entry} */ file) => ({ ...rowOf(file), key: file.path, detail: file.path.replace(/\/[^/]*$/, "") }));
     list.set(rows, complete ? "" : "There may be more. Search in a smaller folder.");
   };
   const [kind, age] = Object.entries({ Kind: KINDS, Modified: AGES }).map(([name, options]) =>
-    h("select", { "aria-label": name, onchange: telling(reload) }, Object.entries(options).sort(([a], [b]) => +a - +b).map(([value, text]) => h("option", { value }, text))));
+    h("select", { "aria-label": name, onchange: telling(reload) }, Object.entries(options).map(([value, text]) => h("option", { value }, text))));
   showCrumbs([{ text: folderName(await get(`/files/${under}`, signal)), href: `#/folder/${under}` }, { text: `Search for “${q}”` }]);
   byId("narrow").append(kind, age);
   list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found.", open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
