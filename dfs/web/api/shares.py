@@ -1,0 +1,192 @@
+"""Giving, listing and ending shares. Nobody can lend what is only lent to him."""
+
+from __future__ import annotations
+
+import errno
+import stat
+from datetime import datetime
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from dfs.errors import os_failure
+from dfs.files.rights import Node
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.people import shares as stored
+from dfs.people.shares import GIVEN_MAX
+from dfs.web.api.files import described
+from dfs.web.api.shapes import File, time_of
+from dfs.web.call import API, Call, Route
+from dfs.web.errors import WebError, invalid
+from dfs.web.loans import reached
+
+Permission = Literal["view", "edit"]
+Names = Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(max_length=50)]
+LATEST_NS = 2**63 - 1
+
+
+class Link(Struct, forbid_unknown_fields=True):
+    """A public link, which may ask for a password."""
+
+    password: Annotated[str, Meta(max_length=256)] | None = None
+
+
+class NewShares(Struct, forbid_unknown_fields=True):
+    """Who gets a share: one is made for each person, each group and the link."""
+
+    permission: Permission = "view"
+    users: Names = []
+    groups: Names = []
+    link: bool | Link = False
+    expires_at: Annotated[datetime, Meta(tz=True)] | None = None
+    message: Annotated[str, Meta(max_length=1000)] = ""
+
+
+class Share(Struct):
+    """A loan. A link's `url` is told only once, when it is made."""
+
+    share_id: str
+    file: File
+    maker: str
+    user: str | None
+    group: str | None
+    is_link: bool
+    url: str | None
+    has_password: bool
+    permission: Permission
+    expires_at: datetime | None
+    message: str
+
+
+class Made(Struct):
+    """New shares."""
+
+    shares: list[Share]
+
+
+class Shares(Struct):
+    """The shares of a person."""
+
+    given: list[Share]
+    received: list[Share]
+
+
+async def give(call: Call) -> Made:
+    node = await call.node()
+    _must_lend(node)
+    wanted, shares = await call.json(NewShares), call.parts.shares
+    model = _model(call, node, wanted)
+    new = [(one, "") for one in await _for_people(call, model, wanted)]
+    if wanted.link is not False:
+        new.append(await _link(call, model, wanted.link))
+    await _must_have_room(call, len(new))
+    for one, _ in new:
+        await shares.add(one)
+    return Made([await _shown(call, one, node, token) for one, token in new])
+
+
+def _must_lend(node: Node) -> None:
+    right = node.right_to(READ | EXECUTE if node.is_folder else READ)
+    if right is None or right.loan or not right.may_change:
+        raise os_failure(errno.EACCES)
+    if not (node.is_folder or stat.S_ISREG(node.attributes.mode)):
+        raise invalid("Only files and folders can be shared.", "Share what it leads to.")
+
+
+def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
+    """Return what all new shares have in common."""
+    end = wanted.expires_at
+    expires_ns = 0 if end is None else min(int(end.timestamp()) * 10**9, LATEST_NS)
+    if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
+        raise invalid("The share would have ended already.", "Choose a later day.")
+    model = stored.Share("", call.visitor.account.uid, node.inode, message=wanted.message)
+    if not node.is_folder:
+        model = replace(model, folder=node.way[-2].attributes.inode, name=node.name.hex())
+    return replace(model, may_change=wanted.permission == "edit", expires_ns=expires_ns)
+
+
+async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> list[stored.Share]:
+    found = []
+    for name in dict.fromkeys(wanted.users):
+        account = await call.parts.accounts.by_name(name)
+        if account is None or account.uid == model.maker:
+            raise invalid(f"Nobody else is called {name!r}.", "Check the name.")
+        found.append(replace(model, id=call.parts.shares.new_id(), user=account.uid))
+    for name in dict.fromkeys(wanted.groups):
+        gid = await GID_OF(name)
+        if gid is None:
+            raise invalid(f"No group is called {name!r}.", "Check the name.")
+        found.append(replace(model, id=call.parts.shares.new_id(), group=gid))
+    return found
+
+
+async def _link(call: Call, model: stored.Share, link: bool | Link) -> tuple[stored.Share, str]:
+    if model.may_change:
+        raise invalid("A link cannot allow changes.", "Choose `view`, or share with a person.")
+    if isinstance(link, Link) and link.password:
+        model = replace(model, password=await HASH(link.password))
+    return call.parts.shares.as_link(model)
+
+
+async def _must_have_room(call: Call, count: int) -> None:
+    shares, uid = call.parts.shares, call.visitor.account.uid
+    if not count:
+        raise invalid("The share has no receiver.", "Name `users` or `groups`, or set `link`.")
+    await shares.tidy(uid)
+    if len(await shares.given(uid)) + count > GIVEN_MAX:
+        text = f"One person can give {GIVEN_MAX} shares at most."
+        raise WebError(409, "too_many", text, "End some, or share a folder.")
+
+
+async def listed(call: Call) -> Shares:
+    id, shares, account = call.request.query.get("file_id"), call.parts.shares, call.visitor.account
+    only = (await call.node(id)).inode if id else 0
+    given, received = await shares.given(account.uid), await shares.received(account)
+    return Shares(await _reachable(call, given, only), await _reachable(call, received, only))
+
+
+async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[Share]:
+    """Return the shares whose files the visitor reaches; with `only`, those of that inode."""
+    found = []
+    for share in shares:
+        top = await call.parts.loans.top_of(share)
+        node = await reached(call.finder.by_id(top)) if only in (0, top) else None
+        if node is not None:
+            found.append(await _shown(call, share, node))
+    return found
+
+
+async def end(call: Call) -> None:
+    """The maker ends a share, or the person who has received it."""
+    share, visitor = await call.parts.shares.find(call.segments["share_id"]), call.visitor
+    is_his = share is not None and visitor.account.uid in (share.maker, share.user)
+    if share is None or not is_his or (visitor.top and not await _reachable(call, [share], 0)):
+        raise WebError(404, "not_found", "There is no such share.", "It may have ended.")
+    if not visitor.may_change:
+        raise os_failure(errno.EACCES)
+    await call.parts.shares.remove(share)
+
+
+async def _shown(call: Call, share: stored.Share, node: Node, token: str = "") -> Share:
+    accounts = call.parts.accounts
+    return Share(
+        share.id,
+        await described(call, node),
+        await accounts.shown(share.maker),
+        None if share.user is None else await accounts.shown(share.user),
+        None if share.group is None else await GROUP_SHOWN(share.group),
+        bool(share.digest),
+        f"{ORIGIN}/s/{token}" if token else None,
+        bool(share.password),
+        "edit" if share.may_change else "view",
+        time_of(share.expires_ns) if share.expires_ns else None,
+        share.message,
+    )
+
+
+ROUTES = (
+    Route("POST", API + "/files/{file_id}/share", give, "Share", Made, NewShares, status=201),
+    Route("GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str}),
+    Route("DELETE", API + "/shares/{share_id}", end, "End a share", status=204),
+)
