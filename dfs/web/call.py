@@ -23,6 +23,7 @@ T = TypeVar("T")
 API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
 ID_DIGITS = 19
+WHO_MAX = 200  # characters that name the visitor and his shares in the access log
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,11 @@ class Call:
 
     async def node(self, id: str | None = None) -> Node:
         """Return the file with that id; by default the one of the segment `file_id`."""
-        return await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+        node = await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+        for right in node.rights:
+            if right.loan and right.loan not in self.request.who:
+                self.request.who = f"{self.request.who},share:{right.loan}"[:WHO_MAX]
+        return node
 
     def files(self, caller: Credentials) -> Files:
         """Return the cluster's files on behalf of that user, for this request."""

@@ -9,6 +9,7 @@ from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
 from dfs.people.accounts import Accounts
 from dfs.people.factors import Factors
+from dfs.people.guesses import Guesses
 from dfs.people.invitations import Invitations
 from dfs.people.machine import Machine
 from dfs.people.passwords import Passwords
@@ -42,6 +43,7 @@ class Parts:
         # -- shares
         self.shares = Shares(env, client)
         self.loans = Loans(client, self.ways, self.accounts, self.shares)
+        self.guesses = Guesses(env.clock, free=5)  # at the passwords of links
         self.thumbnails = Thumbnails(env)
         self.feed = Feed(env, client)
 

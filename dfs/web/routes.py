@@ -8,10 +8,10 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import content, files, people, previews, search, sync
+from dfs.web.api import content, files, people, previews, search, shares, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
-from dfs.web.pages import login
+from dfs.web.pages import links, login
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
@@ -23,6 +23,8 @@ ROUTES: tuple[Route, ...] = (
     *people.ROUTES,
     *login.ROUTES,
     # -- shares and links
+    *shares.ROUTES,
+    *links.ROUTES,
     *sync.ROUTES,
     *search.ROUTES,
     *previews.ROUTES,

@@ -9,13 +9,12 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-import trio
 from msgspec import Struct
 
 from dfs.errors import Failure
 from dfs.files.acting import is_errno
 from dfs.files.rights import Node
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.web import folders
 from dfs.web.api.files import described
 from dfs.web.api.shapes import File, kind_of, text_of, type_of
 from dfs.web.call import API, Call, Route, bytes_of
@@ -24,7 +23,6 @@ from dfs.web.loans import reached
 
 FOUND, FOUND_MAX = 200, 1000
 FOLDERS_MAX = 50_000
-PAGE_ENTRIES = 1000
 TIME_S = 10.0
 KINDS = ("file", "folder", "link", "image", "video", "audio", "text", "pdf")
 
@@ -55,7 +53,7 @@ async def search(call: Call) -> Found:
     seen, found = {top.inode for top in pending}, Found([], False)
     with call.parts.env.clock.move_on_after(TIME_S):
         while pending:
-            async for node in entries(call, pending.popleft()):
+            async for node in _entries(call, pending.popleft()):
                 if wanted.fits(node):
                     if len(found.files) >= limit:
                         return found
@@ -67,23 +65,14 @@ async def search(call: Call) -> Found:
     return found
 
 
-async def entries(call: Call, folder: Node, after: bytes = b"") -> AsyncIterator[Node]:
+async def _entries(call: Call, folder: Node) -> AsyncIterator[Node]:
     """Yield what is in a folder; nothing if it may not be listed, or is gone."""
-    ends = not (folder.is_folder and folder.right_to(READ | EXECUTE))
-    while not ends:
-        await trio.lowlevel.checkpoint()  # the page may be at hand
-        try:
-            page, ends = await call.parts.client.entries_after(
-                folder.inode, after, PAGE_ENTRIES, b""
-            )
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT):
-                return
+    try:
+        async for node in folders.entries(call, folder):
+            yield node
+    except Failure as failure:
+        if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
             raise
-        for entry in page:
-            after = entry.name
-            if (node := folder.below(entry.name, entry.attributes)) is not None:
-                yield node
 
 
 async def _tops(call: Call) -> list[Node]:

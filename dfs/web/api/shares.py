@@ -15,6 +15,7 @@ from dfs.files.rights import Node
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.people import shares as stored
 from dfs.people.shares import GIVEN_MAX
+from dfs.web.admission import origin_of
 from dfs.web.api.files import described
 from dfs.web.api.shapes import File, time_of
 from dfs.web.call import API, Call, Route
@@ -95,11 +96,12 @@ def _must_lend(node: Node) -> None:
 
 
 def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
-    """Return what all new shares have in common."""
+    """Return what all new shares have in common. None lasts longer than the token would."""
     end = wanted.expires_at
     expires_ns = 0 if end is None else min(int(end.timestamp()) * 10**9, LATEST_NS)
     if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
         raise invalid("The share would have ended already.", "Choose a later day.")
+    expires_ns = min(filter(None, (expires_ns, call.visitor.ends_ns)), default=0)
     model = stored.Share("", call.visitor.account.uid, node.inode, message=wanted.message)
     if not node.is_folder:
         model = replace(model, folder=node.way[-2].attributes.inode, name=node.name.hex())
@@ -114,7 +116,7 @@ async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> lis
             raise invalid(f"Nobody else is called {name!r}.", "Check the name.")
         found.append(replace(model, id=call.parts.shares.new_id(), user=account.uid))
     for name in dict.fromkeys(wanted.groups):
-        gid = await GID_OF(name)
+        gid = await call.parts.accounts.groups.gid_of(name)
         if gid is None:
             raise invalid(f"No group is called {name!r}.", "Check the name.")
         found.append(replace(model, id=call.parts.shares.new_id(), group=gid))
@@ -125,7 +127,7 @@ async def _link(call: Call, model: stored.Share, link: bool | Link) -> tuple[sto
     if model.may_change:
         raise invalid("A link cannot allow changes.", "Choose `view`, or share with a person.")
     if isinstance(link, Link) and link.password:
-        model = replace(model, password=await HASH(link.password))
+        model = replace(model, password=await call.parts.passwords.hash(link.password))
     return call.parts.shares.as_link(model)
 
 
@@ -175,9 +177,9 @@ async def _shown(call: Call, share: stored.Share, node: Node, token: str = "") -
         await described(call, node),
         await accounts.shown(share.maker),
         None if share.user is None else await accounts.shown(share.user),
-        None if share.group is None else await GROUP_SHOWN(share.group),
+        None if share.group is None else await accounts.groups.name_of(share.group),
         bool(share.digest),
-        f"{ORIGIN}/s/{token}" if token else None,
+        f"{origin_of(call.request)}/s/{token}" if token else None,
         bool(share.password),
         "edit" if share.may_change else "view",
         time_of(share.expires_ns) if share.expires_ns else None,
