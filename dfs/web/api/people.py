@@ -61,7 +61,7 @@ async def me(call: Call) -> Me:
     account, home = call.visitor.account, await _home(call)
     if home is None or not home.is_folder:
         return Me(account.uid, account.name, account.role, None, Space(0, 0))
-    found = await call.parts.client.statfs(home.inode)
+    found = await call.parts.client.stat_fs(home.inode)
     space = Space(found.total_bytes, found.available_bytes)
     return Me(account.uid, account.name, account.role, str(home.inode), space)
 

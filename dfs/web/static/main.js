@@ -88,7 +88,7 @@ async function start() {
   const me = (session.me = await get("/me"));
   byId("account").textContent = me.name;
   byId("account").ariaLabel = `Account of ${me.name}`;
-  if (me.space) byId("space").textContent = `${sizeText(me.space.free)} free`;
+  if (me.space.total) byId("space").textContent = `${sizeText(me.space.free)} free`;
   on(byId("search"), "submit", async (event) => {
     event.preventDefault();
     location.hash = `#/search/${under ?? (await homeId())}/${encodeURIComponent(event.target.q.value)}`;
