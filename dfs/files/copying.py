@@ -8,19 +8,18 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Sequence
-from contextlib import suppress
 
 from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import READ_BYTES, Files, is_errno, stamp_of
+from dfs.files.inheritance import take_after
 from dfs.files.trees import Item, Progress
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import MakeSymlink, RemoveXattr, SetAttributes, SetXattr
+from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 
 S3_RECORD = b"trusted.s3"  # has the key of an object that S3 has encrypted
 ACLS = b"system.posix_acl_"
-ACCESS = ACLS + b"access"
 
 
 class Copier:
@@ -53,7 +52,7 @@ class Copier:
     ) -> Attributes:
         """Copy an open file. It is committed with the next changes.
 
-        A copy that `replaces` a file gets that file's owner and permissions.
+        A copy that `replaces` a file takes after that file.
         """
         files, like = self._writer, source.attributes
         await self._must_be_plain(like.inode)
@@ -64,7 +63,7 @@ class Copier:
             await self._make_like(copy.inode, like)
             if replaces is not None:
                 await files.must_remove(directory, replaces)
-                await self._take_over(copy.inode, replaces)
+                await take_after(files, copy, replaces)
                 names = directory, hidden, directory, name
                 await files.give_name(*names, expects=stamp_of(replaces))
             else:
@@ -110,16 +109,6 @@ class Copier:
         except Failure as failure:
             if not is_errno(failure, errno.ENODATA):
                 raise
-
-    async def _take_over(self, inode: int, old: Attributes) -> None:
-        if not stat.S_ISREG(old.mode):
-            return
-        with suppress(Failure):  # an ACL that the folder has handed down
-            await self._writer.perform(RemoveXattr(inode, ACCESS, ROOT))
-        if old.acl:
-            acl = await self._client.get_xattr(old.inode, ACCESS, ROOT)
-            await self._writer.perform(SetXattr(inode, ACCESS, acl, 0, ROOT))
-        await self._writer.perform(SetAttributes(inode, ROOT, old.mode & 0o777, old.uid, old.gid))
 
     async def _make_like(self, inode: int, like: Attributes) -> None:
         files, wanted = self._writer, (b"user.", ACLS) if self._exact else (b"user.",)

@@ -7,6 +7,8 @@ import stat
 from email.utils import formatdate
 from urllib.parse import quote
 
+from dfs.client import OpenFile
+from dfs.files.acting import Files
 from dfs.files.content import Content
 from dfs.http.connection import Request, Response
 from dfs.messages.common import Attributes, Credentials
@@ -34,9 +36,13 @@ async def send_file(call: Call, inode: int, name: bytes, caller: Credentials) ->
     files = call.files(caller)
     if not stat.S_ISREG((await files.attributes(inode)).mode):
         raise WebError(409, "not_file", "That is no regular file.", "Name a file.")
-    file = await files.open(inode)
+    return await send_open(call, files, await files.open(inode), name)
+
+
+async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Response:
+    """Like `send_file`, for a file that is open. The answer closes it."""
     try:
-        response, start, stop = _head(call.request, await files.attributes(inode), name)
+        response, start, stop = _head(call.request, await files.attributes(file.inode), name)
     except BaseException:
         await files.discard(0, b"", file)
         raise

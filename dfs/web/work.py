@@ -20,7 +20,6 @@ from dfs.files.copying import Copier
 from dfs.files.history import History, InTrash, Version
 from dfs.files.rights import Node
 from dfs.files.trees import Item, Progress, StoppedError, item_of
-from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import BringBack, BroughtBack
@@ -29,6 +28,7 @@ from dfs.web import kept
 from dfs.web.api.shapes import text_of
 from dfs.web.call import Call
 from dfs.web.errors import WebError
+from dfs.web.folders import numbered
 from dfs.web.jobs import OnConflict, Result
 
 NUMBERED_MAX = 1000  # files of one name that `keep_both` tells apart
@@ -119,15 +119,15 @@ class Work:
         if self._on_conflict == "skip":
             return None
         if self._on_conflict == "keep_both":
-            return Place(to, await self._free_name(to, name, is_folder))
+            return Place(to, await self._free_name(to, name))
         is_needed = source is not None and _is_within(source, old)
-        if self._on_conflict == "fail" or old.is_folder != is_folder or is_needed:
+        if self._on_conflict == "fail" or is_needed or not _is_like(old, is_folder):
             raise os_failure(errno.EEXIST)
         return Place(to, name, old)
 
-    async def _free_name(self, to: Node, name: bytes, is_folder: bool) -> bytes:
+    async def _free_name(self, to: Node, name: bytes) -> bytes:
         for number in range(2, NUMBERED_MAX):
-            other = numbered(name, number, is_folder=is_folder)
+            other = numbered(name, number)
             if await self._call.finder.child(to, other) is None:
                 return other
         raise os_failure(errno.EEXIST)
@@ -226,17 +226,6 @@ class Work:
             )
 
 
-def numbered(name: bytes, number: int, *, is_folder: bool) -> bytes:
-    """Return `name (2).txt` for `name.txt`. A name that would be too long is shortened."""
-    stem, dot, ending = name.rpartition(b".")
-    if is_folder or not stem or len(ending) > 16:
-        stem, dot, ending = name, b"", b""
-    rest = b" (%d)" % number + dot + ending
-    if len(stem + rest) > NAME_MAX_BYTES:
-        stem = stem[: NAME_MAX_BYTES - len(rest)].decode(errors="ignore").encode()
-    return stem + rest
-
-
 def _result(node: Node, kept_id: str | None = None) -> Result:
     folder = node.parent and str(node.parent.inode)
     return Result(str(node.inode), text_of(node.name), kept_id=kept_id, from_folder_id=folder)
@@ -244,6 +233,11 @@ def _result(node: Node, kept_id: str | None = None) -> Result:
 
 def _reader(node: Node) -> Credentials:
     return node.caller_for(READ | EXECUTE if node.is_folder else READ)
+
+
+def _is_like(old: Node, is_folder: bool) -> bool:
+    """A folder replaces only a folder, and other files only a regular file."""
+    return old.is_folder if is_folder else stat.S_ISREG(old.attributes.mode)
 
 
 def _is_within(node: Node, top: Node) -> bool:

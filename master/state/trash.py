@@ -8,8 +8,8 @@ operations are applied. The rules of the namespace know nothing of it.
 that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
 removed name is not recorded at all if it would be kept for less than ten minutes. Replacing a file
 does not restart the count. `SetKeep` changes the 30 days for a directory and all below it. A
-directory stays as long as there are names that it has lost, since nothing else leads to them. What a
-person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
+directory stays as long as there are names that it has lost, since nothing else leads to them. What
+a person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older

@@ -9,10 +9,12 @@ from msgspec.structs import replace
 
 from dfs.errors import os_failure
 from dfs.files.acting import CHANGE
+from dfs.http.connection import Response
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import RETRY, WebError, invalid
 from dfs.web.jobs import Job, Order, Record
 from dfs.web.running import Run
+from dfs.web.zips import send_zip
 
 RUNNING_MAX, OF_ONE_MAX = 32, 8  # jobs that one gateway does at a time; for one user
 WAIT_S = 1.0  # a short job has ended when it is answered
@@ -48,6 +50,15 @@ async def stop(call: Call) -> Job:
     if record.job.state == "running":
         await records.change(_name(call), lambda old: replace(old, shall_stop=True))
     return await look(call)
+
+
+async def download(call: Call) -> Response:
+    """The files are looked for again, with the rights of this request."""
+    job = (await _record(call)).job
+    if job.download_url is None:
+        raise WebError(404, "not_found", "This job has no zip.", "Wait for a job that makes one.")
+    nodes = [await call.node(result.file_id) for result in job.results]
+    return await send_zip(call, nodes, nodes[0].name if len(nodes) == 1 else b"")
 
 
 def _name(call: Call) -> str:
@@ -89,4 +100,5 @@ ROUTES = (
     Route("PUT", API + "/jobs/{uuid}", begin, "Begin a job", Job, Order),
     Route("GET", API + "/jobs/{uuid}", look, "The progress and the results of a job", Job),
     Route("DELETE", API + "/jobs/{uuid}", stop, "Ask a job to stop", Job),
+    Route("GET", API + "/jobs/{uuid}/download", download, "The zip of a job", bytes),
 )

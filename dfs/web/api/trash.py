@@ -14,11 +14,15 @@ from dfs.errors import Failure
 from dfs.files.acting import is_errno
 from dfs.files.history import InTrash, right_to_history
 from dfs.files.rights import Node
+from dfs.http.connection import Response
 from dfs.messages.trash import FindLosses, How, Losses
 from dfs.web import kept
-from dfs.web.api import files
+from dfs.web.api.content import CONTENT, INLINE
+from dfs.web.api.files import FILE, described
 from dfs.web.api.shapes import File
 from dfs.web.call import API, Call, Route, bytes_of
+from dfs.web.conditions import Conditions
+from dfs.web.download import send_open
 from dfs.web.errors import not_found
 from dfs.web.kept import Kept
 from dfs.web.work import Work
@@ -63,7 +67,9 @@ async def delete_at_path(call: Call) -> Deleted:
 
 
 async def _delete(call: Call, node: Node) -> Deleted:
-    is_conditional = "if-match" in call.request.headers
+    conditions = Conditions.of(call.request.headers)
+    conditions.check(node.attributes)
+    is_conditional = bool(conditions.match)
     return Deleted((await Work(call).delete(node, unchanged=is_conditional)).kept_id)
 
 
@@ -132,6 +138,12 @@ async def versions(call: Call) -> Versions:
     return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
 
 
+async def download(call: Call) -> Response:
+    history, version = await kept.find(call, call.segments["kept_id"])
+    files = call.files(history.caller)
+    return await send_open(call, files, await history.open(version), version.name)
+
+
 async def restore(call: Call) -> File:
     id, has_body = call.segments["kept_id"], call.request.body.length_bytes != 0
     asked = await call.json(Restore) if has_body else Restore()
@@ -142,18 +154,15 @@ async def restore(call: Call) -> File:
     result = await Work(call, on_conflict).restore(id, history, version, to)
     if result is None or result.new_file_id is None:
         raise not_found()
-    return await files.described(call, await call.node(result.new_file_id))
+    return await described(call, await call.node(result.new_file_id))
 
 
-_FILE, _KEPT, _WHERE = (
-    API + "/files/{file_id}",
-    API + "/kept/{kept_id}",
-    {"under": str, "limit": int},
-)
+_KEPT, _WHERE = API + "/kept/{kept_id}", {"under": str, "limit": int}
 ROUTES = (
-    Route("DELETE", _FILE, delete, "Put a file or a folder into the trash", Deleted),
-    Route("DELETE", API + "/content/{path*}", delete_at_path, "Delete by path", Deleted),
+    Route("DELETE", FILE, delete, "Put a file or a folder into the trash", Deleted),
+    Route("DELETE", CONTENT, delete_at_path, "Delete by path", Deleted),
     Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
-    Route("GET", f"{_FILE}/versions", versions, "The earlier versions of a file", Versions),
+    Route("GET", f"{FILE}/versions", versions, "The earlier versions of a file", Versions),
+    Route("GET", f"{_KEPT}/download", download, "An earlier file's bytes", bytes, query=INLINE),
     Route("POST", f"{_KEPT}/restore", restore, "Bring an earlier file back", File, Restore),
 )
