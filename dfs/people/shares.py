@@ -80,6 +80,11 @@ class Shares:
         for key in share.lists:
             await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
 
+    async def move(self, id: str, inode: int, folder: int, name: bytes) -> None:
+        """Note where a lent file is now."""
+        place = {"inode": inode, "folder": folder, "name": name.hex()}
+        await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
+
     async def find(self, id: str) -> Share | None:
         share = await self._shares.read(id) if id.isalnum() else None
         return None if share is None or self._has_ended(share) else share

@@ -52,6 +52,12 @@ class Loans:
         finder = Finder(self._client, self._ways, rights_on)
         return finder, await finder.by_id(right.top)
 
+    async def follow(self, old: Node, new: Node) -> None:
+        """Let the loans by which a visitor has replaced a file lend the new one."""
+        for right in old.rights:
+            if right.loan and right.top == old.inode:
+                await self._shares.move(right.loan, new.inode, new.way[-2].attributes.inode, new.name)
+
     async def top_of(self, share: Share) -> int:
         """Return the inode that is lent now. A file is looked for by its name first."""
         if not share.folder:

@@ -80,7 +80,12 @@ def test_a_loan_gives_what_it_names_while_it_lasts(tmp_path: Path) -> None:
         new = await ann.good("PUT", "content/ann/top/a", b"saved")
         (lent,) = (await eve.good("GET", "shares"))["received"]
         assert lent["file"]["file_id"] == new["file_id"] != file
+        assert await status(eve, f"files/{new['file_id']}/content", "PUT", b"x") == 403
+        await share(ann, new["file_id"], users=["eve"], permission="edit")
+        new = await eve.good("PUT", f"files/{new['file_id']}/content", b"edited")
+        assert (new["path"], new["owner"], new["parent_folder_id"]) == ("a", "ann", None)
         await ann.good("PATCH", f"files/{new['file_id']}", {"file_name": "renamed"})
+        assert (await eve.ask("GET", f"files/{new['file_id']}/download")).data == b"edited"
         assert await status(eve, f"files/{top}") == 404
 
     on_site(tmp_path, work)

@@ -1,4 +1,7 @@
-"""Giving, listing and ending shares. Nobody can lend what is only lent to him."""
+"""Giving, listing and ending shares, and editing a lent file.
+
+Nobody can lend what is only lent to him.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +15,17 @@ from msgspec.structs import replace
 
 from dfs.errors import os_failure
 from dfs.files.rights import Node
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.permissions import EXECUTE, READ, WRITE
 from dfs.people import shares as stored
 from dfs.people.shares import GIVEN_MAX
 from dfs.web.admission import origin_of
+from dfs.web.api.content import wish_of
 from dfs.web.api.files import described
 from dfs.web.api.shapes import File, time_of
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import WebError, invalid
 from dfs.web.loans import reached
+from dfs.web.saving import Destination
 
 Permission = Literal["view", "edit"]
 Names = Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(max_length=50)]
@@ -187,7 +192,24 @@ async def _shown(call: Call, share: stored.Share, node: Node, token: str = "") -
     )
 
 
+async def replace_content(call: Call) -> File:
+    """Replace a file by its id. So a file that is lent without its folder can be edited."""
+    node = await call.node()
+    right = node.right_to(WRITE)
+    if right is None:
+        raise os_failure(errno.EACCES)
+    if not stat.S_ISREG(node.attributes.mode):
+        raise os_failure(errno.EISDIR if node.is_folder else errno.EINVAL)
+    wish = replace(wish_of(call, node.name, "replace"), on_conflict="replace")
+    to = Destination.of(call, Node(node.way[:-1], (right,)), wish)
+    new, _ = await to.save(call.request.body)
+    await call.parts.loans.follow(node, new)
+    moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
+    return await described(call, Node(new.way, tuple(moved)))
+
+
 ROUTES = (
+    Route("PUT", API + "/files/{file_id}/content", replace_content, "Replace a file", File, bytes),
     Route("POST", API + "/files/{file_id}/share", give, "Share", Made, NewShares, status=201),
     Route("GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str}),
     Route("DELETE", API + "/shares/{share_id}", end, "End a share", status=204),
