@@ -1,10 +1,11 @@
-"""The headers If-Match, If-None-Match, Range and If-Range (RFC 9110). Pure."""
+"""What a request expects of a file: If-Match, If-None-Match, ranges (RFC 9110), conflicts. Pure."""
 
 from __future__ import annotations
 
 import errno
 import re
 from collections.abc import Mapping
+from typing import Literal
 
 import msgspec
 
@@ -12,6 +13,8 @@ from dfs.errors import os_failure
 from dfs.messages.common import Attributes
 from dfs.web.api.shapes import etag_of
 from dfs.web.errors import WebError
+
+OnConflict = Literal["fail", "replace", "keep_both"]
 
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})", re.IGNORECASE)
 
@@ -41,6 +44,15 @@ class Conditions(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_known(self, present: Attributes | None) -> bool:
         """Whether If-None-Match names the file."""
         return _names(self.none_match.replace("W/", ""), present)
+
+
+class Wish(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How a new file is to be saved."""
+
+    name: bytes
+    on_conflict: OnConflict = "fail"
+    modified_ns: int | None = None
+    conditions: Conditions = Conditions()
 
 
 def _names(header: str, file: Attributes | None) -> bool:

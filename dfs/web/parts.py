@@ -15,6 +15,7 @@ from dfs.runtime import Env
 from dfs.web.loans import Loans
 from dfs.web.news import Feed
 from dfs.web.thumbnails import Thumbnails
+from dfs.web.uploads import Uploads
 
 
 class Parts:
@@ -35,6 +36,7 @@ class Parts:
         self.feed = Feed(env, client)
 
         # -- uploads
+        self.uploads = Uploads(env, client)
 
         # -- jobs and news
 

@@ -8,13 +8,14 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import content, files, previews, search, sync
+from dfs.web.api import content, files, previews, search, sync, uploads
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
     # -- uploads
+    *uploads.ROUTES,
     # -- files
     *files.ROUTES,
     *content.ROUTES,

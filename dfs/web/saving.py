@@ -11,9 +11,6 @@ import errno
 import stat
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Literal
-
-import msgspec
 
 from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
@@ -26,24 +23,13 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeLink, SetAttributes
 from dfs.namespace.permissions import WRITE, may
 from dfs.web.call import Call
-from dfs.web.conditions import Conditions
+from dfs.web.conditions import Wish
 from dfs.web.errors import invalid
 from dfs.web.folders import must_be_folder, numbered
-
-OnConflict = Literal["fail", "replace", "keep_both"]
 
 ATTEMPTS = 20  # while others take or replace the name
 NUMBERS_MAX = 1000  # of files that are kept beside one with the same name
 UMASK = 0o022
-
-
-class Wish(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How a new file is to be saved."""
-
-    name: bytes
-    on_conflict: OnConflict = "fail"
-    modified_ns: int | None = None
-    conditions: Conditions = Conditions()
 
 
 def nanoseconds(time: datetime | None) -> int | None:

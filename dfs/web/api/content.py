@@ -13,10 +13,10 @@ from dfs.namespace.permissions import EXECUTE, READ
 from dfs.web.api.files import FILE, described
 from dfs.web.api.shapes import File
 from dfs.web.call import API, Call, Route, bytes_of, json_response
-from dfs.web.conditions import Conditions
+from dfs.web.conditions import Conditions, OnConflict, Wish
 from dfs.web.download import send_file
 from dfs.web.errors import invalid
-from dfs.web.saving import Destination, OnConflict, Wish, nanoseconds
+from dfs.web.saving import Destination, nanoseconds
 from dfs.web.zips import send_zip
 
 CONTENT = API + "/content/{path*}"
