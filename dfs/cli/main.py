@@ -56,6 +56,7 @@ SECTIONS: dict[str, dict[str, str]] = {
     },
     "In the browser": {
         "web": "Serve the same files to browsers, and to scripts by REST.",
+        "user": "Accounts: create, invite, disable, export.",
     },
     "For operators": {
         "status": "Is the data safe, why not, and what is being done about it.",

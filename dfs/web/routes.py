@@ -8,10 +8,10 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import content, files, people, previews, search, shares, sync
+from dfs.web.api import access, content, files, people, previews, search, shares, sync
 from dfs.web.call import Route
 from dfs.web.errors import WebError
-from dfs.web.pages import links, login
+from dfs.web.pages import account, links, login
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
@@ -21,7 +21,9 @@ ROUTES: tuple[Route, ...] = (
     *content.ROUTES,
     # -- people
     *people.ROUTES,
+    *access.ROUTES,
     *login.ROUTES,
+    *account.ROUTES,
     # -- shares and links
     *shares.ROUTES,
     *links.ROUTES,

@@ -153,6 +153,8 @@ def create_command(
     """
 
     async def work(session: Session) -> int:
+        from dfs.people.accounts import Accounts
+        from dfs.s3.accounts import groups_for
         from dfs.s3.keys import Key, Keys, User, is_key_name
 
         _must_be_root(session)
@@ -162,6 +164,10 @@ def create_command(
         group = gid if gid is not None else session.caller.gid if uid is None else owner
         key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
         user = User(name or f"uid-{owner}", email) if name or email else None
+        if account := await Accounts(session.env, session.client).find(owner):
+            key.gid = account.gid if gid is None else gid
+            key.groups = groups_for(account, key.gid)
+            user = User(name or account.name, email or account.email)
         made = await Keys(session.env, session.client).create(key, user, access_key)
         if made is None:
             output.complain(f"there is a key {access_key} already")

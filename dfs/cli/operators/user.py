@@ -1,0 +1,339 @@
+"""`dfs user`: the accounts with which people log in to the web gateway."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.target import Session, Target, cluster_options
+
+if TYPE_CHECKING:
+    from dfs.people.accounts import Account, Role
+    from dfs.people.registry import Registry
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+ROLES = click.Choice(("admin", "user", "guest"))
+_json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+_url_option = click.option(
+    "--url", envvar="DFS_WEB_URL", default="", help="The gateway's address (or DFS_WEB_URL)."
+)
+
+
+@click.group("user")
+def command() -> None:
+    """Accounts for the web gateway, each for a user of the file system."""
+
+
+def _run(target: Target, work: Callable[[Session, Registry], Awaitable[None]]) -> int:
+    async def managed(session: Session) -> int:
+        from dfs.people.machine import Machine
+        from dfs.people.registry import Registry
+
+        if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
+            raise click.UsageError("Only root and the owner of / manage accounts: use sudo.")
+        machine = Machine(session.env, rules=session.settings.people == "system")
+        await work(session, Registry(session.env, session.client, machine))
+        return Exit.OK
+
+    return target.run(managed)
+
+
+def _details(function: F) -> F:
+    """Decorator: the options that `create` and `set` share."""
+    for option in (
+        click.option("--password-stdin", is_flag=True, help="Read a password from standard input."),
+        click.option("--email", help="By which S3's access control lists may name him."),
+        click.option("--home", metavar="PATH", help="Made if missing; at first /home/NAME."),
+        click.option("--groups", metavar="A,B", help="Names or gids; a new name makes a group."),
+    ):
+        function = option(function)
+    return function
+
+
+def _read_password() -> str:
+    from dfs.people import passwords
+
+    if sys.stdin.isatty():
+        typed = str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+    else:
+        typed = sys.stdin.buffer.readline(8 * passwords.LONGEST).decode(errors="replace")
+    password = typed.rstrip("\r\n")
+    if not passwords.is_acceptable(password):
+        raise click.UsageError(f"{passwords.RULE} Choose another one.")
+    return password
+
+
+async def _values(
+    session: Session, registry: Registry, groups: str | None, password: str, **told: Any
+) -> dict[str, Any]:
+    """Check the options, and return the fields of an account that they set."""
+    from dfs.people.passwords import Passwords
+    from dfs.people.registry import home_names, refusal
+
+    values = {name: value for name, value in told.items() if value is not None}
+    if session.settings.people == "system" and (groups is not None or "name" in values):
+        raise refusal('with people = "system" names and groups are the machine\'s: use usermod')
+    if (email := values.get("email")) and not ("@" in email and email.isprintable()):
+        raise refusal(f"{email!r} is no e-mail address: give one such as ann@example.org")
+    if values.get("home"):
+        home_names(values["home"])
+    if groups is not None:
+        gids = [await registry.gid_for(name.strip()) for name in groups.split(",") if name.strip()]
+        values["groups"] = tuple(dict.fromkeys(gids))
+    if password:
+        values |= {"password": await Passwords(session.env).hash(password), "invitation": ""}
+    return values
+
+
+async def _told(registry: Registry, account: Account) -> dict[str, Any]:
+    """An account without its secrets."""
+    return {
+        "name": account.name,
+        "uid": account.uid,
+        "gid": account.gid,
+        "groups": [await registry.accounts.groups.name_of(gid) for gid in account.groups],
+        "role": account.role,
+        "home": account.home,
+        "email": account.email,
+        "enabled": account.enabled,
+        "has_password": bool(account.password),
+        "has_second_factor": bool(account.factor),
+    }
+
+
+async def _invite(session: Session, registry: Registry, uid: int, url: str) -> dict[str, str]:
+    from dfs.people.invitations import Invitations
+
+    secret, ends_ns = await Invitations(session.env, registry.accounts).make(uid)
+    link = f"{url.rstrip('/')}/invite/{secret}"
+    return {"invitation": link, "expires": output.timestamp(ends_ns)}
+
+
+def _print_invitation(name: str, told: dict[str, str]) -> None:
+    output.remark(f"with this link {name} chooses a password, once, until {told['expires']}")
+    if told["invitation"].startswith("/"):
+        output.remark("put the gateway's address before it, or give --url")
+    output.line(told["invitation"])
+
+
+@command.command("create")
+@cluster_options
+@click.argument("name")
+@click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="His on this machine, or a new one.")
+@click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="His on this machine, or the uid.")
+@click.option("--role", type=ROLES, default="user", help="A guest sees only what others share.")
+@_details
+@_url_option
+@_json_option
+def create_command(
+    target: Target,
+    name: str,
+    uid: int | None,
+    role: Role,
+    password_stdin: bool,
+    url: str,
+    as_json: bool,
+    **details: Any,
+) -> int:
+    """Make an account and its home. Without a password, print a link to choose one."""
+    password = _read_password() if password_stdin else ""
+
+    async def work(session: Session, registry: Registry) -> None:
+        from msgspec.structs import replace
+
+        from dfs.s3.accounts import follow
+        from dfs.s3.keys import Keys
+
+        await registry.check_name(name)
+        values = await _values(session, registry, password=password, **details)
+        draft, keys = await registry.draft(name, role, uid), Keys(session.env, session.client)
+        in_s3 = await keys.users.read(str(draft.uid))
+        home, email = "" if role == "guest" else f"/home/{name}", in_s3.email if in_s3 else ""
+        account = replace(draft, **{"home": home, "email": email} | values)
+        await registry.add(account)
+        await follow(keys, account)
+        invitation = {} if password else await _invite(session, registry, account.uid, url)
+        if as_json:
+            output.emit_json(await _told(registry, account) | invitation)
+            return
+        output.remark(f"{name} has uid {account.uid} and the home {account.home or '(none)'}")
+        if invitation:
+            _print_invitation(name, invitation)
+
+    return _run(target, work)
+
+
+@command.command("list")
+@cluster_options
+@_json_option
+def list_command(target: Target, as_json: bool) -> int:
+    """Show all accounts."""
+
+    async def work(_session: Session, registry: Registry) -> None:
+        accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
+        told = [await _told(registry, account) for account in accounts]
+        if as_json:
+            output.emit_json(told)
+        else:
+            head = ["name", "uid", "role", "groups", "home", "login"]
+            output.lines(output.table([head, *map(_row, told)]))
+
+    return _run(target, work)
+
+
+def _row(one: dict[str, Any]) -> list[str]:
+    login = "password and second factor" if one["has_second_factor"] else "password"
+    login = "disabled" if not one["enabled"] else login if one["has_password"] else "invited"
+    groups = ",".join(one["groups"]) or "-"
+    return [one["name"], str(one["uid"]), one["role"], groups, one["home"] or "-", login]
+
+
+@command.command("set")
+@cluster_options
+@click.argument("who", metavar="NAME")
+@click.option("--name", help="A new name.")
+@click.option("--role", type=ROLES, help="A guest sees only what others share.")
+@_details
+@click.option("--enable", is_flag=True, help="Undo `disable`.")
+@click.option("--no-second-factor", is_flag=True, help="For somebody who has lost his phone.")
+@_json_option
+def set_command(
+    target: Target,
+    who: str,
+    password_stdin: bool,
+    enable: bool,
+    no_second_factor: bool,
+    as_json: bool,
+    **details: Any,
+) -> int:
+    """Change an account. A new password logs out its browsers."""
+    password = _read_password() if password_stdin else ""
+    if enable:
+        details["enabled"] = True
+    if no_second_factor:
+        details |= {"factor": "", "factor_offered": "", "recovery": ()}
+
+    async def work(session: Session, registry: Registry) -> None:
+        from msgspec.structs import replace
+
+        from dfs.s3.accounts import follow
+        from dfs.s3.keys import Keys
+
+        old = await registry.named(who)
+        if details["name"] not in (None, who):
+            await registry.check_name(details["name"])
+        values = await _values(session, registry, password=password, **details)
+        account = replace(old, **values)
+        if "home" in values:
+            await registry.make_home(account)
+        await registry.accounts.set(account.uid, **values)
+        if password:
+            await registry.sessions.end_all(account.uid)
+        await follow(Keys(session.env, session.client), account)
+        if as_json:
+            output.emit_json(await _told(registry, account))
+
+    return _run(target, work)
+
+
+@command.command("disable")
+@cluster_options
+@click.argument("name")
+@_json_option
+def disable_command(target: Target, name: str, as_json: bool) -> int:
+    """Log him out, and have his password and tokens open nothing for now."""
+
+    async def work(_session: Session, registry: Registry) -> None:
+        account = await registry.named(name)
+        await registry.accounts.set(account.uid, enabled=False, invitation="")
+        await registry.sessions.end_all(account.uid)
+        if as_json:
+            output.emit_json(await _told(registry, account) | {"enabled": False})
+
+    return _run(target, work)
+
+
+@command.command("delete")
+@cluster_options
+@click.argument("name")
+@_json_option
+def delete_command(target: Target, name: str, as_json: bool) -> int:
+    """Forget an account, with its sessions and tokens. Its files and S3 keys stay."""
+
+    async def work(_session: Session, registry: Registry) -> None:
+        account = await registry.named(name)
+        await registry.remove(account.uid)
+        if as_json:
+            output.emit_json(await _told(registry, account) | {"enabled": False})
+
+    return _run(target, work)
+
+
+@command.command("invite")
+@cluster_options
+@click.argument("name")
+@_url_option
+@_json_option
+def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
+    """Print a link with which he chooses a password; also for one that is forgotten."""
+
+    async def work(session: Session, registry: Registry) -> None:
+        from dfs.people.registry import refusal
+
+        account = await registry.named(name)
+        if not account.enabled:
+            raise refusal(f"{name} is disabled: first `dfs user set {name} --enable`")
+        told = await _invite(session, registry, account.uid, url)
+        if as_json:
+            output.emit_json({"name": name} | told)
+        else:
+            _print_invitation(name, told)
+
+    return _run(target, work)
+
+
+@command.command("export")
+@cluster_options
+@click.argument("what", type=click.Choice(("passwd", "group")), default="passwd")
+@click.option("--mount", default="/", metavar="DIR", help="Where machines mount the cluster.")
+@_json_option
+def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
+    """Print a file for /var/lib/extrausers, so that other machines know the names.
+
+    Nobody can log in to a machine by it.
+    """
+
+    async def work(_session: Session, registry: Registry) -> None:
+        accounts = sorted(await registry.accounts.all(), key=lambda account: account.uid)
+        if what == "passwd":
+            rows = [_passwd(account, mount) for account in accounts]
+        else:
+            rows = _groups(accounts, await registry.accounts.groups.own())
+        if as_json:
+            output.emit_json(rows)
+        else:
+            output.lines([":".join(map(str, row.values())) for row in rows])
+
+    return _run(target, work)
+
+
+def _passwd(account: Account, mount: str) -> dict[str, object]:
+    home = os.path.join(mount, account.home.lstrip("/")) if account.home else "/nonexistent"
+    numbers = {"name": account.name, "password": "*", "uid": account.uid, "gid": account.gid}
+    return numbers | {"comment": "", "home": home, "shell": "/usr/sbin/nologin"}
+
+
+def _groups(accounts: list[Account], named: dict[int, str]) -> list[dict[str, object]]:
+    names = {account.gid: account.name for account in accounts if account.gid == account.uid}
+    rows: list[dict[str, object]] = []
+    for gid, name in sorted((names | named).items()):
+        members = ",".join(account.name for account in accounts if gid in account.groups)
+        rows.append({"name": name, "password": "*", "gid": gid, "members": members})
+    return rows
