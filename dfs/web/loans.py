@@ -56,7 +56,9 @@ class Loans:
         """Let the loans by which a visitor has replaced a file lend the new one."""
         for right in old.rights:
             if right.loan and right.top == old.inode:
-                await self._shares.move(right.loan, new.inode, new.way[-2].attributes.inode, new.name)
+                await self._shares.move(
+                    right.loan, new.inode, new.way[-2].attributes.inode, new.name
+                )
 
     async def top_of(self, share: Share) -> int:
         """Return the inode that is lent now. A file is looked for by its name first."""

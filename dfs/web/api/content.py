@@ -69,17 +69,17 @@ async def get_path(call: Call) -> Response:
 
 
 async def put_child(call: Call) -> Response:
-    wish = _wish(call, bytes_of(call.segments["file_name"]), "fail")
+    wish = wish_of(call, bytes_of(call.segments["file_name"]), "fail")
     return await receive(call, await call.node(), wish, call.request.body)
 
 
 async def put_path(call: Call) -> Response:
     above, _, name = bytes_of(call.segments["path"]).rpartition(b"/")
-    wish = _wish(call, name, "replace")
+    wish = wish_of(call, name, "replace")
     return await receive(call, await call.finder.by_path(above), wish, call.request.body)
 
 
-def _wish(call: Call, name: bytes, default: OnConflict) -> Wish:
+def wish_of(call: Call, name: bytes, default: OnConflict) -> Wish:
     if "content-range" in call.request.headers:  # the part would replace the whole file
         raise invalid("A PUT takes a whole file.", "Send pieces through /files/upload/initiate.")
     return Options.of(call.request.query).wish(call, name, default)
