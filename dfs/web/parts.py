@@ -23,6 +23,7 @@ from dfs.web.loans import Loans
 from dfs.web.news import Feed
 from dfs.web.proofs import Proofs
 from dfs.web.thumbnails import Thumbnails
+from dfs.web.uploads import Uploads
 
 
 class Parts:
@@ -49,6 +50,7 @@ class Parts:
         self.feed = Feed(env, client)
 
         # -- uploads
+        self.uploads = Uploads(env, client)
 
         # -- jobs and news
         self.jobs = Jobs(env, client)
