@@ -19,7 +19,7 @@ export async function follow(under, cursor, signal, apply, reload) {
       cursor = cursor ? await next(under, cursor, signal, apply) : await beginAgain(under, signal, reload);
     } catch (/** @type {any} */ error) {
       if (error.status === 410) cursor = null;
-      else if (error.status === 404 || error.status === 403) return;
+      else if (error.status === 404 || error.status === 403) throw error;
       else if (error.name !== "AbortError") await sleep(RETRY_MS);
     }
   }
