@@ -22,6 +22,7 @@ from dfs.web.loans import Loans
 from dfs.web.news import Feed
 from dfs.web.proofs import Proofs
 from dfs.web.thumbnails import Thumbnails
+from dfs.web.uploads import Uploads
 
 
 class Parts:
@@ -48,6 +49,7 @@ class Parts:
         self.feed = Feed(env, client)
 
         # -- uploads
+        self.uploads = Uploads(env, client)
 
         # -- jobs and news
 
