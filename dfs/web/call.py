@@ -13,6 +13,7 @@ from dfs.files.acting import Files
 from dfs.files.rights import Finder, Node
 from dfs.http.connection import Request, Response
 from dfs.messages.common import Credentials
+from dfs.messages.operations import Keep
 from dfs.people.visitor import Visitor
 from dfs.web.errors import WebError, invalid, not_found
 from dfs.web.parts import Parts
@@ -22,6 +23,7 @@ T = TypeVar("T")
 API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
 ID_DIGITS = 19
+WHO_MAX = 200  # characters that name the visitor and his shares in the access log
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +68,15 @@ class Call:
 
     async def node(self, id: str | None = None) -> Node:
         """Return the file with that id; by default the one of the segment `file_id`."""
-        return await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+        node = await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+        for right in node.rights:
+            if right.loan and right.loan not in self.request.who:
+                self.request.who = f"{self.request.who},share:{right.loan}"[:WHO_MAX]
+        return node
 
     def files(self, caller: Credentials) -> Files:
         """Return the cluster's files on behalf of that user, for this request."""
-        return Files(self.parts.env, self.parts.client, caller)
+        return Files(self.parts.env, self.parts.client, caller, keep=Keep.ALONE)
 
     async def json(self, kind: type[T]) -> T:
         """Return the request's body, checked against its type."""
