@@ -46,7 +46,11 @@ hypothesis.settings.load_profile(os.environ.get("DFS_HYPOTHESIS_PROFILE", "defau
 # cluster is eight processes or so, and more at a time would wait for processor time, not for us.
 # So those that share a cluster also find it there. These groups begin first and take about as long
 # as each other, so that none goes on alone when all else is done.
-CLUSTER_FOLDERS = (("acceptance", "crash", "disks", "whole"), ("cli", "local", "s3"), ("leases",))
+CLUSTER_FOLDERS = (
+    ("acceptance", "crash", "disks", "whole"),
+    ("cli", "local", "s3"),
+    ("leases", "web"),
+)
 
 
 def pytest_configure() -> None:

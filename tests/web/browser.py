@@ -1,0 +1,101 @@
+"""Chromium in front of a real cluster, and what a person does there."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from playwright.sync_api import Browser, Locator, Page, expect
+
+from tests.local.driver import Local
+
+PASSWORD = "a long enough password"
+PATIENCE_MS = 60_000
+AXE = Path(sys.prefix) / "axe/node_modules/axe-core/axe.min.js"  # scripts/test installs it
+PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
+
+
+@dataclass
+class Office:
+    """A cluster with a gateway, and a browser."""
+
+    local: Local
+    url: str
+    browser: Browser
+
+    def person(self, name: str) -> Path:
+        """Make an account. Returns its home on the mount."""
+        command = [sys.executable, "-m", "dfs.cli.main", "user", "create", name, "--password-stdin"]
+        config = f"--config={self.local.root}/client.toml"
+        done = subprocess.run(
+            [*command, config], input=PASSWORD, text=True, capture_output=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return self.local.mount / "home" / name
+
+    def tab(self, name: str = "") -> Tab:
+        """Open a browser with cookies of its own, and log in if there is a name."""
+        tab = Tab(self.browser.new_context(base_url=self.url).new_page())
+        if name:
+            tab.log_in(name)
+            expect(tab.page.get_by_role("heading", name="My files")).to_be_visible()
+        return tab
+
+
+class Tab:
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        self.errors: list[str] = []  # of scripts, and the dialogs that users' files got to open
+        page.set_default_timeout(PATIENCE_MS)
+        page.on("pageerror", lambda error: self.errors.append(str(error)))
+        page.on("dialog", lambda dialog: (self.errors.append(dialog.type), dialog.dismiss()))
+
+    def log_in(self, name: str) -> None:
+        """By the keyboard alone."""
+        self.page.goto("/")
+        expect(self.page.get_by_label("Name")).to_be_focused()
+        self.page.keyboard.type(f"{name}\t{PASSWORD}\n")
+
+    def row(self, name: str) -> Locator:
+        return self.page.get_by_role("row").filter(has=self.page.get_by_title(name, exact=True))
+
+    def button(self, name: str) -> Locator:
+        """The one in the dialog, if one is open."""
+        return self.page.get_by_role("button", name=name, exact=True).last
+
+    def do(self, action: str, name: str) -> None:
+        self.row(name).locator(".detail").click()
+        self.page.get_by_role("group", name="Actions").get_by_text(action, exact=True).click()
+
+    def open(self, name: str) -> None:
+        self.row(name).get_by_role("button").click()
+
+    def note(self, text: str, timeout_ms: int = PATIENCE_MS) -> Locator:
+        """Wait for a note in the corner."""
+        note = self.page.locator(".note").filter(has_text=re.compile(text)).last
+        expect(note).to_be_visible(timeout=timeout_ms)
+        return note
+
+    def drop(self, *paths: Path) -> None:
+        """Drag files from the desktop. Playwright has no call for that."""
+        expect(self.button("Upload files")).to_be_visible()
+        tools = self.page.context.new_cdp_session(self.page)
+        data = {"items": [], "files": [str(path) for path in paths], "dragOperationsMask": 1}
+        for kind in ("dragEnter", "dragOver", "drop"):
+            tools.send("Input.dispatchDragEvent", {"type": kind, "x": 200, "y": 300, "data": data})
+        tools.detach()
+
+    def judge(self, name: str) -> None:
+        """The page fits its window, and axe-core finds no fault in it."""
+        if PICTURES:
+            self.page.screenshot(path=f"{PICTURES}/{name}.png")
+        assert self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(AXE.read_text())
+        found = self.page.evaluate("axe.run({iframes: false, resultTypes: ['violations']})")
+        faults = [(one["id"], one["nodes"][0]["html"]) for one in found["violations"]]
+        assert not faults, name
