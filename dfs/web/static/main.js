@@ -39,7 +39,6 @@ async function show(place, text, signal) {
   if (place === "trash") return showTrash(under, signal);
   const id = under ?? (await homeId());
   if (place === "search") return showSearch(id, decodeURIComponent(text ?? ""), signal);
-  byId("search").reset();
   return showFolder(id, signal);
 }
 
@@ -50,6 +49,7 @@ function clear(place) {
   links[2].href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
   for (const box of document.querySelectorAll("dialog")) if (box.matches(".viewer")) box.close();
   fill(byId("narrow"));
+  if (place !== "search") byId("search").reset();
   list.begin({ columns: ["Name", "Owner", "Modified", "Size"], empty: "", open() {}, actions: () => [] });
 }
 
