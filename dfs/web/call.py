@@ -43,7 +43,7 @@ class Route:
     summary: str = ""
     answer: Any = None
     body: Any = None
-    query: Mapping[str, type] = field(default_factory=dict)
+    query: Mapping[str, Any] = field(default_factory=dict)
     status: int = 200
     is_open: bool = False
 

@@ -8,7 +8,19 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import access, content, files, people, previews, search, shares, sync, uploads
+from dfs.web.api import (
+    access,
+    content,
+    files,
+    openapi,
+    people,
+    previews,
+    search,
+    shares,
+    short,
+    sync,
+    uploads,
+)
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 from dfs.web.pages import account, links, login
@@ -20,6 +32,8 @@ ROUTES: tuple[Route, ...] = (
     # -- files
     *files.ROUTES,
     *content.ROUTES,
+    *short.ROUTES,
+    openapi.route_for(lambda: ROUTES),
     # -- people
     *people.ROUTES,
     *access.ROUTES,

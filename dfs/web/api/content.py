@@ -86,7 +86,7 @@ def _wish(call: Call, name: bytes, default: OnConflict) -> Wish:
 
 
 INLINE = {"inline": str}
-SAVING = {"on_conflict": str, "modified_at": datetime}
+SAVING = {"on_conflict": OnConflict, "modified_at": datetime}
 _CHILD = FILE + "/children/{file_name}"
 ROUTES = (
     Route("GET", f"{FILE}/download", download, "A file's bytes, or a zip", bytes, query=INLINE),

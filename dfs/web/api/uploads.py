@@ -293,7 +293,7 @@ async def _named(call: Call, upload: Upload, to: Destination) -> Node:
 
 
 _ONE = UPLOADS + "/{upload_id}"
-_CONFLICT = {"on_conflict": str}
+_CONFLICT = {"on_conflict": OnConflict}
 ROUTES = (
     Route("POST", f"{UPLOADS}/initiate", initiate, "Begin an upload", UploadState, NewUpload),
     Route("POST", f"{_ONE}/complete", complete, "Make an upload a file", File, query=_CONFLICT),

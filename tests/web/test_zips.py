@@ -1,0 +1,63 @@
+"""Folders as zip archives, read with Python's own zipfile."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from pathlib import Path
+
+from dfs.http.connection import Request
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeSymlink, SetAttributes
+from dfs.web import zip_format
+from dfs.web.zip_format import Entry
+from tests.web.site import ANN, BOB, Body, Site, on_site
+from tests.web.test_files import LONG
+
+
+def test_a_zip_has_harmless_names_and_only_what_the_visitor_may_read(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        bob, top = await site.user(BOB), await site.folder(ANN, "/top")
+        await site.folder(ANN, "/top/closed", 0o700)
+        await site.folder(ANN, "/top/.. ")
+        for name in ("..\\..\\x", "A.txt", "a.txt", "C:x", "line\nü", "closed/in", ".dfs-s3-x"):
+            await site.put(ANN, f"/top/{name}", name.encode())
+        long = await site.put(ANN, "/top/.. /long", LONG)
+        await site.put(ANN, "/top/private", b"x", 0o600)
+        await site.mount.perform(MakeSymlink(int(top), b"link", b"/ann", ROOT))
+        request = Request("GET", "/api/v1/content/top", bob.headers, Body(b""))
+        data = (await bob.ask("GET", f"files/{top}/download")).data
+        archive = zipfile.ZipFile(io.BytesIO(data))
+        assert {name: archive.read(name) for name in archive.namelist()} == {
+            "top/": b"",
+            "top/_/": b"",
+            "top/_/long": LONG,
+            "top/.._.._x": b"..\\..\\x",
+            "top/A.txt": b"A.txt",
+            "top/a (2).txt": b"a.txt",
+            "top/C_x": b"C:x",
+            "top/line_ü": "line\nü".encode(),
+            "left out.txt": b"These are links or special files, or you may not read them:\n"
+            b"top/closed\ntop/link\ntop/private\n",
+        }
+        begun = await bob.gateway.answer(request)
+        assert begun.pieces is not None
+        assert begun.length_bytes == len(data)
+        await site.mount.perform(SetAttributes(int(long), ROOT, size_bytes=5))
+        assert sum([len(piece) async for piece in begun.pieces]) < len(data) - len(LONG)
+
+    on_site(tmp_path, work)
+
+
+def test_sizes_and_offsets_beyond_four_gibibytes_are_read(tmp_path: Path) -> None:
+    entries = [Entry(b"large", 0o100644, 5 << 30, 0), Entry(b"behind", 0o100644, 0, -(10**18))]
+    with (tmp_path / "a.zip").open("wb") as file:
+        for entry in entries:
+            entry.offset = file.tell()
+            file.write(entry.header())
+            file.seek(entry.size_bytes, io.SEEK_CUR)
+            file.write(entry.descriptor())
+        listed = b"".join(entry.listed() for entry in entries)
+        file.write(listed + zip_format.end(2, file.tell(), len(listed)))
+    with zipfile.ZipFile(tmp_path / "a.zip") as archive:
+        assert (archive.getinfo("large").file_size, archive.read("behind")) == (5 << 30, b"")
