@@ -28,7 +28,7 @@ GIVEN_MAX = 1000  # shares of one person
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
 
-    A lent file also has its `folder` and its `name` (in hex), since saving it makes a new inode.
+    `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
     """
 
     id: str

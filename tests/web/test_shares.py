@@ -87,6 +87,12 @@ def test_a_loan_gives_what_it_names_while_it_lasts(tmp_path: Path) -> None:
         await ann.good("PATCH", f"files/{new['file_id']}", {"file_name": "renamed"})
         assert (await eve.ask("GET", f"files/{new['file_id']}/download")).data == b"edited"
         assert await status(eve, f"files/{top}") == 404
+        await ann.good("DELETE", f"files/{new['file_id']}")
+        assert not (await eve.good("GET", "shares"))["received"]
+        assert [one["file"]["may"] for one in (await ann.good("GET", "shares"))["given"]] == [
+            [],
+            [],
+        ]
 
     on_site(tmp_path, work)
 

@@ -21,7 +21,7 @@ from dfs.people.shares import GIVEN_MAX
 from dfs.web.admission import origin_of
 from dfs.web.api.content import wish_of
 from dfs.web.api.files import described
-from dfs.web.api.shapes import File, time_of
+from dfs.web.api.shapes import File, Kind, text_of, time_of
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import WebError, invalid
 from dfs.web.loans import reached
@@ -89,7 +89,8 @@ async def give(call: Call) -> Made:
     await _must_have_room(call, len(new))
     for one, _ in new:
         await shares.add(one)
-    return Made([await _shown(call, one, node, token) for one, token in new])
+    file = await described(call, node)
+    return Made([await _shown(call, one, file, token) for one, token in new])
 
 
 def _must_lend(node: Node) -> None:
@@ -107,10 +108,11 @@ def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
         raise invalid("The share would have ended already.", "Choose a later day.")
     expires_ns = min(filter(None, (expires_ns, call.visitor.ends_ns)), default=0)
-    model = stored.Share("", call.visitor.account.uid, node.inode, message=wanted.message)
+    model = stored.Share("", call.visitor.account.uid, node.inode, name=node.name.hex())
     if not node.is_folder:
-        model = replace(model, folder=node.way[-2].attributes.inode, name=node.name.hex())
-    return replace(model, may_change=wanted.permission == "edit", expires_ns=expires_ns)
+        model = replace(model, folder=node.way[-2].attributes.inode)
+    may_change = wanted.permission == "edit"
+    return replace(model, may_change=may_change, expires_ns=expires_ns, message=wanted.message)
 
 
 async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> list[stored.Share]:
@@ -160,8 +162,17 @@ async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[
         top = await call.parts.loans.top_of(share)
         node = await reached(call.finder.by_id(top)) if only in (0, top) else None
         if node is not None:
-            found.append(await _shown(call, share, node))
+            found.append(await _shown(call, share, await described(call, node)))
+        elif share.maker == call.visitor.account.uid and not (only or call.visitor.top):
+            found.append(await _shown(call, share, _missing(share)))
     return found
+
+
+def _missing(share: stored.Share) -> File:
+    """Stands for a file that is gone. It may come back, so its maker can still end the share."""
+    name, never = text_of(bytes.fromhex(share.name)), time_of(0)
+    kind: Kind = "file" if share.folder else "folder"
+    return File(str(share.inode), None, name, name, kind, 0, never, never, "", [], "", "")
 
 
 async def end(call: Call) -> None:
@@ -175,11 +186,11 @@ async def end(call: Call) -> None:
     await call.parts.shares.remove(share)
 
 
-async def _shown(call: Call, share: stored.Share, node: Node, token: str = "") -> Share:
+async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -> Share:
     accounts = call.parts.accounts
     return Share(
         share.id,
-        await described(call, node),
+        file,
         await accounts.shown(share.maker),
         None if share.user is None else await accounts.shown(share.user),
         None if share.group is None else await accounts.groups.name_of(share.group),

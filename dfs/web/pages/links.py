@@ -30,7 +30,7 @@ COOKIE = "__Secure-dfs-link"
 COOKIE_S = 12 * 3600
 ROWS = 1000
 _PICTURES = ("image/png", "image/jpeg", "image/gif", "image/webp")
-_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
+_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
 class Row(NamedTuple):
