@@ -8,7 +8,19 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import access, content, files, people, previews, search, shares, sync, uploads
+from dfs.web.api import (
+    access,
+    content,
+    files,
+    jobs,
+    people,
+    previews,
+    search,
+    shares,
+    sync,
+    trash,
+    uploads,
+)
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 from dfs.web.pages import account, links, login
@@ -32,6 +44,8 @@ ROUTES: tuple[Route, ...] = (
     *search.ROUTES,
     *previews.ROUTES,
     # -- jobs, trash, search, news
+    *jobs.ROUTES,
+    *trash.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )
