@@ -28,6 +28,7 @@ from dfs.web.api.shapes import File
 from dfs.web.call import API, Call, Route, bytes_of
 from dfs.web.conditions import Conditions, OnConflict
 from dfs.web.errors import RETRY, WebError, invalid
+from dfs.web.loans import reached
 from dfs.web.saving import Destination
 from dfs.web.uploads import CHUNKS_MAX, Completed, Upload
 
@@ -138,9 +139,10 @@ async def _find(call: Call) -> tuple[Upload, Destination, File | None]:
     upload = await uploads.open.read(id)  # first: it is removed after the answer is stored
     done = await uploads.completed.read(id)
     upload = upload if done is None else done.upload
-    if upload is None:
+    folder = upload and await reached(call.finder.by_id(upload.folder))
+    if upload is None or folder is None:
         raise _unknown()
-    to = Destination.of(call, await call.finder.by_id(upload.folder), upload.wish)
+    to = Destination.of(call, folder, upload.wish)
     return upload, to, None if done is None else done.file
 
 
