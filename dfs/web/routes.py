@@ -12,6 +12,7 @@ from dfs.web.api import (
     access,
     content,
     files,
+    jobs,
     openapi,
     people,
     previews,
@@ -19,6 +20,7 @@ from dfs.web.api import (
     shares,
     short,
     sync,
+    trash,
     uploads,
 )
 from dfs.web.call import Route
@@ -46,6 +48,8 @@ ROUTES: tuple[Route, ...] = (
     *search.ROUTES,
     *previews.ROUTES,
     # -- jobs, trash, search, news
+    *jobs.ROUTES,
+    *trash.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )
