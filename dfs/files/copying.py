@@ -11,7 +11,8 @@ from collections.abc import Sequence
 
 from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
-from dfs.files.acting import READ_BYTES, Files, is_errno
+from dfs.files.acting import READ_BYTES, Files, is_errno, stamp_of
+from dfs.files.inheritance import take_after
 from dfs.files.trees import Item, Progress
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
@@ -47,9 +48,12 @@ class Copier:
         await self._writer.commit()
 
     async def file(
-        self, source: OpenFile, directory: int, name: bytes, *, replaces: bool = False
+        self, source: OpenFile, directory: int, name: bytes, *, replaces: Attributes | None = None
     ) -> Attributes:
-        """Copy an open file. That is committed if it `replaces`, else with the next changes."""
+        """Copy an open file. It is committed with the next changes.
+
+        A copy that `replaces` a file takes after that file.
+        """
         files, like = self._writer, source.attributes
         await self._must_be_plain(like.inode)
         hidden, target = await files.create(directory, like.mode & 0o777)
@@ -57,8 +61,11 @@ class Copier:
             await self._pour(source, target)
             copy = await files.finish(target)
             await self._make_like(copy.inode, like)
-            if replaces:
-                await files.give_name(directory, hidden, directory, name)
+            if replaces is not None:
+                await files.must_remove(directory, replaces)
+                await take_after(files, copy, replaces)
+                names = directory, hidden, directory, name
+                await files.give_name(*names, expects=stamp_of(replaces))
             else:
                 await files.show(directory, hidden, name)
         except BaseException:
