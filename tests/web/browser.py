@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from tests.local.driver import Local
 
 PASSWORD = "a long enough password"
-PATIENCE_MS = 60_000
+PATIENCE_MS = 20_000
 AXE = Path(sys.prefix) / "axe/node_modules/axe-core/axe.min.js"  # scripts/test installs it
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 
@@ -58,7 +58,9 @@ class Tab:
         """By the keyboard alone."""
         self.page.goto("/")
         expect(self.page.get_by_label("Name")).to_be_focused()
-        self.page.keyboard.type(f"{name}\t{PASSWORD}\n")
+        for text, key in ((name, "Tab"), (PASSWORD, "Enter")):
+            self.page.keyboard.insert_text(text)
+            self.page.keyboard.press(key)
 
     def row(self, name: str) -> Locator:
         return self.page.get_by_role("row").filter(has=self.page.get_by_title(name, exact=True))
