@@ -4,7 +4,7 @@
 import { button, byId, counted, fill, h, sizeText, telling, timeText } from "./dom.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
- *   item: any, order?: string}} Row */
+ *   item: any, order?: string, folded?: string}} Row */
 /** @typedef {{label: string, run: () => any, key?: string, primary?: boolean}} Action */
 /** @typedef {{columns: string[], empty: string, sort?: string, open: (item: any) => any,
  *   actions: (items: any[]) => Action[], reload?: () => any}} View */
@@ -14,7 +14,7 @@ const SPARE_ROWS = 8;
 const FIELDS = ["order", "detail", "when", "size"];
 
 /** Return what sorts names as people do: without case and accents, and 2 before 10. @param {string} name */
-const orderOf = (name) => name.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase().replace(/\d+/g, (digits) => digits.padStart(16, "0"));
+const orderOf = (name) => name.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase().replace(/0*(\d+)/g, (_, digits) => `0${String.fromCharCode(digits.length)}${digits}`);
 /** @type {(name: string) => string} */
 const folded = (name) => name.normalize().toLowerCase();
 /** @type {(a: any, b: any) => number} */
@@ -25,6 +25,7 @@ class List {
   /** @type {Map<string, Row>} */ rows = new Map();
   /** @type {Row[]} */ shown = [];
   /** @type {Set<string>} */ chosen = new Set();
+  /** @type {Row[]} */ #ordered = [];
   /** @type {Map<Row, HTMLElement>} */ #drawn = new Map();
   #grid = byId("list");
   #head = h("div", { role: "row", class: "row head", "aria-rowindex": 1 });
@@ -42,7 +43,7 @@ class List {
     this.#grid.addEventListener("scroll", () => this.#draw());
     this.#grid.addEventListener("keydown", telling((/** @type {KeyboardEvent} */ event) => this.#key(event)));
     this.#body.addEventListener("pointerleave", () => this.#isHeld && this.arrange());
-    byId("filter").addEventListener("input", () => this.#rearrange());
+    byId("filter").addEventListener("input", () => this.#rearrange(false));
     new ResizeObserver(() => this.#draw()).observe(this.#grid);
   }
 
@@ -73,10 +74,11 @@ class List {
   }
 
   /** Filter and sort the rows. A list that is scrolled keeps its first visible row. */
-  arrange() {
+  arrange(sorts = true) {
+    if (sorts || this.#isHeld) this.#reorder();
     const first = Math.floor(this.#grid.scrollTop / ROW_PX);
     const [top, current] = [this.shown[first]?.key, this.shown[this.#at]?.key];
-    this.shown = this.#sorted(this.#filtered());
+    this.shown = this.#filtered(this.#ordered);
     this.#isHeld = false;
     if (this.#at) this.#at = this.#index(current, Math.max(0, Math.min(this.#at, this.shown.length - 1)));
     this.#changed(first ? (this.#index(top, first) - first) * ROW_PX : 0);
@@ -86,7 +88,7 @@ class List {
   arrangeGently() {
     if (!matchMedia("(hover: hover)").matches || !this.#body.matches(":hover")) return this.arrange();
     const placed = new Set(this.shown.map((row) => row.key));
-    const added = this.#filtered().filter((row) => !placed.has(row.key));
+    const added = this.#filtered([...this.rows.values()]).filter((row) => !placed.has(row.key));
     this.shown = this.shown.map((row) => this.rows.get(row.key) ?? row).concat(added);
     this.#isHeld = true;
     this.#changed(0);
@@ -104,22 +106,25 @@ class List {
     return index < 0 ? otherwise : index;
   }
 
-  #rearrange() {
+  #rearrange(sorts = true) {
     this.#at = this.#anchor = this.#grid.scrollTop = 0;
-    this.arrange();
+    this.arrange(sorts);
   }
 
-  #filtered() {
-    const [text, rows] = [folded(byId("filter").value), [...this.rows.values()]];
-    return text ? rows.filter((row) => folded(row.name).includes(text)) : rows;
+  /** @param {Row[]} rows */
+  #filtered(rows) {
+    const text = folded(byId("filter").value);
+    return text ? rows.filter((row) => (row.folded ??= folded(row.name)).includes(text)) : rows;
   }
 
-  /** @param {any[]} rows */
-  #sorted(rows) {
-    const { field, sign } = this.#sort;
-    for (const row of rows) row.order ??= orderOf(row.name);
-    const foldersFirst = (/** @type {Row} */ a, /** @type {Row} */ b) => +(b.kind === "folder") - +(a.kind === "folder");
-    return rows.sort((a, b) => (!this.view.sort && foldersFirst(a, b)) || sign * compare(a[field], b[field]) || compare(a.order, b.order));
+  /** Sorting begins with the last order, so a few new rows among many cost little. */
+  #reorder() {
+    const [{ field, sign }, foldersFirst] = [this.#sort, !this.view.sort];
+    const rows = /** @type {any[]} */ (this.#ordered.filter((row) => this.rows.get(row.key) === row));
+    const known = new Set(rows);
+    for (const row of this.rows.values()) if (!known.has(row)) rows.push(Object.assign(row, { order: orderOf(row.name) }));
+    const rank = (/** @type {Row} */ row) => (foldersFirst && row.kind === "folder" ? 0 : 1);
+    this.#ordered = rows.sort((a, b) => rank(a) - rank(b) || sign * compare(a[field], b[field]) || sign * compare(a.order, b.order));
   }
 
   /** No action may reach a row that is hidden or gone. @param {number} scrollPx */
