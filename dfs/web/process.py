@@ -45,6 +45,7 @@ async def run(
             server = Server(env, gateway, certificate, wanted.proxies)
             address = await nursery.start(server.run, wanted.listen)
             log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
+            nursery.start_soon(gateway.parts.uploads.run)
             task_status.started(address)
             await stop.wait()
             nursery.cancel_scope.cancel()

@@ -12,8 +12,9 @@ writes to the file any more.
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import AsyncIterable
-from typing import Literal
+from typing import Literal, NoReturn
 
 import msgspec
 
@@ -27,6 +28,8 @@ from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 from dfs.web.api.shapes import File
 from dfs.web.conditions import Wish
+
+log = logging.getLogger(__name__)
 
 CHUNK_BYTES = 8 << 20  # doubled until a file has `CHUNKS_MAX` pieces at most
 CHUNKS_MAX = 10_000
@@ -81,7 +84,6 @@ class Uploads:
         self._files = Files(env, client, ROOT, lasts=True)
         self.open = Documents(env, client, Upload, OPEN, "meta")
         self.completed = Documents(env, client, Completed, COMPLETED)
-        self._sweep_s = 0.0
 
     def new_id(self, uid: int) -> str:
         return f"{uid}-{self._env.random.token(ID_BYTES).hex()}"
@@ -157,11 +159,17 @@ class Uploads:
             await self.drop_file(upload)
         await self.open.remove_all(id)
 
+    async def run(self) -> NoReturn:
+        """Let uploads expire, until cancelled."""
+        while True:
+            try:
+                await self.expire()
+            except Failure as failure:
+                log.warning("%s: abandoned uploads stay for now: %s", self._env.name, failure)
+            await self._env.clock.sleep(self._env.clock.about(SWEEP_S))
+
     async def expire(self) -> None:
-        """Remove abandoned uploads and old answers, unless that was done here a short while ago."""
-        if self._env.clock.monotonic() < self._sweep_s:
-            return
-        self._sweep_s = self._env.clock.monotonic() + SWEEP_S
+        """Remove abandoned uploads and old answers."""
         for id in await self._older(OPEN, IDLE_S):
             try:
                 await self.forget(id)

@@ -14,6 +14,7 @@ from dfs.messages.operations import SetAttributes, SetQuota
 from dfs.runtime import Buffer, Env
 from dfs.web import uploads
 from dfs.web.gateway import Gateway
+from tests.conftest import ExpectedLogs
 from tests.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site
 from tests.web.test_files import id_at, names_in, refusal
 
@@ -100,7 +101,12 @@ def test_pieces_come_in_any_order_and_known_ones_are_not_needed(tmp_path: Path) 
     on_site(tmp_path, work)
 
 
-def test_a_request_that_is_late_or_dies_leaves_the_file_whole(tmp_path: Path) -> None:
+def test_a_request_that_is_late_or_dies_leaves_the_file_whole(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("is silent, and may have uncommitted changes")
+    expected_logs("web-3: not everything written")
+
     async def work(site: Site) -> None:
         ann = await site.user(ANN)
         home = await id_at(ann, "/ann")

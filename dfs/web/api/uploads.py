@@ -98,7 +98,6 @@ def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
 
 
 async def _must_have_room(call: Call, upload: Upload) -> None:
-    await call.parts.uploads.expire()
     if await call.parts.uploads.count_of(call.visitor.account.uid) >= UPLOADS_MAX:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
