@@ -25,6 +25,14 @@ SIMULATED_WORLD = "tests/simulation/world"
 
 # Who may import whom, beside itself.
 MAY_IMPORT = {"dfs": (), "master": ("dfs",), "chunkserver": ("dfs",), "fuse": ("dfs",)}
+# The packages of dfs that stand on its core, and those of them that each may import.
+_SERVING = ("files", "http", "people")
+LAYERS = {
+    **dict.fromkeys(_SERVING, _SERVING),
+    "s3": (*_SERVING, "s3"),
+    "web": (*_SERVING, "web"),
+    **dict.fromkeys(("cli", "local"), (*_SERVING, "s3", "web", "cli", "local")),
+}
 
 SEAM = "dfs/runtime/"
 # What reaches around the seams: modules, functions and builtins, by their dotted names.
@@ -215,6 +223,19 @@ def import_direction(module: Module) -> Iterator[Violation]:
                 yield module.at(node, f"{home} must not import {name}")
             if top == "tests":
                 yield module.at(node, f"{home} must not import the tests")
+
+
+def import_layers(module: Module) -> Iterator[Violation]:
+    """Within dfs: the core, then files, http and people, then the gateways and the commands."""
+    top, home, *_ = module.path.split("/")
+    for node in module.nodes if top == "dfs" else ():
+        names = _imported(node)
+        if isinstance(node, ast.ImportFrom) and node.module == "dfs":
+            names = [f"dfs.{alias.name}" for alias in node.names]
+        for name in names:
+            package = name.split(".")[1] if name.startswith("dfs.") else ""
+            if package in LAYERS and package not in LAYERS.get(home, ()):
+                yield module.at(node, f"dfs/{home} must not import {name}")
 
 
 def _imported(node: ast.AST) -> list[str]:
@@ -488,6 +509,7 @@ def test_sleeps(module: Module) -> Iterator[Violation]:
 REPLAY_RULES: tuple[Rule, ...] = (mutable_globals, set_order, identity_order)
 CODE_RULES: tuple[Rule, ...] = (
     import_direction,
+    import_layers,
     function_length,
     module_length,
     module_docstring,

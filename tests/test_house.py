@@ -74,6 +74,9 @@ CAUGHT = [
     (house.import_direction, CODE, "import master.server"),
     (house.import_direction, "master/x.py", "from chunkserver.replica import Replica"),
     (house.import_direction, "fuse/x.py", "def f() -> None:\n    from tests import house"),
+    (house.import_layers, "dfs/web/x.py", "from dfs.s3.keys import Keys"),
+    (house.import_layers, "dfs/people/x.py", "from dfs import web"),
+    (house.import_layers, "dfs/client/x.py", "import dfs.files.acting"),
     (house.function_length, CODE, LONG_FUNCTION),
     (house.module_length, CODE, "x = 1\n" * (house.MODULE_LINES + 1)),
     (house.module_length, TEST, "x = 1\n" * (house.MODULE_LINES + 1)),
@@ -115,6 +118,7 @@ CAUGHT = [
 
 PASSED = [
     (house.import_direction, "master/x.py", "from dfs.errors import Failure\nimport master.y"),
+    (house.import_layers, "dfs/web/x.py", "from dfs.people import tokens"),
     (house.module_docstring, CODE, ""),
     (house.seams, "dfs/runtime/real/x.py", "import socket, time, threading"),
     (house.seams, CODE, "import trio\nx = trio.Event()\ny = trio.sleep_forever()"),

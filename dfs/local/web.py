@@ -84,7 +84,9 @@ async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
 
 async def _draft(registry: Registry, machine: Machine, uid: int, gid: int) -> Account:
     if uid == 0:  # who cannot log in
-        return await registry.draft(ADMINISTRATOR, "admin")
+        return await registry.draft(
+            ADMINISTRATOR, "admin", await registry.new_number(ADMINISTRATOR)
+        )
     user = await machine.user(uid)
     name, groups = (user.name, user.groups) if user else (f"user{uid}", ())
     return Account(uid, name, gid, groups, "admin")

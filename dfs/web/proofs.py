@@ -53,6 +53,14 @@ class Proofs:
             self._codes.forgive(str(uid))
         return is_right
 
+    async def confirm(self, account: Account, code: str) -> list[str]:
+        """Like `Factors.confirm`."""
+        _attempt((self._codes, str(account.uid)))
+        recovery = await self._factors.confirm(account, code)
+        if recovery:
+            self._codes.forgive(str(account.uid))
+        return recovery
+
 
 def _attempt(*counts: tuple[Guesses, str]) -> None:
     pause_s = math.ceil(max(guesses.pause_s(key) for guesses, key in counts))

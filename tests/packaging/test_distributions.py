@@ -41,10 +41,12 @@ def built(source: Path, directory: Path, *command: str) -> Path:
     return next(directory.iterdir())
 
 
-def test_the_wheel_has_the_documentation(source: Path, tmp_path: Path) -> None:
+def test_the_wheel_has_the_documentation_and_the_pages(source: Path, tmp_path: Path) -> None:
     with zipfile.ZipFile(built(source, tmp_path, *WHEEL)) as wheel:
         names = wheel.namelist()
     assert {Path(n).name for n in names if "/share/doc/dfs/docs/" in n} == PAGES
+    for folder in ("dfs/web/static", "dfs/web/pages/templates"):
+        assert {f"{folder}/{path.name}" for path in (ROOT / folder).iterdir()} <= set(names)
 
 
 def test_the_source_distribution_has_documentation_and_packaging(

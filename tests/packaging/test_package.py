@@ -58,7 +58,8 @@ test -f /usr/share/doc/dfs/docs/operations.md
 test -f /usr/share/man/man1/dfs-mount.1.gz
 test -f /usr/share/bash-completion/completions/dfs
 /usr/lib/dfs/bin/python3 -c 'import fuse._calls, master.server, chunkserver.server, dfs.s3.process'
-units="master chunkserver s3 notify mount@mnt-dfs"
+/usr/lib/dfs/bin/python3 -c 'import dfs.web.process, PIL.Image, PIL._webp, pi_heif, _pi_heif'
+units="master chunkserver s3 web notify mount@mnt-dfs"
 ! command -v systemd-analyze || systemd-analyze verify --man=no $(printf 'dfs-%s.service ' $units)
 echo mine >/etc/dfs/key
 echo data >/var/lib/dfs/data

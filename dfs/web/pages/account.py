@@ -120,7 +120,7 @@ async def confirm_factor(call: Call, form: Form) -> Response:
     account = call.visitor.account
     if not account.factor_offered:
         return redirect("/account")
-    codes = await call.parts.factors.confirm(account, form["code"])
+    codes = await call.parts.proofs.confirm(account, form["code"])
     if not codes:
         return render("factor.html", 403, problem="That code is wrong. Type the next one.")
     await call.parts.sessions.end_all(account.uid, but=call.visitor.session)

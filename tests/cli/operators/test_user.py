@@ -1,0 +1,114 @@
+"""`dfs user` and `dfs web run`, against a cluster of real processes."""
+
+from __future__ import annotations
+
+import io
+import os
+import pwd
+from pathlib import Path
+
+import pytest
+
+from dfs.cli.exits import Exit
+from dfs.cli.target import Session
+from dfs.s3.keys import Keys
+from tests.cli.conftest import Dfs
+
+pytestmark = pytest.mark.mount
+
+
+def test_an_account_from_its_invitation_to_its_end(
+    dfs: Dfs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = dfs.json(
+        "user",
+        "create",
+        "una",
+        "--groups",
+        "weavers,77",
+        "--home",
+        ":/una",
+        "--url",
+        "https://a.test/",
+    )
+    uid = made["uid"]
+    assert 70_000 <= uid < 100_000
+    assert made["invitation"].startswith(f"https://a.test/invite/{uid}.")
+    assert dfs.ok("ls", "-l", ":")[-1].startswith("drwx------")
+    assert f"una:*:{uid}:{uid}::/mnt{dfs.here}/una:/usr/sbin/nologin" in dfs.ok(
+        "user", "export", "--mount", "/mnt"
+    )
+    assert any(
+        row["name"] == "weavers" and row["members"] == "una"
+        for row in dfs.json("user", "export", "group")
+    )
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"long enough now\nshort\n")))
+    assert dfs.json("user", "set", "una", "--password-stdin")["has_password"]
+    dfs.ok("user", "disable", "una")
+    assert any(
+        row.startswith("una ") and row.endswith("disabled") for row in dfs.ok("user", "list")
+    )
+    for bad in (
+        ("create", "una"),
+        ("create", "root"),
+        ("create", "a:b\n"),
+        ("create", "twin", "--uid", uid),
+        ("create", "odd", "--home", "/.dfs-s3/people"),
+        ("set", "una", "--password-stdin"),
+        ("set", "una", "--email", "none"),
+        ("invite", "una"),
+        ("delete", "nobody-at-all"),
+    ):
+        assert (dfs("user", *bad), dfs.err.count("\n")) == (Exit.USAGE, 1), bad
+    dfs.ok("user", "delete", "una")
+    assert dfs.json("user", "create", "una", "--role", "guest")["uid"] > uid
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="keys are root's to manage")
+def test_access_keys_follow_the_account(dfs: Dfs) -> None:
+    before = dfs.json("s3", "key", "create", "--uid", 4711, "--name", "Old", "--email", "o@a.test")
+    made = dfs.json("user", "create", "otto", "--uid", 4711, "--groups", "7", "--home", ":")
+    assert made["email"] == "o@a.test"
+    dfs.ok("user", "set", "otto", "--groups", "8,9")
+    after = dfs.json("s3", "key", "create", "--uid", 4711)
+
+    async def check(session: Session) -> int:
+        keys = Keys(session.env, session.client)
+        assert (await keys.name_of(4711), await keys.uid_by_email("o@a.test")) == ("otto", 4711)
+        for told in (before, after):
+            key = await keys.find(told["access_key"])
+            assert key is not None
+            assert key.groups == (8, 9)
+        return 0
+
+    assert dfs.inside(check) == 0
+
+
+def test_with_people_of_the_system_the_machine_has_the_last_word(
+    dfs: Dfs, cluster: Path, tmp_path: Path
+) -> None:
+    config, settings = tmp_path / "client.toml", (cluster / "client.toml").read_text()
+    settings = settings.replace('"cluster.key"', f'"{cluster}/cluster.key"')
+    config.write_text(f'people = "ldap"\n{settings}')
+    assert dfs("user", "list", "--config", config) == Exit.USAGE
+    assert "none of dfs, system" in dfs.err
+    config.write_text(f'people = "system"\n{settings}')
+    daemon = pwd.getpwnam("daemon")
+    dfs.json("user", "create", "alias", "--uid", daemon.pw_uid, "--gid", 4712, "--home", ":")
+    stranger = dfs.json("user", "create", "stranger", "--home", ":")["uid"]
+    listed = {one["uid"]: one for one in dfs.json("user", "list", "--config", config)}
+    assert (listed[daemon.pw_uid]["name"], listed[daemon.pw_uid]["gid"]) == (
+        "daemon",
+        daemon.pw_gid,
+    )
+    assert not listed[stranger]["enabled"]
+    for bad in (("create", "not-on-this-machine"), ("set", "daemon", "--groups", "7")):
+        assert dfs("user", *bad, "--config", config) == Exit.USAGE
+        assert 'people = "system"' in dfs.err
+
+
+@pytest.mark.parametrize("listen", ["0.0.0.0:8080", ":8080", "[::]:8080", "localhost.test:8080"])
+def test_off_localhost_the_gateway_needs_tls_or_a_proxy(dfs: Dfs, listen: str) -> None:
+    # Without a configuration nothing could listen, even if the check failed.
+    assert dfs("web", "run", "--listen", listen, "--config", "/dev/null/none") == Exit.USAGE
+    assert "--proxy ADDRESS" in dfs.err
