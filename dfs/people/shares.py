@@ -28,7 +28,7 @@ GIVEN_MAX = 1000  # shares of one person
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
 
-    A lent file also has its `folder` and its `name` (in hex), since saving it makes a new inode.
+    `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
     """
 
     id: str
@@ -79,6 +79,11 @@ class Shares:
         await self._shares.remove(share.id)
         for key in share.lists:
             await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
+
+    async def move(self, id: str, inode: int, folder: int, name: bytes) -> None:
+        """Note where a lent file is now."""
+        place = {"inode": inode, "folder": folder, "name": name.hex()}
+        await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
 
     async def find(self, id: str) -> Share | None:
         share = await self._shares.read(id) if id.isalnum() else None

@@ -18,10 +18,12 @@ from dfs.people.shares import Shares
 from dfs.people.tokens import Tokens
 from dfs.people.visitor import Visitor
 from dfs.runtime import Env
+from dfs.web.jobs import Jobs
 from dfs.web.loans import Loans
 from dfs.web.news import Feed
 from dfs.web.proofs import Proofs
 from dfs.web.thumbnails import Thumbnails
+from dfs.web.uploads import Uploads
 
 
 class Parts:
@@ -48,8 +50,10 @@ class Parts:
         self.feed = Feed(env, client)
 
         # -- uploads
+        self.uploads = Uploads(env, client)
 
         # -- jobs and news
+        self.jobs = Jobs(env, client)
 
     def finder(self, visitor: Visitor) -> Finder:
         """Return what finds files for the visitor."""

@@ -8,7 +8,21 @@ from urllib.parse import unquote
 
 from dfs.http.connection import Request
 from dfs.web import assets
-from dfs.web.api import access, content, files, people, previews, search, shares, sync
+from dfs.web.api import (
+    access,
+    content,
+    files,
+    jobs,
+    openapi,
+    people,
+    previews,
+    search,
+    shares,
+    short,
+    sync,
+    trash,
+    uploads,
+)
 from dfs.web.call import Route
 from dfs.web.errors import WebError
 from dfs.web.pages import account, links, login
@@ -16,9 +30,12 @@ from dfs.web.pages import account, links, login
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
     # -- uploads
+    *uploads.ROUTES,
     # -- files
     *files.ROUTES,
     *content.ROUTES,
+    *short.ROUTES,
+    openapi.route_for(lambda: ROUTES),
     # -- people
     *people.ROUTES,
     *access.ROUTES,
@@ -31,6 +48,8 @@ ROUTES: tuple[Route, ...] = (
     *search.ROUTES,
     *previews.ROUTES,
     # -- jobs, trash, search, news
+    *jobs.ROUTES,
+    *trash.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )

@@ -8,8 +8,8 @@ operations are applied. The rules of the namespace know nothing of it.
 that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
 removed name is not recorded at all if it would be kept for less than ten minutes. Replacing a file
 does not restart the count. `SetKeep` changes the 30 days for a directory and all below it. A
-directory stays as long as there are names that it has lost, since nothing else leads to them. What a
-person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
+directory stays as long as there are names that it has lost, since nothing else leads to them. What
+a person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
@@ -130,6 +130,12 @@ def page(tables: Tables, directory: int, after: bytes, limit: int) -> Page:
     named = groupby(in_directory(tables, directory, after), key=itemgetter(0))
     some = islice(named, limit)
     return [(name, [(id, lost) for _, id, lost in versions]) for name, versions in some]
+
+
+def next_holder(tables: Tables, after: int) -> int:
+    """Return the next directory or file by number that has lost something; 0 if there is none."""
+    found = next(iter(tables.scan(SETTINGS, NAMES + key(after + 1), NAMES + b"\xff" * 8)), None)
+    return 0 if found is None else key_number(found[0], len(NAMES))
 
 
 def leads_to(tables: Tables, inode: int) -> bool:
