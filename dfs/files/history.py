@@ -91,9 +91,10 @@ class History:
         now = await self._entry(self.folder.inode, name)
         seen, found = {None if now is None else stamp_of(now)}, []
         for snapshot in await versions.open_to(self._client, self.caller):
-            one = await self._in(snapshot, name)
-            state = one and (present_of(one.attributes.inode), one.attributes.data_version)
-            if one is not None and state not in seen:
+            if (one := await self._in(snapshot, name)) is None:
+                continue
+            state = present_of(one.attributes.inode), one.attributes.data_version
+            if state not in seen:
                 seen.add(state)
                 found.append(one)
         return found

@@ -146,8 +146,9 @@ class Work:
 
     async def _arrived(self, result: Result, place: Place) -> Result:
         new = await self._call.finder.child(place.folder, place.name)
-        result.new_file_id, result.new_file_name = new and str(new.inode), text_of(place.name)
-        result.kept_id = place.old and await kept.id_of_lost(self._call, place.old)
+        result.new_file_id, result.new_file_name = _id(new), text_of(place.name)
+        if place.old is not None:
+            result.kept_id = await kept.id_of_lost(self._call, place.old)
         return result
 
     # -- the ways of getting there
@@ -201,7 +202,7 @@ class Work:
         copier = Copier(self._call.files(history.caller), target, self._progress)
         source = await history.open(version)
         try:
-            old = place.old and place.old.attributes
+            old = None if place.old is None else place.old.attributes
             await copier.file(source, place.folder.inode, place.name, replaces=old)
             await target.commit()
         finally:
@@ -227,8 +228,12 @@ class Work:
 
 
 def _result(node: Node, kept_id: str | None = None) -> Result:
-    folder = node.parent and str(node.parent.inode)
+    folder = _id(node.parent)
     return Result(str(node.inode), text_of(node.name), kept_id=kept_id, from_folder_id=folder)
+
+
+def _id(node: Node | None) -> str | None:
+    return None if node is None else str(node.inode)
 
 
 def _reader(node: Node) -> Credentials:

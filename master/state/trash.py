@@ -13,7 +13,7 @@ a person removes or replaces by hand is kept for the full time: the operation sa
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
-one.
+one, unless a person has deleted it by hand.
 
 An inode without names first becomes an orphan, like any other. Once nobody has it open, the reaper
 frees it, or finds that a lost name leads to it. Then it is *kept*: it stands in `orphans` under its
@@ -342,7 +342,9 @@ def _too_many(versions: list[Found], now_ns: int) -> list[Found]:
     kept, dropped = versions[:1], list[Found]()
     for at in range(1, len(versions) - 1):
         before, after = kept[-1][1].lost_ns, versions[at + 1][1].lost_ns
-        if 2 * (after - before) < now_ns - before or len(versions) - len(dropped) > VERSIONS_MAX:
+        is_deleted = versions[at][1].is_alone and versions[at][1].how == How.REMOVED
+        is_close = 2 * (after - before) < now_ns - before and not is_deleted
+        if is_close or len(versions) - len(dropped) > VERSIONS_MAX:
             dropped.append(versions[at])
         else:
             kept.append(versions[at])

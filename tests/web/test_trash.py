@@ -71,6 +71,13 @@ def test_a_new_tree_is_deleted_and_comes_back_as_it_was(tmp_path: Path) -> None:
         assert await read(ann, f"files/{both['file_id']}/download") == LARGE
         assert both["file_name"] == "large (2)"
 
+        deleted = []
+        for pause_s in (0.0, 0.0, 20.0, 0.0):  # versions this close together would be thinned out
+            await ann.good("PUT", "content/ann/again", b"data")
+            deleted.append((await ann.good("DELETE", "content/ann/again"))["kept_id"])
+            await site.scene.clock.sleep(pause_s)
+        assert [await read(ann, f"kept/{id}/download") for id in deleted] == [b"data"] * 4
+
         await site.mount.cluster_call(SetKeep(int(inner), 0, ROOT))
         assert await ann.good("DELETE", f"files/{both['file_id']}") == {"kept_id": None}
         for bad in ("x", "1-2-", f"{top}-1-A", f"{top}-{'9' * 19}-YQ", f"{top}-s1-YQ", "0-0-Li4"):

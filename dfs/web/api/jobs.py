@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from msgspec.structs import replace
 
@@ -29,9 +31,11 @@ async def begin(call: Call) -> Job:
     jobs, uid = call.parts.jobs, call.visitor.account.uid
     if await jobs.of(uid).read(name) is None:
         await _check(call, order)
-        await jobs.make_room(uid)
         run = Run(call, name, order)
-        if await jobs.of(uid).add(name, run.record()):
+        with _admitted(jobs.running, uid):
+            await jobs.make_room(uid)
+            is_new = await jobs.of(uid).add(name, run.record())
+        if is_new:
             run.start()
             await call.parts.env.clock.wait(run.ended, WAIT_S)
     record = await _record(call)
@@ -90,10 +94,19 @@ async def _check(call: Call, order: Order) -> None:
         if not to.is_folder:
             raise os_failure(errno.ENOTDIR)
         to.caller_for(CHANGE)
-    running = call.parts.jobs.running
-    if len(running) >= RUNNING_MAX or running.count(call.visitor.account.uid) >= OF_ONE_MAX:
+
+
+@contextmanager
+def _admitted(running: list[int], uid: int) -> Iterator[None]:
+    """Count a job as running while it is prepared. Raises 429."""
+    if len(running) >= RUNNING_MAX or running.count(uid) >= OF_ONE_MAX:
         text = "Too many jobs are running."
         raise WebError(429, "too_many", text, "Wait until one has ended.", headers=RETRY)
+    running.append(uid)
+    try:
+        yield
+    finally:
+        running.remove(uid)
 
 
 ROUTES = (

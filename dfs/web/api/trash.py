@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from dfs.errors import Failure
 from dfs.files.acting import is_errno
-from dfs.files.history import InTrash, right_to_history
+from dfs.files.history import InTrash, Version, right_to_history
 from dfs.files.rights import Node
 from dfs.http.connection import Response
 from dfs.messages.trash import FindLosses, How, Losses
@@ -133,7 +133,7 @@ async def versions(call: Call) -> Versions:
         return Versions([])
     history = kept.history_of(call, folder)
     lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
-    told = [await kept.described(call, folder, one) for one in (*lost, *frozen)]
+    told = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
     earlier = [one for one in told if one.kind == "file"]
     return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
 
