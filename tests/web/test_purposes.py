@@ -30,6 +30,8 @@ NOTHING = {
     "upload_id": f"{ANN.uid}-{'0' * 32}",
     "share_id": "0" * 16,
     "uuid": UUID.format(1),
+    "token_id": "0" * 16,
+    "session_id": "0" * 16,
 }
 CLOSED = [route for route in ROUTES if not route.is_open]
 
@@ -43,7 +45,10 @@ async def fill(site: Site, ann: User, name: str) -> Ids:
     new = {"file_name": f"{name}.new", "file_size": 1, "parent_folder_id": folder}
     uuid = UUID.format(folder)
     await ann.good("PUT", f"jobs/{uuid}", {"do": "zip", "files": [file]})
+    await ann.gateway.parts.sessions.begin(ANN.uid, name, "", is_half=False)
     return {
+        "token_id": (await ann.good("POST", "tokens", {"name": name}))["token_id"],
+        "session_id": (await ann.good("GET", "sessions"))["sessions"][0]["session_id"],
         "file": file,
         "folder": folder,
         "path": path,
@@ -62,6 +67,7 @@ def requests(route: Route, ids: Ids, own: Ids) -> Iterator[Asked]:
         "NewFolder": {"file_name": "x"},
         "NewShares": {"link": True},
         "NewUpload": {"file_name": "x", "file_size": 1, "parent_folder_id": folder},
+        "NewToken": {"name": "x", "folder_id": folder},
         "Restore": {"to": own["folder"]},
         "bytes": b"x",
     }
@@ -76,9 +82,9 @@ def requests(route: Route, ids: Ids, own: Ids) -> Iterator[Asked]:
         values = ids | {"file_id": id, "under": id, "parent_folder_id": id}
         values |= {"path*": ids["path"][1:], "index": "0", "file_name": "x"}
         names = re.findall(r"\{(.*?)\}", route.path)
-        target = re.sub(r"\{(.*?)\}", lambda at, known=values: known.get(at[1], "0"), route.path)  # type: ignore[misc]
+        target = route.path.format_map({name: values.get(name, "0") for name in names})
         query = [f"{name}={values[name]}" for name in route.query if name in values]
-        if query or kind == "NewUpload" or values.keys() & names:
+        if query or kind in ("NewUpload", "NewToken") or values.keys() & names:
             yield route.method, f"{target}?{'&'.join(query)}", bodies.get(kind, b"")
 
 
@@ -129,7 +135,8 @@ def test_the_ids_of_others_are_answered_like_those_of_nothing(tmp_path: Path) ->
                 answer = await send(user, real)
                 assert gist(answer) == gist(await send(user, unreal)), real
                 assert answer.status < 500, real
-            for target in ("shares", "trash", "search?q=e", f"files/{own['file']}/ancestors"):
+            above = f"files/{own['file']}/ancestors"
+            for target in ("me", "shares", "trash", "tokens", "sessions", "search?q=e", above):
                 assert b"secret" not in (await user.ask("GET", target)).data, target
 
         reader = await site.user(ANN, 1, scope="read")
@@ -172,6 +179,10 @@ def test_every_closed_call_needs_a_login_that_counts(tmp_path: Path) -> None:
                 answer = await User(site.gateways[1], headers).ask(route.method, target)
                 assert answer.status in (401, 403), (route.path, headers)
         assert await site.stranger().good("GET", "me", cookie=f"__Host-dfs={whole}")
+        for route in ROUTES:  # the account's pages are for browsers, and take no token
+            if route.path.startswith("/account"):
+                answer = await ann.ask(route.method, route.path, sec_fetch_site="same-origin")
+                assert answer.headers["Location"].startswith("/login"), route.path
         open_calls = [one.path for one in ROUTES if one.is_open and one.path.startswith(API)]
         assert open_calls in ([], [f"{API}/openapi.json"])
 
