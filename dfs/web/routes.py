@@ -13,10 +13,12 @@ from dfs.web.api import (
     content,
     files,
     jobs,
+    openapi,
     people,
     previews,
     search,
     shares,
+    short,
     sync,
     trash,
     uploads,
@@ -32,6 +34,8 @@ ROUTES: tuple[Route, ...] = (
     # -- files
     *files.ROUTES,
     *content.ROUTES,
+    *short.ROUTES,
+    openapi.route_for(lambda: ROUTES),
     # -- people
     *people.ROUTES,
     *access.ROUTES,
