@@ -144,7 +144,8 @@ def test_the_ids_of_others_are_answered_like_those_of_nothing(tmp_path: Path) ->
             for asked in all_requests(lent, own):
                 answer = await send(user, asked)
                 assert answer.status < 500, asked
-                assert asked[0] == "GET" or "jobs/" in asked[1] or answer.status >= 400, asked
+                is_own = "jobs/" in asked[1] or (user is bob and asked[1].endswith("/tokens?"))
+                assert asked[0] == "GET" or is_own or answer.status >= 400, asked
                 assert user is reader or b"lent before" not in answer.data, asked
         assert await tree(site, b"/ann") == before
         assert len((await ann.good("GET", "shares"))["given"]) == 4

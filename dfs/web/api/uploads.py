@@ -138,7 +138,7 @@ async def _find(call: Call) -> tuple[Upload, Destination, File | None]:
     upload = await uploads.open.read(id)  # first: it is removed after the answer is stored
     done = await uploads.completed.read(id)
     upload = upload if done is None else done.upload
-    folder = upload and await reached(call.finder.by_id(upload.folder))
+    folder = None if upload is None else await reached(call.finder.by_id(upload.folder))
     if upload is None or folder is None:
         raise _unknown()
     to = Destination.of(call, folder, upload.wish)
