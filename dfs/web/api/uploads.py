@@ -98,7 +98,6 @@ def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
 
 
 async def _must_have_room(call: Call, upload: Upload) -> None:
-    await call.parts.uploads.expire()
     if await call.parts.uploads.count_of(call.visitor.account.uid) >= UPLOADS_MAX:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
@@ -139,7 +138,7 @@ async def _find(call: Call) -> tuple[Upload, Destination, File | None]:
     upload = await uploads.open.read(id)  # first: it is removed after the answer is stored
     done = await uploads.completed.read(id)
     upload = upload if done is None else done.upload
-    folder = upload and await reached(call.finder.by_id(upload.folder))
+    folder = None if upload is None else await reached(call.finder.by_id(upload.folder))
     if upload is None or folder is None:
         raise _unknown()
     to = Destination.of(call, folder, upload.wish)
