@@ -166,3 +166,23 @@ def test_uploads_meet_conflicts_and_quotas_and_expire(tmp_path: Path) -> None:
         assert await names_in(site, folder) == [b"a", b"a (2)"]
 
     on_site(tmp_path, work)
+
+
+def test_a_share_lets_files_in_but_not_out_and_its_end_stops_an_upload(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob, guest = await site.user(ANN), await site.user(BOB), await site.user(GUEST, 1)
+        lent, wanted = await site.folder(ANN, "/ann/lent"), {"permission": "edit"}
+        await ann.good("POST", f"files/{lent}/share", wanted | {"users": ["bob"]})
+        given = await ann.good("POST", f"files/{lent}/share", wanted | {"users": ["guest"]})
+        file = await guest.good("PUT", f"files/{lent}/children/b", b"x")
+        assert (file["path"], file["owner"]) == ("lent/b", "ann")
+        out = {"parent_folder_id": await id_at(bob, "/bob")}
+        assert await refusal(bob, "PATCH", f"files/{file['file_id']}", out) == "409 other_share"
+        assert await refusal(bob, "PATCH", f"files/{lent}", {"file_name": "x"}) == "403 forbidden"
+        upload = await begin(guest, lent, 1)
+        await guest.good("PUT", f"{upload}/0", b"x")
+        assert await refusal(bob, "POST", f"{upload}/complete") == "404 not_found"
+        await ann.good("DELETE", f"shares/{given['shares'][0]['share_id']}")
+        assert await refusal(guest, "POST", f"{upload}/complete") == "404 not_found"
+
+    on_site(tmp_path, work)
