@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
+import trio
 from msgspec.structs import replace
 
 from dfs.messages.common import ROOT
-from dfs.messages.operations import MakeSymlink, QuotaState, SetQuota, SetXattr
-from dfs.web.jobs import SILENT_NS
+from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
+from dfs.web.jobs import KEPT, SILENT_NS
 from tests.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.web.test_trash import LARGE, names, read, status
 
@@ -51,6 +52,13 @@ async def tree(site: Site) -> str:
     await site.mount.perform(SetXattr(int(small), b"user.note", b"mine", 0, ROOT))
     await site.mount.perform(MakeSymlink(int(top), b"link", b"/bob", ANN.credentials))
     return top
+
+
+async def append(site: Site, inode: int) -> None:
+    """Make a file longer again and again."""
+    for more in range(1, 2000):
+        await site.mount.perform(SetAttributes(inode, ROOT, size_bytes=len(LARGE) + more))
+        await site.scene.clock.sleep(0.005)
 
 
 def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -> None:
@@ -107,6 +115,16 @@ def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path) -> 
         assert (after.mode, after.mtime_ns) == (before.mode, before.mtime_ns)
         assert await site.mount.get_xattr(after.inode, b"user.note", ROOT) == b"mine"
 
+        file = await site.put(ANN, "/ann/busy", LARGE)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(append, site, int(file))
+            assert await jobs.codes(ann, "move", file, to=wide) == ["changed"]
+            nursery.cancel_scope.cancel()
+        await site.mount.perform(SetXattr(int(file), b"trusted.s3", b'{"sealed":{}}', 0, ROOT))
+        assert await jobs.codes(ann, "move", file, to=wide) == ["special"]
+        assert await names(ann, wide) == ["top"]
+        assert (await read(ann, "content/ann/busy")).startswith(LARGE)
+
     on_site(tmp_path, work)
 
 
@@ -153,5 +171,9 @@ def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(tmp_path: Path
             ),
         )
         assert (await elsewhere.good("GET", jobs.last))["state"] == "stopped"
+
+        for _ in range(KEPT):
+            await jobs.do(bob, "size", to + "0000")
+        assert KEPT // 2 <= len(await records.names()) < KEPT
 
     on_site(tmp_path, work)

@@ -104,6 +104,13 @@ def test_replaced_emptied_and_frozen_files_are_versions(tmp_path: Path) -> None:
             assert await read(ann, "content/ann/a.txt") == data
         newest = (await ann.good("GET", f"files/{id}/versions"))["versions"][0]
         assert await read(ann, f"kept/{newest['kept_id']}/download") == b"second"
+        home = (await ann.good("GET", "files?path=/ann"))["file_id"]
+        order = {"file_name": "a.txt", "file_size": 5, "parent_folder_id": home}
+        upload = await ann.good("POST", "files/upload/initiate", order | {"on_conflict": "replace"})
+        await ann.good("PUT", f"files/upload/{upload['upload_id']}/0", b"third")
+        id = (await ann.good("POST", f"files/upload/{upload['upload_id']}/complete"))["file_id"]
+        newest = (await ann.good("GET", f"files/{id}/versions"))["versions"][0]
+        assert await read(ann, f"kept/{newest['kept_id']}/download") == b"first"
         await snapshots.set_access(site.mount, root_only=True)
         assert await status(ann, "GET", f"kept/{found[1]['kept_id']}/download") == 404
 
