@@ -1,8 +1,8 @@
 """Slows down the guessing of secrets. Each gateway counts for itself, in memory.
 
 An attempt counts as wrong until it is forgiven, so many at once gain nothing. After the free ones
-each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts are forgotten one
-by one, so the typing errors of a whole office behind one address do not add up.
+each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts are
+forgotten one by one, so the typing errors of a whole office behind one address do not add up.
 """
 
 from __future__ import annotations

@@ -24,6 +24,8 @@ HEAVY = (
     "lmdb",
     "pyfuse3",
     "pysyncobj",
+    "argon2",
+    "jinja2",
     "dfs.client",
     "dfs.rpc",
 )

@@ -46,7 +46,7 @@ def test_a_mount_keeps_its_number() -> None:
 
 def test_no_two_servers_share_a_port() -> None:
     made = State("local", 20_000, MASTERS_MAX, CHUNKSERVERS_MAX)
-    assert len(set(made.ports())) == MASTERS_MAX + CHUNKSERVERS_MAX + 1  # and a gateway
+    assert len(set(made.ports())) == MASTERS_MAX + CHUNKSERVERS_MAX + 2  # and two gateways
     assert made.address(Member("master", 1)) == "127.0.0.1:20000"
 
 
@@ -57,8 +57,9 @@ def test_metrics_have_ports_of_their_own() -> None:
     mounts = [made.metrics_address(member) for member in made.mount_members()]
     assert mounts.pop() == ""  # one mount too many
     ports = made.ports() + [int(address.rpartition(":")[2]) for address in mounts]
-    assert len(set(ports)) == 2 * (MASTERS_MAX + CHUNKSERVERS_MAX) + MOUNTS_MAX + 1
+    assert len(set(ports)) == 2 * (MASTERS_MAX + CHUNKSERVERS_MAX) + MOUNTS_MAX + 2
     assert max(ports) < 20_000 + PORTS
+    assert made.guard_port() not in ports
 
 
 def test_a_cluster_of_an_older_program_shows_no_metrics(tmp_path: Path) -> None:

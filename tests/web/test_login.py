@@ -79,6 +79,9 @@ def test_a_cookie_counts_only_from_our_pages_and_until_its_session_ends(tmp_path
             ({"sec_fetch_site": "same-origin", "authorization": "Bearer wrong"}, 401),
         ):
             assert (await bare.ask("POST", "tokens", {"name": "x"}, **headers)).status == status
+        asked = await site.stranger().ask("OPTIONS", "me", access_control_request_method="GET")
+        assert asked.headers["Access-Control-Allow-Origin"] == "*"
+        assert "Access-Control-Allow-Credentials" not in asked.headers
         for dest, status in (("image", 401), ("document", 200)):
             answer = await bare.ask("GET", "me", sec_fetch_site="cross-site", sec_fetch_dest=dest)
             assert answer.status == status
