@@ -134,6 +134,7 @@ def _print_invitation(name: str, told: dict[str, str]) -> None:
 @_json_option
 def create_command(
     target: Target,
+    /,
     name: str,
     uid: int | None,
     role: Role,
@@ -206,6 +207,7 @@ def _row(one: dict[str, Any]) -> list[str]:
 @_json_option
 def set_command(
     target: Target,
+    /,
     who: str,
     password_stdin: bool,
     enable: bool,

@@ -37,7 +37,7 @@ def _query(call: Call) -> str:
 
 def _page(call: Call, template: str, error: WebError | None = None, **values: object) -> Response:
     problem = f"{error.message} {error.help}" if error else ""
-    page = render(template, problem=problem, query=_query(call), **values)
+    page = render(template, 200, problem=problem, query=_query(call), **values)
     if error is not None:
         page.status, page.headers = error.status, page.headers | error.headers
     return page
