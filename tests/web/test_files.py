@@ -43,7 +43,7 @@ def test_folders_are_made_listed_in_pages_and_changed(tmp_path: Path) -> None:
         for name in ("a+b &", ".dfs-s3-x", "ü"):
             await site.put(ANN, f"/ann/{name}")
         await ann.good("PUT", f"{children}/%FF")
-        seen, after = [], ""
+        seen, after = list[str](), ""
         while after is not None:
             page = await there.good("GET", f"{children}?limit=1&after={after}")
             seen, after = seen + [file["file_name"] for file in page["files"]], page["next"]
@@ -172,8 +172,8 @@ def test_downloads_stay_data_and_short_forms_do_the_same(tmp_path: Path) -> None
         assert (await ann.good("GET", f"/metadata?file_id={made['file_id']}")) == made
         assert (await ann.ask("GET", "/download?path=/ann/a%20(2).js")).data == data
         for bad in (form, form + field + b"--B--", b"x" * 9000):
-            told = await refusal(ann, "POST", "/upload?file_name=z", bad, content_type=kind)
-            assert told == "400 invalid"
+            why = await refusal(ann, "POST", "/upload?file_name=z", bad, content_type=kind)
+            assert why == "400 invalid"
         assert await refusal(ann, "GET", "/metadata?path=/ann/z") == "404 not_found"
         assert not site.gateways[0].parts.client.open_count
 
