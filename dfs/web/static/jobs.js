@@ -9,6 +9,7 @@ import { list } from "./list.js";
 
 /** @type {Record<string, string[]>} */
 const WORDS = { copy: ["Copying", "Copied"], move: ["Moving", "Moved"], delete: ["Deleting", "Deleted"], restore: ["Restoring", "Restored"], zip: ["Packing", "Packed"] };
+const JOB_FILES = 10000; // the most that one job may name
 const RETRIES = 20;
 const FOLDERS_SHOWN = 1000;
 
@@ -33,16 +34,24 @@ async function finished(order, note) {
   return job;
 }
 
+/** Run as many jobs as the files need, and return them as one. @param {Order} order @param {Note} note @returns {Promise<any>} */
+async function inParts(order, note) {
+  const job = await finished({ ...order, files: order.files.slice(0, JOB_FILES) }, note);
+  if (order.files.length <= JOB_FILES || job.state !== "done") return job;
+  const rest = await inParts({ ...order, files: order.files.slice(JOB_FILES) }, note);
+  return { ...rest, failed: job.failed.concat(rest.failed), results: job.results.concat(rest.results) };
+}
+
 /** Run a job, and then once more for the names that exist, as the user decides.
  * @param {Order} order @param {Note} note */
 async function settled(order, note) {
-  const job = await finished(order, note);
+  const job = await inParts(order, note);
   const clashes = job.failed.filter((/** @type {any} */ each) => each.code === "exists");
   if (!clashes.length || job.state !== "done") return job;
   const on_conflict = await askConflict(clashes[0].file_name);
   const failed = job.failed.filter((/** @type {any} */ each) => each.code !== "exists");
   if (on_conflict === "skip") return { ...job, failed };
-  const more = await finished({ ...order, files: clashes.map((/** @type {any} */ each) => each.file_id), on_conflict }, note);
+  const more = await inParts({ ...order, files: clashes.map((/** @type {any} */ each) => each.file_id), on_conflict }, note);
   return { ...more, failed: failed.concat(more.failed), results: job.results.concat(more.results), hasReplaced: on_conflict === "replace" };
 }
 
