@@ -90,7 +90,9 @@ export async function showFolder(id, signal) {
   const folder = (here.folder = folders[folders.length - 1]);
   const home = folders.findIndex((each) => each.file_id === session.me.home_folder_id);
   const steps = folders.slice(Math.max(0, home)).map((each) => ({ text: folderName(each), href: `#/folder/${each.file_id}` }));
-  showCrumbs(home > 0 ? [{ text: folderName(folders[0]), href: `#/folder/${folders[0].file_id}` }, ...steps] : steps);
+  if (home > 0) steps.unshift({ text: folderName(folders[0]), href: `#/folder/${folders[0].file_id}` });
+  if (!folder.path.startsWith("/")) steps.unshift({ text: "Shared", href: "#/shared" });
+  showCrumbs(steps);
   const load = loader(id, signal);
   list.begin({
     columns: ["Name", "Owner", "Modified", "Size"], open,
@@ -140,7 +142,8 @@ async function apply(id, changes, load) {
 const KINDS = { "": "Any kind", folder: "Folders", file: "Files", image: "Pictures", video: "Videos", audio: "Sound", text: "Text", pdf: "PDF" };
 const AGES = { 0: "Any time", 1: "Last day", 7: "Last week", 31: "Last month", 366: "Last year" };
 
-/** @param {string} under @param {string} q @param {AbortSignal} signal */
+/** Without a folder, the server searches the home and what is shared with the user.
+ * @param {string|undefined} under @param {string} q @param {AbortSignal} signal */
 export async function showSearch(under, q, signal) {
   const reload = async () => {
     const since = +age.value && new Date(Date.now() - age.value * 864e5).toISOString();
@@ -150,7 +153,8 @@ export async function showSearch(under, q, signal) {
   };
   const [kind, age] = Object.entries({ Kind: KINDS, Modified: AGES }).map(([name, options]) =>
     h("select", { "aria-label": name, onchange: telling(reload) }, Object.entries(options).map(([value, text]) => h("option", { value }, text))));
-  showCrumbs([{ text: folderName(await get(`/files/${under}`, signal)), href: `#/folder/${under}` }, { text: `Search for “${q}”` }]);
+  const above = under ? [{ text: folderName(await get(`/files/${under}`, signal)), href: `#/folder/${under}` }] : [];
+  showCrumbs([...above, { text: `Search for “${q}”` }]);
   byId("narrow").append(kind, age);
   list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found.", open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
   await reload();

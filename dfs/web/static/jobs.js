@@ -1,6 +1,6 @@
 // Copy, move, delete, restore and zip: the jobs, their progress, and how each is undone.
 
-import { call, folderName, get, homeId, sleep, subfolders, trail } from "./api.js";
+import { call, folderName, get, homeId, session, sleep, subfolders, trail } from "./api.js";
 import { Note, askConflict, button, closer, counted, dialog, failures, fill, footer, h, save, telling } from "./dom.js";
 import { list } from "./list.js";
 
@@ -113,7 +113,7 @@ async function pickFolder(verb, files, use) {
     const step = (/** @type {Entry} */ folder) => button(folderName(folder), () => go(folder.file_id), { class: "plain" });
     const others = below.filter((folder) => !taken.has(folder.file_id));
     const remark = !others.length ? "There are no folders here." : others.length > FOLDERS_SHOWN && `These are the first ${FOLDERS_SHOWN} folders.`;
-    fill(path, !above[0].path.startsWith("/") && button("My files", async () => go(await homeId()), { class: "plain" }), above.map(step));
+    fill(path, session.me.home_folder_id && !above[0].path.startsWith("/") && button("My files", async () => go(await homeId()), { class: "plain" }), above.map(step));
     fill(choices, others.slice(0, FOLDERS_SHOWN).map(step), remark && h("p", { class: "quiet" }, remark));
     confirm.disabled = !above[above.length - 1].may.includes("write") || (verb === "Move" && files.every((file) => file.parent_folder_id === id));
     choices.focus();

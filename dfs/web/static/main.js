@@ -15,7 +15,7 @@ let under;
 /** @type {(target: EventTarget, name: string, act: (event: any) => any) => void} */
 const on = (target, name, act) => target.addEventListener(name, telling(act));
 
-/** Addresses: #/, #/folder/ID, #/search/ID/TEXT, #/trash, #/trash/ID and #/shared. */
+/** Addresses: #/, #/folder/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID and #/shared. */
 async function route() {
   visit.abort();
   const { signal } = (visit = new AbortController());
@@ -37,9 +37,8 @@ async function route() {
 async function show(place, text, signal) {
   if (place === "shared") return showShares(signal, open);
   if (place === "trash") return showTrash(under, signal);
-  const id = under ?? (await homeId());
-  if (place === "search") return showSearch(id, decodeURIComponent(text ?? ""), signal);
-  return showFolder(id, signal);
+  if (place === "search") return showSearch(under, decodeURIComponent(text ?? ""), signal);
+  return showFolder(under ?? (await homeId()), signal);
 }
 
 /** Take away all that belongs to the view before. @param {string} place */
@@ -89,9 +88,9 @@ async function start() {
   byId("account").textContent = me.name;
   byId("account").ariaLabel = `Account of ${me.name}`;
   if (me.space.total) byId("space").textContent = `${sizeText(me.space.free)} free`;
-  on(byId("search"), "submit", async (event) => {
+  on(byId("search"), "submit", (event) => {
     event.preventDefault();
-    location.hash = `#/search/${under ?? (await homeId())}/${encodeURIComponent(event.target.q.value)}`;
+    location.hash = `#/search/${under ?? "all"}/${encodeURIComponent(event.target.q.value)}`;
   });
   on(byId("filter"), "keydown", (event) => ["Enter", "ArrowDown"].includes(event.key) && byId("list").focus());
   on(document, "keydown", shortcut);
