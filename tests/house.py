@@ -112,6 +112,10 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("fuse/command.py", ""): "makes the mount's own process: fork, log file, exit code",
     ("fuse/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
     ("dfs/mountinfo.py", "builtins.open"): "the kernel's mount table",
+    (
+        "dfs/web/assets.py",
+        "pathlib.Path.read_bytes",
+    ): "the package's own files, read once like code",
     ("fuse/mountpoints.py", ""): "the kernel's files in /sys, fusermount",
     ("fuse/changers.py", "pathlib.Path.read_bytes"): "what a caller may do, in /proc",
     ("fuse/killed.py", "pathlib.Path.read_text"): "what the kernel says of a program, in /proc",
