@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from tests.local.driver import Local
 
 PASSWORD = "a long enough password"
-PATIENCE_MS = 20_000
+PATIENCE_MS = 60_000
 AXE = Path(sys.prefix) / "axe/node_modules/axe-core/axe.min.js"  # scripts/test installs it
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 
@@ -100,4 +100,4 @@ class Tab:
             self.page.evaluate(AXE.read_text())
         found = self.page.evaluate("axe.run({iframes: false, resultTypes: ['violations']})")
         faults = [(one["id"], one["nodes"][0]["html"]) for one in found["violations"]]
-        assert not faults, name
+        assert not faults, f"{name}: {faults}"

@@ -116,6 +116,7 @@ def test_files_are_renamed_moved_deleted_and_brought_back(office: Office, tmp_pa
     assert (home / "draft.txt").read_text() == "first"
 
     expect(tab.row("draft.txt")).to_contain_text("5 B")
+    tab.page.get_by_role("grid").focus()
     for key in ("Home", "F2", "Control+a"):
         keys.press(key)
     keys.type("final.txt\n")

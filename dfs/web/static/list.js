@@ -172,7 +172,7 @@ class List {
     const all = h("input", { type: "checkbox", "aria-label": "Select all", onclick: () => this.#chooseAll(!this.chosen.size) });
     const cells = FIELDS.map((field, index) =>
       h("div", { role: "columnheader", class: field }, button(this.view.columns[index], () => this.#sortBy(field))));
-    fill(this.#head, h("label", { role: "columnheader" }, all), cells);
+    fill(this.#head, h("div", { role: "columnheader", class: "box" }, h("label", {}, all)), cells);
     this.#markSort();
   }
 
@@ -219,7 +219,7 @@ class List {
     const cell = (/** @type {string} */ name, /** @type {any[]} */ ...parts) => h("div", { role: "gridcell", class: name }, ...parts);
     const icon = row.kind === "folder" ? h("i", { class: "icon folder", role: "img", "aria-label": "Folder" }) : h("i", { class: `icon ${row.type?.split("/")[0] ?? ""}` });
     return h("div", { role: "row", class: "row", onclick: (/** @type {any} */ event) => this.#click(event, row) },
-      h("label", { role: "gridcell" }, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` })),
+      cell("box", h("label", {}, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` }))),
       cell("order", icon, h("button", { class: "name", tabindex: -1, title: row.name }, row.name)),
       cell("detail", row.detail), cell("when", timeText(row.when)), cell("size", row.kind === "file" && sizeText(row.size)));
   }
