@@ -1,8 +1,9 @@
 """Deletes, copies, moves and restores one file or tree for a visitor.
 
-Whatever is removed or replaced goes to the trash. A copy of a tree that fails or is stopped is
-removed again, and what it was to replace comes back. A move that is no rename removes its source
-only after the copy is durable and the source is found unchanged.
+Whatever is removed or replaced goes to the trash. A folder may have none, so a file is replaced
+only when the new one stands whole beside it. A copy of a tree that fails or is stopped is removed
+again. A move that is no rename removes its source only after the copy is durable and the source is
+found unchanged.
 """
 
 from __future__ import annotations
@@ -132,17 +133,25 @@ class Work:
                 return other
         raise os_failure(errno.EEXIST)
 
-    async def _clear(self, place: Place) -> str | None:
-        """Put what is at a place into the trash. Returns its kept id."""
+    async def _beside(self, place: Place) -> Place:
+        """Return a free place from which `_take_over` can go on. Raises EACCES and EPERM."""
         if place.old is None:
-            return None
-        return (await Work(self._call).delete(place.old)).kept_id
+            return place
+        files = self._call.files(place.old.remover())
+        await trees.must_remove(files, await trees.survey(files, item_of(place.old), Progress()))
+        return Place(place.folder, await self._free_name(place.folder, place.name))
 
-    async def _put_back(self, id: str | None) -> None:
-        """Undo `_clear`. If that fails, the trash still has the file."""
-        if id is not None:
-            with suppress(Failure, WebError):
-                await Work(self._call).restore(id, *await kept.find(self._call, id), None)
+    async def _take_over(self, beside: Place, place: Place) -> None:
+        """Replace the old file by the one beside it. If that fails, the new one stays there."""
+        old, folder = place.old, place.folder.inode
+        if old is None:
+            return
+        if old.is_folder:
+            await Work(self._call).delete(old)
+        expects = None if old.is_folder else stamp_of(old.attributes)
+        await self._call.files(old.remover()).give_name(
+            folder, beside.name, folder, place.name, expects=expects, exclusive=old.is_folder
+        )
 
     async def _arrived(self, result: Result, place: Place) -> Result:
         new = await self._call.finder.child(place.folder, place.name)
@@ -161,16 +170,17 @@ class Work:
     async def _rename(self, node: Node, caller: Credentials, place: Place) -> bool:
         """Returns False if the two places have different quotas."""
         old, files = place.old, self._call.files(caller)
-        cleared = await self._clear(place) if node.is_folder else None
+        first = await self._beside(place) if node.is_folder else place
         expects = None if old is None or node.is_folder else stamp_of(old.attributes)
-        names = item_of(node).directory, node.name, place.folder.inode, place.name
+        names = item_of(node).directory, node.name, place.folder.inode, first.name
         try:
             await files.give_name(*names, expects=expects, exclusive=expects is None)
         except Failure as failure:
-            await self._put_back(cleared)
             if not is_errno(failure, errno.EXDEV):
                 raise
             return False
+        if node.is_folder:
+            await self._take_over(first, place)
         return True
 
     async def _copy_and_remove(self, node: Node, remover: Credentials, place: Place) -> None:
@@ -184,9 +194,9 @@ class Work:
     ) -> None:
         source, target = self._call.files(reader), self._call.files(place.folder.caller_for(CHANGE))
         copier = Copier(source, target, self._progress, exact=moves)
-        cleared = await self._clear(place)
+        first = await self._beside(place)
         try:
-            await copier.tree(items, place.folder.inode, place.name)
+            await copier.tree(items, place.folder.inode, first.name)
             if moves:
                 await trees.must_be_unchanged(source, items)
         except (Failure, StoppedError):
@@ -194,8 +204,8 @@ class Work:
                 with suppress(Failure):
                     made = await trees.survey(target, copier.top, Progress())
                     await trees.remove(target, made, Progress())
-            await self._put_back(cleared)
             raise
+        await self._take_over(first, place)
 
     async def _copy_version(self, history: History, version: Version, place: Place) -> None:
         target = self._call.files(place.folder.caller_for(CHANGE))
@@ -211,20 +221,18 @@ class Work:
 
     async def _bring_back(self, version: InTrash, caller: Credentials, place: Place) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
-        cleared = await self._clear(place) if is_folder else None
-        names = version.holder, lost.name, lost.id, place.folder.inode, place.name
+        first = await self._beside(place) if is_folder else place
+        names = version.holder, lost.name, lost.id, place.folder.inode, first.name
         replaces = place.old is not None and not is_folder
         asked = BringBack(*names, caller, replaces, lost.inode, lost.lost_ns, int(Keep.ALONE))
-        try:
-            answer: BroughtBack = await self._call.parts.client.cluster_call(asked)
-        except Failure:
-            await self._put_back(cleared)
-            raise
+        answer: BroughtBack = await self._call.parts.client.cluster_call(asked)
         if answer.failed:
             text = f"The folder is back, but {answer.failed} of its files are still in the trash."
             raise WebError(
                 409, "incomplete", text, "Check quota and permissions, and restore them."
             )
+        if is_folder:
+            await self._take_over(first, place)
 
 
 def _result(node: Node, kept_id: str | None = None) -> Result:
