@@ -2,9 +2,10 @@
 
 All pieces go to their places in one hidden file in the file's folder. `web-uploads/ID/meta`
 describes the upload. Beside it an empty file `piece-INDEX` says that a piece is durable, and
-`claim-TOKEN` that a request may be writing. A claim counts only if the upload was not closed when
-the claim was committed. So whoever closes an upload and then finds no claim knows that nobody
-writes to the file any more.
+`claim-INDEX-TOKEN` that a request may be writing. A claim counts only if the upload was not closed
+when the claim was committed. So whoever closes an upload and then finds no claim knows that nobody
+writes to the file any more. `doubt-INDEX` says that two requests may have written a piece at the
+same time. Its hash is checked again at the end.
 
 `web-uploaded/ID` keeps the answer of a completed upload for clients that ask again.
 """
@@ -38,7 +39,7 @@ IDLE_S = 5 * 86_400  # without a new piece, until an upload expires
 ANSWER_S = 86_400  # for which the answer of a completed upload is kept
 SWEEP_S = 3600.0
 OPEN, COMPLETED = "web-uploads", "web-uploaded"
-_PIECE, _CLAIM = b"piece-", b"claim-"
+_PIECE, _CLAIM, _DOUBT = b"piece-", b"claim-", b"doubt-"
 
 
 class Upload(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -104,16 +105,31 @@ class Uploads:
         """Whether a request may still be writing."""
         return bool(await self._listed(await self._below(OPEN, upload.id), _CLAIM))
 
+    async def doubted(self, upload: Upload) -> list[int]:
+        """Return the indexes of the pieces with a hash that two requests may have written."""
+        listed = await self._listed(await self._below(OPEN, upload.id), _DOUBT)
+        return [int(entry.name.removeprefix(_DOUBT)) for entry in listed]
+
+    async def _note_rivals(self, files: Files, state: int, index: int) -> None:
+        """Of two requests that overlap, the later one finds the other's claim or piece."""
+        claims = await self._listed(state, _CLAIM + b"%d-" % index)
+        if len(claims) > 1 or await files.child(state, _PIECE + b"%d" % index) is not None:
+            await files.touch(state, _DOUBT + b"%d" % index)
+            await files.commit()
+
     async def write(
         self, upload: Upload, index: int, data: AsyncIterable[Buffer], caller: Credentials
     ) -> None:
         """Write a piece, unless it is there, and return when it is durable. Raises ENOENT."""
         files, piece = self._files.anew(), _PIECE + b"%d" % index
-        state, claim = await self._below(OPEN, upload.id), _CLAIM + files.hidden_name()
+        state = await self._below(OPEN, upload.id)
+        claim = _CLAIM + b"%d-" % index + files.hidden_name()
         if await files.child(state, piece) is None:
             await files.touch(state, claim)
             try:
                 await files.commit()
+                if index in upload.hashes:
+                    await self._note_rivals(files, state, index)
                 now = await self.open.read(upload.id)
                 if now is not None and now.state == "open":
                     await self._write(files, upload, index, data, caller)

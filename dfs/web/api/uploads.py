@@ -15,6 +15,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import pieces
 from dfs.files.content import transfer
@@ -114,14 +115,18 @@ async def _take_from_present(call: Call, upload: Upload, to: Destination) -> Non
     file = await to.files.open(old.inode)
     try:
         for index, wanted in upload.hashes.items():
-            found = hashlib.sha256()
-            async for piece in pieces(file, *upload.span(index)):
-                found.update(piece)
-            if found.hexdigest() == wanted:
+            if await _hash_of(file, upload, index) == wanted:
                 data = _checked(upload, index, pieces(file, *upload.span(index)))
                 await call.parts.uploads.write(upload, index, data, to.files.caller)
     finally:
         await to.files.discard(0, b"", file)
+
+
+async def _hash_of(file: OpenFile, upload: Upload, index: int) -> str:
+    found = hashlib.sha256()
+    async for piece in pieces(file, *upload.span(index)):
+        found.update(piece)
+    return found.hexdigest()
 
 
 async def _state(call: Call, upload: Upload) -> UploadState:
@@ -230,11 +235,28 @@ async def _complete(call: Call, upload: Upload, to: Destination) -> File:
         text = f"{len(needed)} pieces are missing, the first is {needed[0]}."
         raise WebError(409, "incomplete", text, "Send them, and ask again.")
     upload = await _sealed(call, upload, to)
+    await _must_be_sound(call, upload, to)
     done = Completed(
         replace(upload, hashes={}), await described(call, await _named(call, upload, to))
     )
     await uploads.completed.add(upload.id, done)
     return (await uploads.completed.read(upload.id) or done).file
+
+
+async def _must_be_sound(call: Call, upload: Upload, to: Destination) -> None:
+    """Raise 409 if a damaged copy of a piece has overwritten the good one."""
+    uploads = call.parts.uploads
+    doubted = await uploads.doubted(upload)
+    if not doubted or not await uploads.has_file(upload):
+        return
+    file = await to.files.open(upload.inode)
+    try:
+        for index in doubted:
+            if await _hash_of(file, upload, index) != upload.hashes[index]:
+                text = f"Piece {index} was sent twice at the same time, once with other bytes."
+                raise WebError(409, "hash", text, "Give up the upload, and begin it again.")
+    finally:
+        await to.files.discard(0, b"", file)
 
 
 async def _sealed(call: Call, upload: Upload, to: Destination) -> Upload:
