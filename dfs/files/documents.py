@@ -30,6 +30,7 @@ T = TypeVar("T")
 ATTEMPTS = 50  # attempts to change a document that others change, too
 BUSY = "others change this all the time; try again"
 KEPT = 10_000  # decoded documents that are kept
+KEPT_BYTES = 64 << 20  # of their JSON
 
 
 @dataclass(slots=True)
@@ -39,6 +40,7 @@ class _Read(Generic[T]):
     stamp: Stamp
     value: T
     row: Attributes | None
+    size_bytes: int
 
 
 class Documents(Generic[T]):
@@ -51,6 +53,7 @@ class Documents(Generic[T]):
         self._decoder = msgspec.json.Decoder(kind)
         self._folder, self._leaf = tuple(folder.split("/")), leaf
         self._known: OrderedDict[str, _Read[T]] = OrderedDict()
+        self._known_bytes = 0
         # Document name -> its directory. A removed directory is empty, so it cannot mislead.
         self._places: dict[str, int] = {}
 
@@ -226,10 +229,15 @@ class Documents(Generic[T]):
             known.row = row
             return known.value
         value = self._decoder.decode(await self._files.read_all(found.inode))
-        self._known[name] = _Read(stamp, value, row)
-        if len(self._known) > KEPT:
-            self._known.popitem(last=False)
+        self._keep(name, _Read(stamp, value, row, found.size_bytes))
         return value
+
+    def _keep(self, name: str, read: _Read[T]) -> None:
+        old = self._known.pop(name, None)
+        self._known[name] = read
+        self._known_bytes += read.size_bytes - (old.size_bytes if old else 0)
+        while len(self._known) > KEPT or self._known_bytes > KEPT_BYTES:
+            self._known_bytes -= self._known.popitem(last=False)[1].size_bytes
 
     async def _write(self, name: str, value: T, expects: Stamp | None) -> None:
         folder, files = await self._directory(name, make=True), self._files.anew()
