@@ -66,11 +66,15 @@ class Loans:
             return share.inode
         try:
             found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
+            folder = await self._client.attributes(share.folder)
         except Failure as failure:
             if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
                 return share.inode
             raise
-        return found.inode if stat.S_ISREG(found.mode) else share.inode
+        # Others may rename a file that they may not read. That must not lend it to them.
+        is_common = folder.mode & 0o022 or folder.uid not in (0, share.maker)
+        is_exposed = is_common and not found.mode & 0o044
+        return found.inode if stat.S_ISREG(found.mode) and not is_exposed else share.inode
 
     async def _right(self, share: Share) -> Right | None:
         maker = await self._accounts.active(share.maker)
