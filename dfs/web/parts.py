@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import trio
+
 from dfs.client import Client
 from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
@@ -47,6 +49,7 @@ class Parts:
         self.loans = Loans(client, self.ways, self.accounts, self.shares)
         self.guesses = Guesses(env.clock, free=5)  # at the passwords of links
         self.thumbnails = Thumbnails(env)
+        self.parsing = trio.Lock()  # of Markdown: several busy threads would starve the event loop
         self.feed = Feed(env, client)
 
         # -- uploads

@@ -43,7 +43,8 @@ async def markdown(call: Call) -> Document:
     node = await call.node()
     data = await start_of(_reading(call, node, MARKDOWN_MAX_BYTES), node.inode, MARKDOWN_MAX_BYTES)
     work = partial(elements_of, data.decode("utf-8-sig", errors="replace"))
-    return Document(await call.parts.env.run_blocking(work, "markdown"))
+    async with call.parts.parsing:
+        return Document(await call.parts.env.run_blocking(work, "markdown"))
 
 
 def _reading(call: Call, node: Node, most_bytes: int) -> Files:
