@@ -108,7 +108,8 @@ def check_name(name: bytes) -> None:
     """Raise EINVAL or ENAMETOOLONG unless a visitor may give a file that name."""
     if len(name) > NAME_MAX_BYTES:
         raise os_failure(errno.ENAMETOOLONG)
-    if name in (b"", b".", b"..") or b"/" in name or b"\0" in name or name.startswith(HIDDEN):
+    is_reserved = name in (b"", b".", b"..", history.NAME) or name.startswith(HIDDEN)
+    if is_reserved or b"/" in name or b"\0" in name:
         raise os_failure(errno.EINVAL, "a name")
 
 

@@ -19,6 +19,7 @@ from dfs.people.accounts import Account, Accounts, Role
 from dfs.people.groups import Group
 from dfs.people.machine import Machine
 from dfs.people.sessions import Sessions
+from dfs.people.shares import Shares
 from dfs.people.tokens import Tokens
 from dfs.runtime import Env
 
@@ -46,6 +47,7 @@ class Registry:
     def __init__(self, env: Env, client: Client, machine: Machine) -> None:
         self.accounts = Accounts(env, client, machine)
         self.sessions, self.tokens = Sessions(env, client), Tokens(env, client)
+        self._shares = Shares(env, client)
         self._numbers = Documents(env, client, str, "numbers")
         self._files, self._machine = Files(env, client, ROOT), machine
 
@@ -102,9 +104,10 @@ class Registry:
         await self._files.commit()
 
     async def remove(self, uid: int) -> None:
-        """Remove an account with its sessions and tokens. Its files stay."""
+        """Remove an account with its sessions, tokens and shares. Its files stay."""
         await self.accounts.set(uid, enabled=False)
         await self.sessions.end_all(uid)
+        await self._shares.end_all(uid)
         for name in await self.tokens.of(uid):
             await self.tokens.documents.remove(name)
         await self.accounts.documents.remove(str(uid))

@@ -111,6 +111,12 @@ class Shares:
             if share is not None and self._has_ended(share):
                 await self.remove(share)
 
+    async def end_all(self, uid: int) -> None:
+        """Remove what the person has given, and what was lent to him by name."""
+        for key in (f"from-{uid}", f"to-{uid}"):
+            for share in await self._listed(key):
+                await self.remove(share)
+
     async def _listed(self, key: str) -> list[Share]:
         found = [await self.find(id) for id in await self._lists.read(key) or ()]
         return [share for share in found if share is not None]

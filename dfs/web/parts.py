@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Sized
+from weakref import WeakSet
 
 import trio
 
@@ -35,7 +36,6 @@ class Parts:
         self.env, self.client = env, client
         self.ways = Ways(client)
 
-        # -- people
         self.accounts = Accounts(env, client, machine)
         self.tokens = Tokens(env, client)
         self.sessions = Sessions(env, client)
@@ -44,7 +44,6 @@ class Parts:
         self.invitations = Invitations(env, self.accounts)
         self.proofs = Proofs(env, self.accounts, self.passwords, self.factors)
 
-        # -- shares
         self.shares = Shares(env, client)
         self.loans = Loans(client, self.ways, self.accounts, self.shares)
         self.guesses = Guesses(env.clock, free=5)  # at the passwords of links
@@ -52,11 +51,9 @@ class Parts:
         self.parsing = trio.Lock()  # of Markdown: several busy threads would starve the event loop
         self.feed = Feed(env, client)
 
-        # -- uploads
         self.uploads = Uploads(env, client)
-
-        # -- jobs and news
         self.jobs = Jobs(env, client)
+        self.zips: WeakSet[Sized] = WeakSet()  # those that are being sent; each knows its entries
 
     def finder(self, visitor: Visitor) -> Finder:
         """Return what finds files for the visitor."""

@@ -31,13 +31,15 @@ from dfs.web import zip_format
 from dfs.web.api.shapes import text_of
 from dfs.web.call import Call
 from dfs.web.download import UNPRINTABLE, headers_for
-from dfs.web.errors import WebError
+from dfs.web.errors import RETRY, WebError
 from dfs.web.folders import entries, numbered
 from dfs.web.zip_format import Entry
 
 log = logging.getLogger(__name__)
 
 ENTRIES_MAX = 200_000
+ALL_ENTRIES_MAX = 2 * ENTRIES_MAX  # of all zips that a gateway is sending
+SMALL_ENTRIES = 500  # a zip with no more than these is always sent
 NAMES_MAX_BYTES = 32 << 20  # of all paths together
 NOTE = "left out.txt"
 _NOTE_HEAD = "These are links or special files, or you may not read them:\n"
@@ -72,6 +74,10 @@ class _Archive:
         self._entries: list[tuple[Entry, Source]] = []
         self._left_out: list[str] = []
         self._offset = self._listed_bytes = self._names_bytes = 0
+        call.parts.zips.add(self)
+
+    def __len__(self) -> int:
+        return len(self._entries) + len(self._left_out)
 
     @property
     def length_bytes(self) -> int:
@@ -111,10 +117,13 @@ class _Archive:
 
     def _count(self, path: str) -> None:
         self._names_bytes += len(path.encode())
-        is_many = len(self._entries) + len(self._left_out) >= ENTRIES_MAX
+        is_many = len(self) >= ENTRIES_MAX
         if is_many or self._names_bytes > NAMES_MAX_BYTES or len(path) > PATH_MAX_BYTES:
             text = "These folders have too many files for one zip, or are too deep."
             raise WebError(413, "too_large", text, "Download their subfolders one by one.")
+        if len(self) >= SMALL_ENTRIES and sum(map(len, self._call.parts.zips)) >= ALL_ENTRIES_MAX:
+            text = "The server is sending too many large zips."
+            raise WebError(429, "too_many", text, "Try again later.", headers=RETRY)
 
     def _add(self, entry: Entry, source: Source) -> None:
         entry.offset = self._offset
@@ -140,6 +149,8 @@ class _Archive:
             log.log(
                 level, "%s: a zip is broken off: %r", self._call.parts.env.name, failure.message
             )
+        finally:
+            self._call.parts.zips.discard(self)
         yield small
 
     async def _records(self) -> AsyncGenerator[Buffer, None]:

@@ -15,7 +15,8 @@ from tests.local.driver import Local
 
 PASSWORD = "a long enough password"
 PATIENCE_MS = 60_000
-AXE = Path(sys.prefix) / "axe/node_modules/axe-core/axe.min.js"  # scripts/test installs it
+NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
+AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 
 

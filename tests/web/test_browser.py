@@ -191,6 +191,7 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office) -> None:
     shutil.chown(home / HOSTILE, home.stat().st_uid)
     tab = office.tab("ed")
     tab.do("Share", HOSTILE)
+    tab.page.get_by_label("Message").fill(SCRIPT)
     tab.page.get_by_label("Person or group").fill("flo")
     tab.page.keyboard.press("Enter")
     expect(tab.page.get_by_role("list", name="Shared with")).to_contain_text("flo")
@@ -204,6 +205,7 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office) -> None:
     stranger = office.tab()
     stranger.page.goto(link)
     expect(stranger.page.get_by_role("heading")).to_have_text(HOSTILE)
+    expect(stranger.page.get_by_text(SCRIPT)).to_be_visible()
     with stranger.page.expect_download() as download:
         stranger.page.get_by_role("link", name="Download").click()
     assert Path(download.value.path()).read_text() == "the offer"

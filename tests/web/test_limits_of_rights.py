@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from dfs.client import snapshots
+from dfs.people.machine import Machine
+from dfs.people.registry import Registry
 from tests.web.site import ANN, BOB, EVE, Site, on_site
 from tests.web.test_shares import share
 from tests.web.test_trash import read, status
@@ -34,5 +36,25 @@ def test_no_name_leads_to_what_is_private_or_removed(tmp_path: Path) -> None:
         assert await status(bob, "POST", f"kept/{kept}/restore", {"on_conflict": "replace"}) == 403
         assert await status(bob, "PUT", "content/sticky/a", b"new") == 403
         assert await read(ann, "content/sticky/a") == b"hers"
+
+    on_site(tmp_path, work)
+
+
+def test_a_new_account_with_an_old_uid_inherits_no_share(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, parts = await site.user(ANN), site.gateways[0].parts
+        registry = Registry(parts.env, parts.client, Machine(parts.env))
+        folder = await site.folder(ANN, "/ann/lent")
+        await share(ann, folder, users=["bob"], permission="edit")
+        url = (await share(ann, folder, link=True))["url"].removeprefix("http://localhost")
+        bob, children = await site.user(BOB), f"files/{folder}/children"
+        assert await status(bob, "POST", children, {"file_name": ".snapshots"}) == 400
+        await registry.remove(BOB.uid)
+        await registry.add(BOB)
+        assert await status(await site.user(BOB), "GET", children) == 404
+        assert await status(site.stranger(), "GET", url) == 200
+        await registry.remove(ANN.uid)
+        await registry.add(ANN)
+        assert await status(site.stranger(), "GET", url) == 404
 
     on_site(tmp_path, work)

@@ -6,10 +6,12 @@ import io
 import zipfile
 from pathlib import Path
 
+import pytest
+
 from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes
-from dfs.web import zip_format
+from dfs.web import zip_format, zips
 from dfs.web.zip_format import Entry
 from tests.web.site import ANN, BOB, Body, Site, on_site
 from tests.web.test_files import LONG
@@ -61,3 +63,21 @@ def test_sizes_and_offsets_beyond_four_gibibytes_are_read(tmp_path: Path) -> Non
         file.write(listed + zip_format.end(2, file.tell(), len(listed)))
     with zipfile.ZipFile(tmp_path / "a.zip") as archive:
         assert (archive.getinfo("large").file_size, archive.read("behind")) == (5 << 30, b"")
+
+
+def test_large_zips_wait_for_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zips, "SMALL_ENTRIES", 2)
+    monkeypatch.setattr(zips, "ALL_ENTRIES_MAX", 6)
+
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        for name in "abc":
+            await site.put(ANN, f"/ann/{name}")
+        first = await ann.gateway.answer(
+            Request("GET", "/api/v1/content/ann", ann.headers, Body(b""))
+        )
+        assert (await ann.ask("GET", "content/ann")).status == 429
+        assert sum([len(piece) async for piece in first.pieces]) == first.length_bytes
+        assert (await ann.ask("GET", "content/ann")).status == 200
+
+    on_site(tmp_path, work)

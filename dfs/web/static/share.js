@@ -47,6 +47,7 @@ export async function showShare(file) {
   const [who, suggestions] = whoField();
   const permission = h("select", {}, h("option", { value: "view" }, "View"), file.may.includes("write") && h("option", { value: "edit" }, "Edit"));
   const [lastDay, password] = [h("input", { type: "date" }), h("input", { type: "password", autocomplete: "new-password" })];
+  const message = h("input", { autocomplete: "off" });
   const [link, given] = [h("div"), h("ul", { class: "entries", "aria-label": "Shared with" })];
   const refresh = async () => fill(given, (await get(`/shares?file_id=${file.file_id}`)).given.map((/** @type {Share} */ share) => h("li", { class: "line" },
     h("span", {}, receiver(share), h("small", { class: "quiet" }, `may ${share.permission}${share.expires_at ? ` until ${timeText(share.expires_at)}` : ""}`)),
@@ -54,7 +55,7 @@ export async function showShare(file) {
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
     const expires_at = lastDay.value ? new Date(`${lastDay.value}T23:59:59`).toISOString() : undefined;
-    const { shares } = await call("POST", `/files/${file.file_id}/share`, { ...to, permission: permission.value, expires_at });
+    const { shares } = await call("POST", `/files/${file.file_id}/share`, { ...to, permission: permission.value, expires_at, message: message.value });
     if (shares[0]?.url) fill(link, newLink(shares[0].url)).querySelector("input")?.focus();
     await refresh();
   };
@@ -66,6 +67,7 @@ export async function showShare(file) {
   };
   const box = dialog(`Share “${file.file_name}”`,
     h("div", { class: "line fields" }, field("Permission", permission), field("Last day (optional)", lastDay)),
+    h("div", { class: "line fields" }, field("Message (optional)", message)),
     h("form", { class: "line fields", onsubmit }, field("Person or group", who), suggestions, h("button", { class: "primary" }, "Share")),
     h("div", { class: "line fields" }, field("Link password (optional)", password), button("Create link", () => give({ link: password.value ? { password: password.value } : true }))),
     link, given, footer(closer("Close")));
