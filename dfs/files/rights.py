@@ -23,8 +23,9 @@ from dfs.files.acting import CHANGE, HIDDEN, is_errno
 from dfs.files.names import Step, Way, Ways
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
+from dfs.messages.names import GetNames, Names
 from dfs.namespace import history
-from dfs.namespace.permissions import EXECUTE, WRITE, may
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 
 
 class Right(NamedTuple):
@@ -127,6 +128,24 @@ class Finder:
                     if (node := await self._reached(way)) is not None:
                         return node
         raise os_failure(errno.ENOENT)
+
+    async def successor(self, inode: int) -> Node | None:
+        """Return the file that has the name now which that inode has lost, or None.
+
+        Only folders that the visitor may list count. The trash has to remember the name.
+        """
+        if not 0 < inode < history.HISTORY:
+            return None
+        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        for directory, name in reversed(lost.names):
+            async with aclosing(self._ways.to(directory)) as ways:
+                way = await anext(ways, None)
+            folder = None if way is None else await self._reached(way)
+            if name and folder is not None and folder.right_to(READ | EXECUTE):
+                found = await self.child(folder, name)
+                if found is not None and found.inode != inode:
+                    return found
+        return None
 
     async def by_path(self, path: bytes) -> Node:
         """Return the file at a path from the root. Only the visitor's own rights count."""

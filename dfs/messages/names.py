@@ -9,9 +9,11 @@ class GetNames(Message, tag=330):
     """Which names lead to the inode? Answers `Names`. Known from level 2 on.
 
     The first request has the index made. Until that is whole, requests are refused as OVERLOADED.
+    `lost` asks for the names in the trash instead.
     """
 
     inode: int
+    lost: bool = False
 
 
 class Names(Message, tag=331):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -9,7 +10,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from dfs.files.acting import Files
+from dfs.errors import Failure
+from dfs.files.acting import Files, is_errno
 from dfs.files.rights import Finder, Node
 from dfs.http.connection import Request, Response
 from dfs.messages.common import Credentials
@@ -68,11 +70,23 @@ class Call:
 
     async def node(self, id: str | None = None) -> Node:
         """Return the file with that id; by default the one of the segment `file_id`."""
-        node = await self.finder.by_id(number_of(self.segments["file_id"] if id is None else id))
+        node = await (self._addressed() if id is None else self.finder.by_id(number_of(id)))
         for right in node.rights:
             if right.loan and right.loan not in self.request.who:
                 self.request.who = f"{self.request.who},share:{right.loan}"[:WHO_MAX]
         return node
+
+    async def _addressed(self) -> Node:
+        """Raises 410 with the new id if another file has taken the name."""
+        inode = number_of(self.segments["file_id"])
+        try:
+            return await self.finder.by_id(inode)
+        except Failure as failure:
+            new = await self.finder.successor(inode) if is_errno(failure, errno.ENOENT) else None
+            if new is None:
+                raise
+        text, help = "Another file has taken its name.", "Use the id in `file_id`."
+        raise WebError(410, "replaced", text, help, file_id=str(new.inode))
 
     def files(self, caller: Credentials) -> Files:
         """Return the cluster's files on behalf of that user, for this request."""

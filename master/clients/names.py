@@ -11,7 +11,7 @@ from dfs.messages.names import GetNames, Names
 from dfs.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_index
+from master.state import name_index, trash
 from master.state.commands import IndexNames
 from master.state.level import level_at_least
 
@@ -41,7 +41,8 @@ class NameIndex:
             self._wanted.set()
             if not await self._env.clock.wait(self._whole, WAIT_S):
                 raise Failure(Code.OVERLOADED, "the index of names is being made")
-        return Names(name_index.names_of(self._tables, message.inode, NAMES_TOLD))
+        names_of = trash.lost_names if message.lost else name_index.names_of
+        return Names(names_of(self._tables, message.inode, NAMES_TOLD))
 
     async def run(self) -> None:
         """Make the index once it is wanted."""

@@ -143,6 +143,12 @@ def leads_to(tables: Tables, inode: int) -> bool:
     return next(_records_of(tables, inode), None) is not None
 
 
+def lost_names(tables: Tables, inode: int, limit: int) -> tuple[tuple[int, bytes], ...]:
+    """Return directory and name of lost names that lead to the inode."""
+    records = islice(_records_of(tables, inode), limit)
+    return tuple((key_number(at[:8]), at[8:-9]) for at in records)
+
+
 def is_kept(tables: Readable, inode: int) -> bool:
     """Whether only lost names lead to the inode, and nobody has it open."""
     return 0 < inode < NUMBER_END and tables.get(ORPHANS, key(NUMBER_END + inode)) is not None

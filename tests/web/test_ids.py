@@ -26,3 +26,20 @@ def test_an_id_follows_its_file_and_the_permissions_of_its_place(tmp_path: Path)
         assert (await bob.good("GET", f"files/{id}"))["path"] == "/public/link"
 
     on_site(tmp_path, work)
+
+
+def test_the_id_of_a_replaced_file_leads_to_the_new_one(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        old, new = [(await ann.good("PUT", "content/ann/a", b"x"))["file_id"] for _ in range(2)]
+        answer = await (await site.user(ANN, 1)).ask("GET", f"files/{old}/download")
+        assert (answer.status, answer.json["code"], answer.json["file_id"]) == (
+            410,
+            "replaced",
+            new,
+        )
+        assert (await bob.ask("GET", f"files/{old}")).status == 404
+        await ann.good("DELETE", f"files/{new}")
+        assert (await ann.ask("GET", f"files/{old}")).status == 404
+
+    on_site(tmp_path, work)
