@@ -27,11 +27,12 @@ from tests.crash import disturbances
 from tests.crash.cluster import REPOSITORY, Cluster, Unmet, look
 from tests.crash.disturbances import Disturbance
 from tests.crash.model import Found, Manifest, Seen
-from tests.waiting import pause
+from tests.waiting import pause, until
 
 WRITERS_PER_MOUNT = 2
 KEPT_ROUNDS = 3  # directories of earlier rounds that are looked at again
 HISTORY_LINES = 40
+FIRST_LINES = 30  # of each manifest before the first blow; an operation has two
 STOP_TIMEOUT_S = 90.0  # longer than a client retries
 
 
@@ -51,6 +52,11 @@ class Writer:
             self.process.communicate(timeout=STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             raise Unmet(f"writer {self.number} hangs in an operation") from None
+
+    def is_under_way(self) -> bool:
+        """Whether it has done some operations, or has ended. A busy machine starts it late."""
+        noted = self.manifest.read_bytes().count(b"\n") if self.manifest.exists() else 0
+        return noted >= FIRST_LINES or self.process.poll() is not None
 
     def noted(self) -> Manifest:
         return Manifest.load(self.number, self.manifest)
@@ -102,6 +108,7 @@ class Rounds:
         self._count += 1
         writers = self._start_writers(chance)
         try:
+            until(lambda: all(writer.is_under_way() for writer in writers))
             killed = disturbances.carry_out(self._cluster, outcome.blows)
             self._cluster.up()
             pause(0.3)

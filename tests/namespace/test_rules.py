@@ -165,7 +165,7 @@ OF_REPAIRS = (
 OF_READS = commands.NoteAccesses  # a time that nobody relies on
 OF_RECOVERY = (commands.AdoptReplicas, commands.EndRecovery)
 OF_DEAD_CLIENTS = commands.CloseEnd  # they had changed the file, and told it to chunkservers
-OF_TRASH = commands.RestoreName  # a user asks for it
+OF_TRASH = (commands.RestoreName, commands.WakeKept)  # a user asks for these
 OF_UPGRADES = commands.RaiseLevel
 
 
@@ -188,6 +188,7 @@ def housekeeping(machine: Driver) -> list[object]:
         commands.StrikeServer(1),
         commands.KeepLost(1, 7),
         commands.SetFeed(True),
+        commands.IndexNames(100),
         commands.PruneFeed(()),
         commands.ForgetLost(trash.ending(machine.tables, 1 << 62, 100)),
         SetSchedule(Schedule(3600, 2)),
@@ -228,6 +229,6 @@ def test_only_operations_repairs_and_recovery_change_rows_of_what_has_a_name() -
         assert machine.tables.copy() != everything, f"{command} found nothing to do"
         assert living_rows(machine) == rows, command
     assert key_number(key(gone)) not in {key_number(k) for k, _ in machine.tables.scan(INODES)}
-    of_others = {OF_OPERATIONS, OF_READS, OF_DEAD_CLIENTS, OF_TRASH, OF_UPGRADES}
+    of_others = {OF_OPERATIONS, OF_READS, OF_DEAD_CLIENTS, *OF_TRASH, OF_UPGRADES}
     known = {*of_others, *OF_REPAIRS, *OF_RECOVERY, *map(type, tried)}
     assert known == set(typing.get_args(commands.Command)), "a new command belongs here, too"

@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Browser, Dialog, Locator, Page, expect
 
 from tests.local.driver import Local
 
@@ -53,7 +53,11 @@ class Tab:
         self.errors: list[str] = []  # of scripts, and the dialogs that users' files got to open
         page.set_default_timeout(PATIENCE_MS)
         page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("dialog", lambda dialog: (self.errors.append(dialog.type), dialog.dismiss()))
+        page.on("dialog", self._dismiss)
+
+    def _dismiss(self, dialog: Dialog) -> None:
+        self.errors.append(dialog.type)
+        dialog.dismiss()
 
     def log_in(self, name: str) -> None:
         """By the keyboard alone."""

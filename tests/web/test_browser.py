@@ -11,6 +11,7 @@ import time
 import wave
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pillow_heif
 import pytest
@@ -180,7 +181,7 @@ def test_each_kind_of_file_is_shown_and_stays_data(office: Office) -> None:
     page.keyboard.press("Escape")
     tab.open(HOSTILE)
     expect(viewer.locator("pre")).to_have_text(SCRIPT)
-    page.goto(svg)  # by itself, where its script would run
+    page.goto(str(svg))  # by itself, where its script would run
     assert (page.evaluate("origin"), tab.errors) == ("null", [])
 
 
@@ -213,13 +214,13 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office) -> None:
     given = tab.page.get_by_role("listitem").filter(has_text="Anyone with the link")
     given.get_by_role("button", name="Stop sharing").click()
     expect(given).to_be_hidden()
-    assert stranger.page.goto(link).status == 404
+    assert stranger.page.request.get(link).status == 404
     assert tab.errors + flo.errors + stranger.errors == []
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
 @pytest.mark.parametrize(("colours", "width"), [("light", 1100), ("dark", 390)])
-def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: str, width: int) -> None:
+def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, width: int) -> None:
     home = office.person(colours)
     make_kinds(home)
     shutil.chown(home / "a.md", home.stat().st_uid)

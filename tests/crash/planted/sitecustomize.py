@@ -27,7 +27,7 @@ def client_skips_fsync() -> None:
     from dfs.client.file.open_file import OpenFile
     from fuse.operations import Operations
 
-    async def nothing(*arguments: Any) -> None:
+    async def nothing(*arguments: Any, **options: Any) -> None:
         return
 
     setattr(OpenFile, "sync", nothing)  # noqa: B010
