@@ -51,6 +51,7 @@ def another_gateway(local: Local) -> Iterator[tuple[subprocess.Popen[str], str]]
     command += ["--config", str(local.root / "client.toml")]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         try:
+            assert process.stderr is not None
             yield process, next(line for line in process.stderr if "serving" in line).split("/")[-1]
         finally:
             process.kill()

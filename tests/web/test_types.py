@@ -17,6 +17,6 @@ OPTIONS = """--allowJs --checkJs --noEmit --strict --skipLibCheck --target es202
 @pytest.mark.skipif(not TSC.exists(), reason="TypeScript is not installed")
 def test_typescript_is_content() -> None:
     modules = sorted((Path(__file__).parents[2] / "dfs/web/static").glob("*.js"))
-    command = [TSC, *OPTIONS.split(), *modules]
+    command = [str(TSC), *OPTIONS.split(), *map(str, modules)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -77,6 +77,7 @@ def test_large_zips_wait_for_each_other(tmp_path: Path, monkeypatch: pytest.Monk
             Request("GET", "/api/v1/content/ann", ann.headers, Body(b""))
         )
         assert (await ann.ask("GET", "content/ann")).status == 429
+        assert first.pieces is not None
         assert sum([len(piece) async for piece in first.pieces]) == first.length_bytes
         assert (await ann.ask("GET", "content/ann")).status == 200
 
