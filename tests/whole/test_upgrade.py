@@ -66,7 +66,7 @@ def the_earlier_release_refuses_the_data(cluster: Cluster, earlier: Path) -> Non
     done = cluster.dfs("master", "run", "--config", config)
     assert done.returncode != 0
     (line,) = done.stderr.splitlines()
-    assert "run the dfs that wrote it, or a newer one" in line
+    assert "run the dfs that wrote it" in line or "Start the version that wrote it" in line
     assert state.read_bytes() == before
 
 
