@@ -41,7 +41,7 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.snapshots import diff
 from master.snapshots.surplus import Surplus
-from master.snapshots.taking import Taking, busy, commit
+from master.snapshots.taking import Taking, accepted, busy, commit
 from master.state import snapshots
 from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
 from master.state.level import level_at_least
@@ -192,14 +192,21 @@ class SnapshotService:
         leases = self._leases
         leases.occupy((history.SNAPSHOTS,))
         leases.closed_slots[slot] += 1
+
+        def reopen() -> None:
+            leases.closed_slots[slot] -= 1
+            leases.release((history.SNAPSHOTS,))
+
         try:
             await leases.until_told()
             await leases.clear([history.SNAPSHOTS, *leases.book.in_slot(slot)])
-            with trio.CancelScope(shield=True):  # nobody gets a lease before it is applied
-                await commit(leases, command)
-        finally:
-            leases.closed_slots[slot] -= 1
-            leases.release((history.SNAPSHOTS,))
+            leases.check_leading()
+            waiter = self._raft.submit(command)
+        except BaseException:
+            reopen()
+            raise
+        waiter.on_done = reopen  # not earlier, even if this task is cancelled
+        accepted(await waiter.wait())
 
     async def _drop(self, record: snapshots.Record) -> None:
         await self._change_list(DropSnapshot(record.number), record.slot)

@@ -62,7 +62,11 @@ def busy(why: str) -> Failure:
 
 async def commit(leases: Leases, command: object) -> Any:
     """Return the answer to a command of the log. Raises its refusal."""
-    answer = await leases.propose(command)
+    return accepted(await leases.propose(command))
+
+
+def accepted(answer: Any) -> Any:
+    """Return the answer to a command. Raises it if it is a refusal."""
     if isinstance(answer, Refused):
         raise Failure(Code(answer.code), answer.message, errno=answer.errno)
     return answer
