@@ -216,3 +216,23 @@ def test_no_snapshot_is_taken_while_nobody_can_sync_a_chunk(
                 await snapshots.create(operator)
 
     play(tmp_path, main)
+
+
+def test_a_leader_ends_while_it_commits_a_change_of_the_snapshots(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def main(s: Scene) -> None:
+        await s.clock.sleep(LEVEL_S)
+        async with s.mount() as client, trio.open_nursery() as nursery:
+            await written(client)
+            snapshot, proposals = await take(s), s.cluster.leading().raft.proposals
+            nursery.start_soon(snapshots.remove, client, snapshot)
+            while not (proposals.under_way and s.cluster.leadership().leases.closed_slots.total()):
+                await s.clock.sleep(0.0001)
+            s.world.crash(s.cluster.leader())
+        async with s.command() as operator:
+            assert (await snapshots.listed(operator)).snapshots == ()
+
+    play(tmp_path, main)
