@@ -92,6 +92,7 @@ def test_a_pass_finds_a_flipped_bit(dfs: Dfs, cluster: Path) -> None:
     assert len(dfs.ok("scrub", "status")) == 4
     dfs.ok("rm", ":/file")
     until(lambda: not any(disk["damaged_blocks"] for disk in disks(dfs)))
+    until(lambda: dfs.json("status")["state"] == "safe")  # the leader learns it a heartbeat later
 
 
 @pytest.mark.mount

@@ -7,11 +7,14 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Dfs
+from tests.waiting import until
 
 pytestmark = pytest.mark.mount
 
 
 def test_a_healthy_cluster_is_safe(dfs: Dfs) -> None:
+    # The cluster is shared. The leader may still be settling what an earlier test wrote.
+    until(lambda: dfs.json("status")["problems"] == [])
     status = dfs.json("status")
     assert (status["state"], status["problems"]) == ("safe", [])
     assert len(status["leader"]["servers"]) == 3
