@@ -1,30 +1,37 @@
-"""Follows the feed of changes, and knows the path of everything that changes.
+"""Follows the feed of changes below one path, the *top*, and tells the changes with their paths.
 
-The feed tells inodes and names in directories (`dfs.messages.feed`). A `Follower` begins with a
-walk through the whole tree. From then on it keeps all names up to date, so it can tell paths.
+The feed tells inodes and names in directories (`dfs.messages.feed`), each where it changed last. A
+walk sees each directory at another time. So a `Follower` works in rounds. It reads the feed to its
+end, lists the directories of which it lacks names, and repeats both until it lacks none. Then it
+has the tree as it was at one moment, that of its cursor, and tells what has changed.
 
-A change is told with what there is now. Several changes may come as one, and one change may be told
-twice. A directory that moves is told with its old and its new path. What is below it is not told.
-
-The feed has each name where it changed last. So for a while the names here may be of different
-times: a directory may have no path, or seem to be below itself. What changes in it is told as soon
-as its path is known.
+A directory that moves within the top is one name that is gone and one that is new. A directory that
+comes from outside is told with all that is below it. A follower that begins at a cursor cannot know
+where a directory came from, and takes it to be from outside, unless the top is the cluster's root.
 """
 
 from __future__ import annotations
 
+import errno
+import posixpath
+import re
 import stat
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs.client.tree import PAGE_ENTRIES, join
 from dfs.errors import Code, Failure
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
 
 if TYPE_CHECKING:
     from dfs.client import Client
+
+_CURSOR = re.compile(r"([1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})")
+_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 
 
 class Cursor(NamedTuple):
@@ -39,138 +46,249 @@ class Cursor(NamedTuple):
     @staticmethod
     def parse(text: str) -> Cursor:
         """Raises Failure CONFIG for other text."""
-        feed, _, number = text.partition("-")
-        try:
-            return Cursor(int(feed, 16), int(number))
-        except ValueError:
+        found = _CURSOR.fullmatch(text)
+        if found is None:
             why = f"{text!r} is no cursor: use one that `dfs changes` has printed"
-            raise Failure(Code.CONFIG, why) from None
+            raise Failure(Code.CONFIG, why)
+        return Cursor(int(found[1], 16), int(found[2]))
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Change:
-    """What is at a path now; without attributes, nothing is any more."""
+    """What is at a path now; without attributes, nothing is any more.
+
+    `parent` is the directory that has the name, and 0 for the top itself.
+    """
 
     path: bytes
+    parent: int
     inode: int
     attributes: Attributes | None
 
 
 Name = tuple[int, bytes]  # a directory and a name in it
+_TOP: Name = (0, b"")
+
+
+@contextmanager
+def _unless_gone() -> Iterator[None]:
+    """Pass over what has gone meanwhile. The feed will tell of it."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.code is not Code.ERRNO or failure.errno not in _GONE:
+            raise
+
+
+class _Known:
+    """The names and attributes that a follower knows."""
+
+    def __init__(self, top: bytes) -> None:
+        self._top = top
+        self.entries: dict[int, dict[bytes, int]] = {}  # by directory
+        self.names: dict[int, dict[Name, None]] = {}  # by inode
+        self.attributes: dict[int, Attributes] = {}
+        self.complete: dict[int, None] = {}  # directories of which all names are known
+
+    def inode(self, name: Name) -> int:
+        """Return the inode that a name leads to, 0 for none."""
+        return self.entries.get(name[0], {}).get(name[1], 0)
+
+    def is_directory(self, inode: int) -> bool:
+        return inode in self.attributes and stat.S_ISDIR(self.attributes[inode].mode)
+
+    def inside(self, directory: int) -> list[Name]:
+        return [(directory, name) for name in self.entries.get(directory, {})]
+
+    def path(self, name: Name) -> bytes | None:
+        """Return the path of a name; None if its directory is not the top or below it."""
+        if name == _TOP:
+            return self._top
+        (directory, path), top, passed = name, self.inode(_TOP), set[int]()
+        while directory != top:
+            if directory not in self.names or directory in passed:
+                return None
+            passed.add(directory)
+            directory, above = next(reversed(self.names[directory]))
+            path = above + b"/" + path
+        return join(self._top, path)
+
+    def enter(self, name: Name, attributes: Attributes) -> None:
+        if self.inode(name) != attributes.inode:
+            self.leave(name)
+            self.entries.setdefault(name[0], {})[name[1]] = attributes.inode
+            self.names.setdefault(attributes.inode, {})[name] = None
+        self.attributes[attributes.inode] = attributes
+
+    def leave(self, name: Name) -> int:
+        """Remove a name. Returns the inode that it led to, 0 for none."""
+        inode = self.entries.get(name[0], {}).pop(name[1], 0)
+        if inode:
+            del self.names[inode][name]
+            if not self.names[inode]:
+                del self.names[inode]
+            if not self.entries[name[0]]:
+                del self.entries[name[0]]
+        return inode
+
+    def forget(self, inodes: Iterable[int]) -> None:
+        """Forget those of the inodes that have no name, and what is below them."""
+        pending = list(inodes)
+        while pending:
+            inode = pending.pop()
+            if inode not in self.names:
+                self.attributes.pop(inode, None)
+                self.complete.pop(inode, None)
+                pending += map(self.leave, self.inside(inode))
 
 
 class Follower:
-    """All names of a cluster, as the feed tells them."""
+    """All names at and below a path, as the feed tells them. The path need not exist.
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._inodes: dict[Name, int] = {}
-        self._names: dict[int, dict[Name, None]] = {}  # the newest name last
-        self._untold: dict[Name, tuple[int, Attributes | None]] = {}  # without a path yet
-        self._read_to = Cursor(0, 0)
+    After a failure it is of no more use: a new one goes on from the last cursor.
+    """
+
+    def __init__(self, client: Client, top: bytes = b"/") -> None:
+        self._client, self._top = client, posixpath.normpath(b"/" + top.lstrip(b"/"))
+        self._known = _Known(self._top)
+        self._route: list[Name] = []  # the names that lead to the top, as far as they exist
         self.cursor = Cursor(0, 0)  # all changes up to here are told
+        # Of this round:
+        self._names: dict[Name, int] = {}  # to be told, with the inodes that they last led to
+        self._inodes: dict[int, None] = {}  # to be told under all their names
+        self._displaced: dict[int, None] = {}  # inodes that may have lost their last name
+        self._counts: dict[int, int] = {}  # how many names directories have
 
     async def begin(self, cursor: Cursor | None = None) -> AsyncIterator[Change]:
-        """Learn all names, and yield them. The changes after the cursor follow with `more`."""
-        if cursor is None:
-            told: Changed = await self._client.cluster_call(GetChanges())
-            cursor = Cursor(told.feed, told.number)
-        else:
-            await self._client.cluster_call(GetChanges(*cursor))  # raises if it is too old
-        self.cursor = self._read_to = cursor
-        root = self._client.root_inode
-        pending = [(b"", root)]
-        while pending:
-            path, directory = pending.pop()
-            async for name, attributes in self._entries(directory):
-                self._enter((directory, name), attributes.inode)
-                below = join(path, name)
-                yield Change(below, attributes.inode, attributes)
-                if stat.S_ISDIR(attributes.mode):
-                    pending.append((below, attributes.inode))
+        """Learn all names. Yield all of them, or the changes after the cursor. `more` goes on.
 
-    async def _entries(self, directory: int) -> AsyncIterator[tuple[bytes, Attributes]]:
-        cookie, complete = 0, False
-        while not complete:
-            try:
-                page = await self._client.read_directory(directory, cookie, PAGE_ENTRIES)
-            except Failure as failure:
-                if failure.code is Code.ERRNO:
-                    return  # it is gone; the feed will tell
-                raise
-            complete = page.complete
-            for entry in page.entries:
-                cookie = entry.cookie
-                if entry.name not in (b".", b".."):
-                    yield entry.name, entry.attributes
+        Raises STALE_VERSION for a cursor that is too old.
+        """
+        told: Changed = await self._client.cluster_call(GetChanges(*cursor or ()))
+        start = cursor or Cursor(told.feed, told.number)
+        await self._find_top()
+        await self._complete([_TOP])
+        if cursor is not None:
+            self._names.clear()
+        end = await self._catch_up(start)
+        if cursor and (self._top, self._client.root_inode) != (b"/", ROOT_INODE):
+            self._note_all_below(self._within())
+        for change in self._end_round():
+            if cursor or change.attributes:
+                yield change
+        self.cursor = end
 
     async def more(self) -> list[Change]:
-        """Return the next changes, none if there are no more now. Raises STALE_VERSION."""
+        """Return the changes since the last call, if there are any. Raises STALE_VERSION."""
+        self.cursor = await self._catch_up(self.cursor)
+        return self._end_round()
+
+    # -- the feed
+
+    async def _catch_up(self, cursor: Cursor) -> Cursor:
+        """Learn the tree as it is at one moment. Returns the cursor of that moment."""
         while True:
-            told: Changed = await self._client.cluster_call(GetChanges(*self._read_to))
-            found = [change for one in told.changes for change in self._take(one)]
-            self._read_to = Cursor(told.feed, told.number)
-            found += self._told_later()
-            if not told.changes:
-                self._untold.clear()  # their directories are gone
-            if not self._untold:
-                self.cursor = self._read_to
-            if found or not told.changes:
-                return found
+            cursor, is_top_changed = await self._read(cursor)
+            if is_top_changed:
+                await self._find_top()
+            elif not await self._complete(self._within()):
+                return cursor
 
-    def _take(self, one: ChangedName) -> Iterator[Change]:
-        if not one.name:
-            for name in self._names.get(one.inode, {}):
-                if not one.gone:
-                    yield from self._told(name, one.inode, one.attributes)
-            return
-        name = one.directory, one.name
-        before = self._inodes.get(name, one.inode)
-        if one.gone:
-            yield from self._told(name, before, None)
-            self._leave(name)
+    async def _read(self, cursor: Cursor) -> tuple[Cursor, bool]:
+        """Read the feed to its end. Returns that, and whether a name of the route has changed."""
+        is_top_changed, has_more = False, True
+        while has_more:
+            told: Changed = await self._client.cluster_call(GetChanges(*cursor))
+            cursor, has_more = Cursor(told.feed, told.number), told.has_more
+            for one in told.changes:
+                self._take(one)
+                is_top_changed |= (one.directory, one.name) in self._route
+        return cursor, is_top_changed
+
+    def _take(self, one: ChangedName) -> None:
+        if one.name:
+            self._set((one.directory, one.name), one.attributes, one.inode)
+        elif one.attributes:
+            self._known.attributes[one.inode] = one.attributes
+            self._inodes[one.inode] = None
+        if one.attributes and stat.S_ISDIR(one.attributes.mode):
+            self._counts[one.inode] = one.entries
+
+    def _set(self, name: Name, attributes: Attributes | None, lost: int = 0) -> None:
+        """Note what a name leads to. If that is nothing, it may have led to `lost`."""
+        before = self._known.inode(name)
+        self._displaced[before] = None
+        self._names[name] = before or lost or self._names.get(name, 0)
+        if attributes is None:
+            self._known.leave(name)
         else:
-            self._enter(name, one.inode)
-            yield from self._told(name, one.inode, one.attributes)
+            self._known.enter(name, attributes)
 
-    def _told(self, name: Name, inode: int, attributes: Attributes | None) -> Iterator[Change]:
-        path = self.path(name)
-        if path is None:
-            self._untold[name] = inode, attributes
-        else:
-            self._untold.pop(name, None)
-            yield Change(path, inode, attributes)
+    # -- the walk
 
-    def _told_later(self) -> list[Change]:
-        """Return the changes whose paths have become known."""
-        return [c for name, about in list(self._untold.items()) for c in self._told(name, *about)]
+    async def _find_top(self) -> None:
+        self._route = []
+        top = None
+        with _unless_gone():
+            found = await self._client.attributes(self._client.root_inode)
+            for name in filter(None, self._top.split(b"/")):
+                self._route.append((found.inode, name))
+                found = await self._client.lookup(found.inode, name)
+            top = found
+        self._set(_TOP, top)
 
-    def path(self, name: Name) -> bytes | None:
-        """Return the path of a name; None if that of its directory is not known, or it is gone."""
-        directory, path = name
-        passed = set[int]()
-        while directory != self._client.root_inode:
-            above = next(reversed(self._names.get(directory, {})), None)
-            if above is None or directory in passed:
-                return None
-            passed.add(directory)
-            directory, path = above[0], above[1] + b"/" + path
-        return b"/" + path
+    async def _complete(self, pending: list[Name]) -> bool:
+        """Learn all that is below these names. Returns whether a directory had to be listed.
 
-    def names(self) -> dict[bytes, int]:
-        """Return all paths, with the inodes that they lead to."""
-        found = ((self.path(name), inode) for name, inode in self._inodes.items())
-        return {path: inode for path, inode in found if path is not None}
+        A new directory has all its names in the feed. Not listing it lets a round end while others
+        make directories without a pause.
+        """
+        known, has_listed = self._known, False
+        while pending:
+            inode = known.inode(pending.pop())
+            if known.is_directory(inode) and inode not in known.complete:
+                if len(known.entries.get(inode, ())) != self._counts.get(inode):
+                    await self._list(inode)
+                    has_listed = True
+                known.complete[inode] = None
+                pending += known.inside(inode)
+        return has_listed
 
-    def _enter(self, name: Name, inode: int) -> None:
-        self._leave(name)
-        self._inodes[name] = inode
-        self._names.setdefault(inode, {})[name] = None
+    async def _list(self, directory: int) -> None:
+        cookie, complete = 0, False
+        with _unless_gone():
+            while not complete:
+                page = await self._client.read_directory(directory, cookie, PAGE_ENTRIES)
+                complete = page.complete
+                for entry in page.entries:
+                    cookie = entry.cookie
+                    if entry.name not in (b".", b".."):
+                        self._set((directory, entry.name), entry.attributes)
 
-    def _leave(self, name: Name) -> None:
-        inode = self._inodes.pop(name, None)
-        if inode is not None:
-            names = self._names[inode]
-            del names[name]
-            if not names:
-                del self._names[inode]
+    # -- telling
+
+    def _within(self) -> list[Name]:
+        """Return the names of this round that are at or below the top."""
+        return [name for name in self._names if self._known.path(name)]
+
+    def _note_all_below(self, pending: list[Name]) -> None:
+        while pending:
+            for name in self._known.inside(self._known.inode(pending.pop())):
+                if name not in self._names:
+                    self._names[name] = 0
+                    pending.append(name)
+
+    def _end_round(self) -> list[Change]:
+        """Return the round's changes, removals first, and forget what is not below the top."""
+        known = self._known
+        others = {name: 0 for inode in self._inodes for name in known.names.get(inode, ())}
+        paths = {name: known.path(name) for name in others | self._names}
+        changes = [self._change(name, path) for name, path in paths.items() if path]
+        outside = [known.leave(name) for name, path in paths.items() if not path]
+        known.forget(filter(None, [*outside, *self._inodes, *self._displaced]))
+        self._names, self._inodes, self._displaced, self._counts = {}, {}, {}, {}
+        return sorted(changes, key=lambda change: (change.attributes is not None, change.path))
+
+    def _change(self, name: Name, path: bytes) -> Change:
+        inode = self._known.inode(name)
+        return Change(path, name[0], inode or self._names[name], self._known.attributes.get(inode))

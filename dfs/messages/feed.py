@@ -26,7 +26,8 @@ class ChangedName(Message, tag=271):
     """A name that leads to an inode now, or that is gone.
 
     `inode` is then the one that it led to. Without a name it is an inode that has changed or is
-    gone. `attributes` are those of an inode that exists.
+    gone. `attributes` are those of an inode that exists. `entries` counts the names in it, if it is
+    a directory.
     """
 
     directory: int
@@ -34,14 +35,19 @@ class ChangedName(Message, tag=271):
     inode: int
     gone: bool
     attributes: Attributes | None = None
+    entries: int = 0
 
 
 class Changed(Message, tag=272):
-    """Changes in order. `number` is the last one, from which the next request goes on."""
+    """Changes in order. `number` is the last one, from which the next request goes on.
+
+    Without `has_more` the reader has all changes up to the moment of this answer.
+    """
 
     feed: int
     number: int
     changes: tuple[ChangedName, ...] = ()
+    has_more: bool = False
 
 
 class TurnFeedOff(Message, tag=273):

@@ -1,4 +1,8 @@
-"""The leader's part of the feed of changes: it answers readers, and forgets what went long ago."""
+"""The leader's part of the feed of changes: it answers readers, and prunes the feed.
+
+What is gone stays in the feed for a week. The oldest of it goes earlier if there is more than
+`GONE_MAX`. While the masters lack room, only that of the last minute stays.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +14,7 @@ from dfs.messages.feed import Changed, ChangedName, GetChanges, TurnFeedOff
 from dfs.namespace.records import Inode, decode_entry, key_number
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
+from master.clients.room import Room
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import feed
@@ -23,8 +28,10 @@ log = logging.getLogger(__name__)
 LEVEL = 2
 PAGE = 1000
 PRUNED_AT_ONCE = 1000
-PRUNE_EVERY_S = 60.0
-KEPT_NS = 7 * 86_400 * 10**9  # what is gone stays in the feed for a week
+PRUNE_EVERY_S, PRUNE_OFF_EVERY_S = 5.0, 60.0  # while the feed is on, and while it is off
+KEPT_NS = 7 * 86_400 * 10**9
+KEPT_WITHOUT_ROOM_NS = 60 * 10**9  # enough for readers that follow
+GONE_MAX = 1_000_000  # entries; a removed file has two, for its name and its inode
 
 
 class FeedReader:
@@ -32,7 +39,7 @@ class FeedReader:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._leases = leases
+        self._leases, self._room = leases, Room(shared)
 
     def handlers(self) -> Handlers:
         return {GetChanges: self._tell, TurnFeedOff: self._turn_off}
@@ -51,11 +58,11 @@ class FeedReader:
         if not message.feed:
             return Changed(self._name(now), now.last)
         if message.number < now.floor or message.number > now.last:
-            text = "the cursor is more than a week old: begin without one"
+            text = "the cursor is too old: begin without one"
             raise Failure(Code.STALE_VERSION, text)
         found = feed.since(self._tables, message.number, PAGE)
-        last = found[-1].number if found else now.last
-        return Changed(message.feed, last, tuple(map(self._described, found)))
+        last = found[-1].number if len(found) == PAGE else now.last
+        return Changed(message.feed, last, tuple(map(self._described, found)), last < now.last)
 
     def _name(self, now: feed.Feed) -> int:
         """Masters that were founded anew have another feed: theirs may lack changes."""
@@ -74,16 +81,18 @@ class FeedReader:
         row = self._tables.get(INODES, number.to_bytes(8, "big"))
         if row is None or not Inode.links_of(row):
             return ChangedName(directory, name, number, True)
-        return ChangedName(directory, name, number, False, Inode.attributes_of(number, row))
+        inode = Inode.decode(number, row)
+        return ChangedName(directory, name, number, False, inode.attributes(), inode.entries)
 
     async def _turn_off(self, request: Request) -> Done:
         await self._leases.propose(SetFeed(False))
         return Done()
 
     async def run(self) -> None:
-        """Forget what went long ago, and the entries of a feed that is over, until cancelled."""
+        """Prune the feed until cancelled."""
         while True:
-            await self._env.clock.sleep(PRUNE_EVERY_S)
+            is_on = feed.find(self._tables) is not None
+            await self._env.clock.sleep(PRUNE_EVERY_S if is_on else PRUNE_OFF_EVERY_S)
             try:
                 while self._raft.may_read() and recovering(self._tables) is None:
                     if not await self._prune_some():
@@ -93,10 +102,16 @@ class FeedReader:
 
     async def _prune_some(self) -> bool:
         """Returns whether there may be more."""
-        before_ns = self._raft.clock.now_ns() - KEPT_NS
-        gone = feed.gone_before(self._tables, before_ns, PRUNED_AT_ONCE)
-        is_off = feed.find(self._tables) is None
-        if not gone and not (is_off and next(feed.leftovers(self._tables), None)):
+        now = feed.latest(self._tables)
+        gone = self._due(now) if now.gone else ()
+        if not gone and not feed.leftovers(self._tables, now.floor, 1):
             return False
         await self._leases.propose(PruneFeed(gone, PRUNED_AT_ONCE))
-        return is_off or len(gone) == PRUNED_AT_ONCE
+        return True
+
+    def _due(self, now: feed.Feed) -> tuple[bytes, ...]:
+        """Return the entries of what is gone that are to be dropped next."""
+        if now.gone > GONE_MAX:
+            return feed.oldest_gone(self._tables, min(now.gone - GONE_MAX, PRUNED_AT_ONCE))
+        kept_ns = KEPT_NS if self._room.has_for_names() else KEPT_WITHOUT_ROOM_NS
+        return feed.oldest_gone(self._tables, PRUNED_AT_ONCE, self._raft.clock.now_ns() - kept_ns)

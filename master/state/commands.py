@@ -343,7 +343,7 @@ class SetFeed(Message, tag=216):
 
 
 class PruneFeed(Message, tag=217):
-    """Drop these entries of what is gone. If the feed is off, drop `limit` others. Answers Done."""
+    """Drop these entries of what is gone, and `limit` that nobody can read. Answers Done."""
 
     gone: tuple[bytes, ...]
     limit: int = 0

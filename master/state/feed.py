@@ -6,36 +6,39 @@ for each change, so it runs only once somebody has asked for it (`SetFeed`).
 Each name and each inode stands in the feed once, under the number of its last change. So a reader
 that comes back after a month gets as many entries as things have changed, not as changes. A reader
 gets what there is now: the inode that a name leads to, or that it is gone. Names and inodes that
-are gone stay for a week. A reader that has been away for longer is told so: `floor` is the highest
-number of an entry that was dropped.
+are gone stay until the leader prunes them. A reader that has missed one is told so: `floor` is the
+lowest number from which a reader can go on. Nobody reads the entries up to it, so they go, too.
+
+A feed that is turned off keeps its state, with the floor at its last number. The next feed goes on
+from that number, so it never shows an entry of the last one.
 
 Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits. A
 *thing* is b"i", # inode, or b"n", # directory, name.
 
-    "feed on"                          # when it was begun (ns), # last number, # floor
+    "feed on", or "feed off"           # when it was begun (ns), # last number, # floor, # how many
+                                       entries are of what is gone
     "feed n", # number, thing          # inode that the name led to when it was lost, else nothing
-    "feed k", thing                    # number
+    "feed k", thing                    # number; if it is gone, # when it went
     "feed g", # when it went, # number, thing      nothing
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
 from dfs.messages.common import Done
-from dfs.namespace.records import FORMAT, check_format, decode_entry, key, key2, key_number
+from dfs.namespace.records import FORMAT, check_format, decode_entry, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
 from master.state.commands import PruneFeed, SetFeed
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
-ON, IN_ORDER, BY_THING, GONE = b"feed on", b"feed n", b"feed k", b"feed g"
+ON, OFF, IN_ORDER, BY_THING, GONE = b"feed on", b"feed off", b"feed n", b"feed k", b"feed g"
 INODE, NAME = b"i", b"n"
-_STATE, _NUMBER, _EMPTY = struct.Struct(">B3Q"), struct.Struct(">BQ"), bytes([FORMAT])
+_STATE, _NUMBER, _EMPTY = struct.Struct(">B4Q"), struct.Struct(">BQ"), bytes([FORMAT])
 
 
 class Feed(NamedTuple):
@@ -44,6 +47,7 @@ class Feed(NamedTuple):
     begun_ns: int
     last: int = 0
     floor: int = 0
+    gone: int = 0
 
 
 class Change(NamedTuple):
@@ -56,7 +60,16 @@ class Change(NamedTuple):
 
 def find(tables: Tables) -> Feed | None:
     """Return the feed, if it is on."""
-    stored = tables.get(SETTINGS, ON)
+    return _read(tables, ON)
+
+
+def latest(tables: Tables) -> Feed:
+    """Return the feed that is on, or else the last one."""
+    return find(tables) or _read(tables, OFF) or Feed(0)
+
+
+def _read(tables: Tables, at: bytes) -> Feed | None:
+    stored = tables.get(SETTINGS, at)
     if stored is None:
         return None
     check_format(stored, "settings")
@@ -73,10 +86,16 @@ def since(tables: Tables, number: int, limit: int) -> list[Change]:
     ]
 
 
-def gone_before(tables: Tables, time_ns: int, limit: int) -> tuple[bytes, ...]:
+def oldest_gone(tables: Tables, limit: int, before_ns: int = 2**64 - 1) -> tuple[bytes, ...]:
     """Return the keys of up to `limit` entries of what went before that time, for `PruneFeed`."""
-    found = tables.scan(SETTINGS, GONE, GONE + key(max(0, time_ns)))
+    found = tables.scan(SETTINGS, GONE, GONE + key(max(0, before_ns)))
     return tuple(k[len(GONE) :] for k, _ in islice(found, limit))
+
+
+def leftovers(tables: Tables, floor: int, limit: int) -> list[bytes]:
+    """Return the things of up to `limit` entries that no reader can ask for."""
+    found = tables.scan(SETTINGS, IN_ORDER, IN_ORDER + key(floor + 1))
+    return [k[len(IN_ORDER) + 8 :] for k, _ in islice(found, limit)]
 
 
 # -- changes
@@ -87,45 +106,44 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     feed = find(transaction.tables)
     if feed is None:
         return
-    number = feed.last
     for at, after in changes.get(INODES, {}).items():
-        number += 1
-        _note(transaction, number, INODE + at, 0, is_gone=after is None)
+        feed = _note(transaction, feed, INODE + at, 0, is_gone=after is None)
     for at, after in changes.get(DENTRIES, {}).items():
         before = transaction.tables.get(DENTRIES, at)
-        if before == after:
-            continue
-        number += 1
-        inode = 0 if before is None or after is not None else decode_entry(before)[0]
-        _note(transaction, number, NAME + at, inode, is_gone=after is None)
-    _put(transaction.tables, feed._replace(last=number))
+        if before != after:
+            inode = 0 if before is None or after is not None else decode_entry(before)[0]
+            feed = _note(transaction, feed, NAME + at, inode, is_gone=after is None)
+    _put(transaction.tables, ON, feed)
 
 
-def _note(
-    transaction: Transaction, number: int, thing: bytes, inode: int, *, is_gone: bool
-) -> None:
-    tables = transaction.tables
-    _drop(tables, thing)
+def _note(transaction: Transaction, feed: Feed, thing: bytes, inode: int, *, is_gone: bool) -> Feed:
+    """Give a thing the next number. Returns the feed's new state."""
+    tables, number = transaction.tables, feed.last + 1
+    gone = feed.gone - _drop(tables, thing) + is_gone
+    went = key(max(0, transaction.now_ns)) if is_gone else b""
     value = _NUMBER.pack(FORMAT, inode) if inode else _EMPTY
     tables.put(SETTINGS, IN_ORDER + key(number) + thing, value)
-    tables.put(SETTINGS, BY_THING + thing, _NUMBER.pack(FORMAT, number))
+    tables.put(SETTINGS, BY_THING + thing, _NUMBER.pack(FORMAT, number) + went)
     if is_gone:
-        tables.put(SETTINGS, GONE + key2(max(0, transaction.now_ns), number) + thing, _EMPTY)
+        tables.put(SETTINGS, GONE + went + key(number) + thing, _EMPTY)
+    return Feed(feed.begun_ns, number, feed.floor, gone)
 
 
-def _drop(tables: Tables, thing: bytes) -> int:
-    """Remove the entry of a thing. Returns its number, 0 for none."""
+def _drop(tables: Tables, thing: bytes) -> bool:
+    """Remove the entry of a thing, if it has one. Returns whether it was of what is gone."""
     stored = tables.get(SETTINGS, BY_THING + thing)
     if stored is None:
-        return 0
-    number: int = _NUMBER.unpack(stored)[1]
-    tables.delete(SETTINGS, IN_ORDER + key(number) + thing)
+        return False
+    number, went = stored[1:9], stored[9:]
+    tables.delete(SETTINGS, IN_ORDER + number + thing)
     tables.delete(SETTINGS, BY_THING + thing)
-    return number
+    if went:
+        tables.delete(SETTINGS, GONE + went + number + thing)
+    return bool(went)
 
 
-def _put(tables: Tables, feed: Feed) -> None:
-    tables.put(SETTINGS, ON, _STATE.pack(FORMAT, *feed))
+def _put(tables: Tables, at: bytes, feed: Feed) -> None:
+    tables.put(SETTINGS, at, _STATE.pack(FORMAT, *feed))
 
 
 # -- commands
@@ -133,44 +151,26 @@ def _put(tables: Tables, feed: Feed) -> None:
 
 def set_feed(transaction: Transaction, command: SetFeed) -> Done:
     """See `SetFeed`."""
-    tables, feed = transaction.tables, find(transaction.tables)
-    if command.on and feed is None:
-        _put(tables, Feed(max(0, transaction.now_ns)))
-    if not command.on and feed is not None:
-        tables.delete(SETTINGS, ON)  # `prune_feed` removes the entries
+    tables = transaction.tables
+    is_on, feed = find(tables) is not None, latest(tables)
+    if command.on and not is_on:
+        tables.delete(SETTINGS, OFF)
+        _put(tables, ON, feed._replace(begun_ns=max(feed.begun_ns + 1, transaction.now_ns)))
+    if is_on and not command.on:
+        tables.delete(SETTINGS, ON)
+        _put(tables, OFF, feed._replace(floor=feed.last))  # `prune_feed` removes the entries
     return Done()
 
 
 def prune_feed(transaction: Transaction, command: PruneFeed) -> Done:
     """See `PruneFeed`."""
-    tables, feed = transaction.tables, find(transaction.tables)
+    tables, feed = transaction.tables, latest(transaction.tables)
+    floor, gone = feed.floor, feed.gone
     for at in command.gone:
-        number, thing = key_number(at, 8), at[16:]
-        tables.delete(SETTINGS, GONE + at)
-        if _number_of(tables, thing) != number:
-            continue  # it has come back since
-        _drop(tables, thing)
-        if feed is not None:
-            feed = feed._replace(floor=max(feed.floor, number))
-    if feed is not None:
-        _put(tables, feed)
-    else:
-        _drop_some(tables, command.limit)
+        if tables.get(SETTINGS, GONE + at) is not None:  # else it has come back since
+            floor = max(floor, key_number(at, 8))
+            gone -= _drop(tables, at[16:])
+    gone -= sum(_drop(tables, thing) for thing in leftovers(tables, floor, command.limit))
+    if (floor, gone) != (feed.floor, feed.gone):
+        _put(tables, OFF if find(tables) is None else ON, feed._replace(floor=floor, gone=gone))
     return Done()
-
-
-def _number_of(tables: Tables, thing: bytes) -> int:
-    stored = tables.get(SETTINGS, BY_THING + thing)
-    return 0 if stored is None else _NUMBER.unpack(stored)[1]
-
-
-def _drop_some(tables: Tables, limit: int) -> None:
-    """Remove entries of a feed that was turned off."""
-    for k in list(islice(leftovers(tables), limit)):
-        tables.delete(SETTINGS, k)
-
-
-def leftovers(tables: Tables) -> Iterator[bytes]:
-    """Yield the keys of all entries."""
-    for prefix in (IN_ORDER, BY_THING, GONE):
-        yield from (k for k, _ in tables.scan(SETTINGS, prefix, prefix + b"\xff" * 9))

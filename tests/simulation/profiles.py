@@ -92,6 +92,14 @@ PROFILES = {
             seconds=40.0,
         ),
         Profile(
+            "feed",
+            "readers copy names and sizes from the feed, and go on from their cursors",
+            ("feed",),
+            (*ALWAYS, "everything", "operations", "members", "client deaths"),
+            focus=("masters",),
+            seconds=40.0,
+        ),
+        Profile(
             "objects",
             "S3 gateways in all clients, on few objects",
             ("objects",),

@@ -1,169 +1,241 @@
-"""A reader of the feed has all names as they are, whatever happens to masters and to itself."""
+"""A reader keeps a true copy from the lines of the feed, and the feed stays short.
+
+The profile `feed` does the same under faults (`tests.simulation.workloads.feed`).
+"""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+import trio
 
 from dfs.client import Client
-from dfs.client.feed import Cursor, Follower
+from dfs.client.feed import Follower
+from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
-from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import (
-    Create,
-    MakeDirectory,
-    MakeLink,
-    RemoveDirectory,
-    Rename,
-    Unlink,
-)
-from master.clients.feed import KEPT_NS, LEVEL
+from dfs.layout import ROOT_INODE
+from dfs.messages.common import ROOT
+from dfs.messages.feed import TurnFeedOff
+from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename
+from master.clients import feed as service
 from master.state import feed
-from master.state.commands import PruneFeed
+from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.simulation.test_whole_cluster import simulate
+from tests.simulation.workloads.common import make_directory
+from tests.simulation.workloads.feed import TOPS, Copy, change_something, walk
+
+STEPS_MAX = 1000
 
 
-async def until_ready(cluster: SimCluster, client: Client) -> None:
-    while client.shared.sessions.level < LEVEL:
-        await cluster.world.clock.sleep(0.5)
-
-
-async def change_something(client: Client, chance: random.Random, directories: list[int]) -> None:
-    """One random change; many are refused, and change nothing."""
-    one, other = chance.choice(directories), chance.choice(directories)
-    name, new = (b"%d" % chance.randrange(6) for _ in range(2))
-    try:
-        match chance.randrange(7):
-            case 0 | 1:
-                file = await client.create_file(Create(one, name, 0o644, True, ROOT))
-                await file.write(0, bytes(chance.randrange(1, 99)))
-                await file.close()
-            case 2:
-                made = await client.perform(MakeDirectory(one, name, 0o755, ROOT))
-                assert isinstance(made, Attributes)
-                directories.append(made.inode)
-            case 3:
-                await client.perform(Unlink(one, name, ROOT))
-            case 4:
-                await client.perform(RemoveDirectory(one, name, ROOT))
-            case 5:
-                await client.perform(Rename(one, name, other, new, 0, ROOT))
-            case 6:
-                found = await client.lookup(one, name)
-                await client.perform(MakeLink(found.inode, other, new, ROOT))
-    except Failure as failure:
-        if failure.code is not Code.ERRNO:
-            raise
-
-
-async def catch_up(follower: Follower) -> None:
-    while await follower.more():
-        pass
-
-
-async def walk(client: Client) -> dict[bytes, int]:
-    fresh = Follower(client)
-    return {change.path: change.inode async for change in fresh.begin()}
-
-
-@pytest.mark.parametrize("seed", range(4))
-def test_a_reader_keeps_a_true_copy(tmp_path: Path, seed: int, expected_logs: ExpectedLogs) -> None:
-    expected_logs("")
-    chance = random.Random(seed)
-
+def with_client(
+    directory: Path, work: Callable[[SimCluster, Client], Awaitable[None]], masters: int = 1
+) -> None:
     async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one") as one, cluster.client("reader") as reader:
-            await until_ready(cluster, reader)
-            directories = [one.root_inode]
-            for _ in range(30):
-                await change_something(one, chance, directories)
-            follower = Follower(reader)
-            async for _ in follower.begin():
-                if chance.random() < 0.3:  # names change while they are read
-                    await change_something(one, chance, directories)
-            for number in range(6):
-                for _ in range(30):
-                    await change_something(one, chance, directories)
-                if number == 2:
-                    cluster.world.crash(cluster.leader())
-                    await cluster.until_leader()
-                if number == 4:  # the reader comes back later
-                    cursor = Cursor.parse(str(follower.cursor))
-                    follower = Follower(reader)
-                    async for _ in follower.begin(cursor):
-                        pass
-                await catch_up(follower)
-                assert follower.names() == await walk(one)
+        async with cluster.client("one") as one:
+            while one.shared.sessions.level < service.LEVEL:
+                await cluster.world.clock.sleep(0.5)
+            await work(cluster, one)
 
-    simulate(tmp_path, scenario, seed)
+    simulate(directory, scenario, masters=masters)
+
+
+async def begun(client: Client, top: bytes = b"/") -> Follower:
+    follower = Follower(client, top)
+    async for _ in follower.begin():
+        pass
+    return follower
+
+
+async def told(follower: Follower) -> list[bytes]:
+    """Return the next paths; a minus marks those that are gone."""
+    return [(b"" if one.attributes else b"-") + one.path for one in await follower.more()]
+
+
+async def come_and_go(client: Client, *names: bytes) -> None:
+    for name in names:
+        await make_directory(client, ROOT_INODE, name)
+        await client.perform(RemoveDirectory(ROOT_INODE, name, ROOT))
+    await client.commit()
+
+
+async def must_be_true(copy: Copy, client: Client) -> None:
+    await copy.catch_up(client)
+    assert copy.found() == await walk(client, copy.top)
+
+
+async def must_be_refused(copy: Copy, client: Client, why: str) -> None:
+    with pytest.raises(Failure, match=why) as caught:
+        await copy.catch_up(client)
+    assert caught.value.code is Code.STALE_VERSION
+
+
+def records(cluster: SimCluster, prefix: bytes) -> int:
+    return len(list(cluster.leading().tables.scan(SETTINGS, prefix, prefix + b"\xff" * 9)))
+
+
+def test_readers_that_go_on_from_their_cursors_keep_true_copies(
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expected_logs("")
+    monkeypatch.setattr(service, "PAGE", 7)
+    chance, copies = random.Random(1), [Copy(top) for top in TOPS]
+
+    async def work(cluster: SimCluster, one: Client) -> None:
+        directories = [ROOT_INODE, await make_directory(one, ROOT_INODE, b"kept")]
+        for number in range(6):
+            for _ in range(40):
+                await change_something(one, chance, directories)
+            if number == 2:
+                cluster.world.crash(cluster.leader())
+                await cluster.until_leader()
+            for copy in copies:
+                await must_be_true(copy, one)
+
+    with_client(tmp_path, work, masters=3)
+
+
+def test_a_tree_that_moves_during_the_walk_is_not_missed(tmp_path: Path) -> None:
+    """Another client keeps making directories, too, and the reader still comes to an end."""
+
+    async def work(cluster: SimCluster, one: Client) -> None:
+        places = [await make_directory(one, ROOT_INODE, b"%d" % n) for n in range(8)]
+        for n in range(4):
+            await make_directory(one, await make_directory(one, places[n], b"t%d" % n), b"inside")
+
+        async def move() -> None:
+            for step in range(STEPS_MAX):
+                n, at = step % 4, step % 4 + step // 4
+                name = b"t%d" % n
+                await one.perform(Rename(places[at % 8], name, places[(at + 1) % 8], name, 0, ROOT))
+                await make_directory(one, places[0], b"new%d" % step)
+                if step:
+                    await one.perform(RemoveDirectory(places[0], b"new%d" % (step - 1), ROOT))
+            pytest.fail("the readers come to no end")
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(move)
+            for n in range(2):
+                async with cluster.client(f"reader-{n}") as reader:
+                    paths = [change.path async for change in Follower(reader).begin()]
+                assert sum(path.endswith(b"/inside") for path in paths) == 4
+            nursery.cancel_scope.cancel()
+
+    with_client(tmp_path, work)
+
+
+def test_only_a_directory_from_outside_is_told_with_what_is_below(tmp_path: Path) -> None:
+    async def work(cluster: SimCluster, one: Client) -> None:
+        top = await make_directory(one, ROOT_INODE, b"top")
+        tree = await make_directory(one, ROOT_INODE, b"tree")
+        inner = await make_directory(one, tree, b"inner")
+        follower = await begun(one, b"top/")
+        await one.perform(Rename(ROOT_INODE, b"tree", top, b"a", 0, ROOT))
+        assert await told(follower) == [b"/top", b"/top/a", b"/top/a/inner"]
+        await one.perform(Rename(top, b"a", top, b"b", 0, ROOT))
+        assert await told(follower) == [b"-/top/a", b"/top", b"/top/b"]
+        await one.perform(Rename(top, b"b", ROOT_INODE, b"tree", 0, ROOT))
+        assert await told(follower) == [b"-/top/b", b"/top"]
+        await make_directory(one, inner, b"new")
+        assert await told(follower) == []
+        await one.perform(Rename(ROOT_INODE, b"tree", ROOT_INODE, b"top", 0, ROOT))
+        assert await told(follower) == [b"/top", b"/top/inner", b"/top/inner/new"]
+
+    with_client(tmp_path, work)
 
 
 def test_sizes_are_told_for_every_name_of_a_file(tmp_path: Path) -> None:
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one") as one:
-            await until_ready(cluster, one)
-            file = await one.create_file(Create(one.root_inode, b"a", 0o644, True, ROOT))
-            await one.perform(MakeLink(file.inode, one.root_inode, b"b", ROOT))
-            follower = Follower(one)
-            assert [change.path async for change in follower.begin()] == [b"/a", b"/b"]
-            await file.write(0, b"text")
-            await file.flush()
-            told = await follower.more()
-            sizes = {
-                change.path: change.attributes and change.attributes.size_bytes for change in told
-            }
-            assert sizes == {b"/a": 4, b"/b": 4}
-            assert await follower.more() == []
-            await file.close()
+    async def work(cluster: SimCluster, one: Client) -> None:
+        file = await one.create_file(Create(ROOT_INODE, b"a", 0o644, True, ROOT))
+        await one.perform(MakeLink(file.inode, ROOT_INODE, b"b", ROOT))
+        follower = await begun(one)
+        await file.write(0, b"text")
+        await file.flush()
+        sizes = {c.path: c.attributes and c.attributes.size_bytes for c in await follower.more()}
+        assert sizes == {b"/a": 4, b"/b": 4}
+        assert await follower.more() == []
+        await file.close()
 
-    simulate(tmp_path, scenario)
-
-
-def test_a_cursor_that_is_too_old_is_refused(tmp_path: Path) -> None:
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one") as one:
-            await until_ready(cluster, one)
-            follower = Follower(one)
-            async for _ in follower.begin():
-                pass
-            await one.perform(MakeDirectory(one.root_inode, b"d", 0o755, ROOT))
-            await one.perform(RemoveDirectory(one.root_inode, b"d", ROOT))
-            leading = cluster.leading()
-            later_ns = leading.raft.clock.now_ns() + 2 * KEPT_NS
-            gone = feed.gone_before(leading.tables, later_ns, 100)
-            assert gone
-            await leading.raft.propose(PruneFeed(gone))
-            with pytest.raises(Failure, match="more than a week old") as caught:
-                await follower.more()
-            assert caught.value.code is Code.STALE_VERSION
-
-    simulate(tmp_path, scenario)
+    with_client(tmp_path, work)
 
 
 def test_directories_that_change_places_are_told_with_their_new_paths(tmp_path: Path) -> None:
     """What has the old name now changed last, so for a moment each seems to be in the other."""
 
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one") as one:
-            await until_ready(cluster, one)
-            root = one.root_inode
-            outer = await one.perform(MakeDirectory(root, b"a", 0o755, ROOT))
-            assert isinstance(outer, Attributes)
-            inner = await one.perform(MakeDirectory(outer.inode, b"b", 0o755, ROOT))
-            assert isinstance(inner, Attributes)
-            follower = Follower(one)
-            assert [change.path async for change in follower.begin()] == [b"/a", b"/a/b"]
-            await one.perform(Rename(outer.inode, b"b", root, b"b", 0, ROOT))
-            await one.perform(Rename(root, b"a", inner.inode, b"a", 0, ROOT))
-            await one.perform(Rename(root, b"b", root, b"c", 0, ROOT))
-            await one.perform(MakeDirectory(outer.inode, b"b", 0o755, ROOT))
-            await one.commit()
-            told = {change.path for change in await follower.more() if change.attributes}
-            assert {b"/c", b"/c/a", b"/c/a/b"} <= told
-            assert follower.names() == await walk(one)
+    async def work(cluster: SimCluster, one: Client) -> None:
+        outer = await make_directory(one, ROOT_INODE, b"a")
+        inner = await make_directory(one, outer, b"b")
+        follower = await begun(one)
+        await one.perform(Rename(outer, b"b", ROOT_INODE, b"b", 0, ROOT))
+        await one.perform(Rename(ROOT_INODE, b"a", inner, b"a", 0, ROOT))
+        await one.perform(Rename(ROOT_INODE, b"b", ROOT_INODE, b"c", 0, ROOT))
+        await make_directory(one, outer, b"b")
+        assert await told(follower) == [b"-/a", b"-/b", b"/", b"/c", b"/c/a", b"/c/a/b"]
 
-    simulate(tmp_path, scenario)
+    with_client(tmp_path, work)
+
+
+def test_a_feed_that_is_turned_off_and_on_again_works_and_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "PRUNE_OFF_EVERY_S", service.PRUNE_EVERY_S)
+
+    async def work(cluster: SimCluster, one: Client) -> None:
+        old, new = Copy(), Copy()
+        await old.catch_up(one)
+        await make_directory(one, ROOT_INODE, b"stays")
+        await come_and_go(one, b"a", b"b")
+        await one.cluster_call(TurnFeedOff())
+        await must_be_refused(old, one, "is over")
+        await must_be_true(new, one)
+        begun_at = new.cursor
+        assert begun_at
+        await must_be_refused(old, one, "is over")
+        await make_directory(one, ROOT_INODE, b"a")
+        await cluster.world.clock.sleep(service.PRUNE_EVERY_S + 1)
+        readable = feed.since(cluster.leading().tables, begun_at.number, 100)
+        assert records(cluster, feed.IN_ORDER) == len(readable) > 0
+        await must_be_true(new, one)
+        await one.cluster_call(TurnFeedOff())
+        await cluster.world.clock.sleep(service.PRUNE_EVERY_S + 1)
+        assert records(cluster, b"feed") == records(cluster, feed.OFF) == 1
+        assert feed.latest(cluster.leading().tables).gone == 0
+
+    with_client(tmp_path, work)
+
+
+@pytest.mark.parametrize("limit", ["age", "count", "room"])
+def test_what_is_gone_is_forgotten_and_a_cursor_before_it_is_refused(
+    tmp_path: Path, limit: str, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+    monkeypatch.setattr(service, "PRUNE_OFF_EVERY_S", 1.0)
+    monkeypatch.setattr(service, "PRUNED_AT_ONCE", 2)
+
+    async def work(cluster: SimCluster, one: Client) -> None:
+        old, new, clock = Copy(), Copy(), cluster.world.clock
+        await old.catch_up(one)
+        await come_and_go(one, b"a", b"a", b"a", b"b", b"c")
+        await clock.sleep(2 * service.PRUNE_EVERY_S)
+        gone = feed.latest(cluster.leading().tables).gone
+        assert records(cluster, feed.GONE) == gone >= 3
+        await new.catch_up(one)
+        if limit == "age":
+            monkeypatch.setattr(service, "KEPT_NS", 10**9)
+        elif limit == "count":
+            monkeypatch.setattr(service, "GONE_MAX", 1)
+        else:
+            monkeypatch.setattr(service, "KEPT_WITHOUT_ROOM_NS", 10**9)
+            media = cluster.world.disk(cluster.leader())
+            media.capacity_bytes += MasterLimits().names_reserve_bytes // 2 - media.free_bytes()
+        await clock.sleep(service.PRUNE_EVERY_S + 1)
+        gone = feed.latest(cluster.leading().tables).gone
+        assert records(cluster, feed.GONE) == gone == (limit == "count")
+        await must_be_refused(old, one, "too old")
+        await must_be_true(new, one)
+
+    with_client(tmp_path, work)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable
 from typing import Any
 
 import click
@@ -14,8 +15,9 @@ from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.feed import Change, Cursor, Follower
 from dfs.errors import Code, Failure
 from dfs.messages.feed import TurnFeedOff
+from dfs.runtime.clock import Clock
 
-LOOK_S = 0.5  # between two questions to the leader, if nothing changes
+LOOK_S = 0.5  # between two looks at the feed
 
 
 @click.command("changes")
@@ -29,48 +31,51 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
 
     Each line has a path with what is there now, or "gone": true. A line with a "cursor" tells where
     to go on later (--since). A directory that moves is gone at its old path; what is below moves
-    along, without lines of its own. A cursor is good for a week. Masters note changes from the
-    first use of this command on. Only root may use it.
+    along, and may have no lines. So keep a copy by "parent" and name (docs/changes.md). A cursor is
+    good for up to a week. Masters note changes from the first use of this command on. Only root
+    may use it.
     """
+    if off and (follow or since is not None):
+        raise click.UsageError("--off reads no changes: leave out --since and --follow")
+    cursor = None if since is None else Cursor.parse(since)
 
     async def work(session: Session) -> int:
         if session.caller.uid:
             raise Failure(Code.CONFIG, "only root may read all changes")
         if off:
             await session.client.cluster_call(TurnFeedOff())
-            return Exit.OK
-        return await tell(session, os.fsencode(directory), since, follow=follow)
+        else:
+            follower = Follower(session.client, os.fsencode(directory))
+            await tell(follower, cursor, output.line, session.env.clock if follow else None)
+        return Exit.OK
 
     return target.run(work)
 
 
-async def tell(session: Session, directory: bytes, since: str | None, *, follow: bool) -> int:
-    """Print the lines."""
-    below = b"/" + directory.strip(b"/")
-    follower = Follower(session.client)
-    cursor = None if since is None else Cursor.parse(since)
-    async for change in follower.begin(cursor):
-        if cursor is None:
-            _print(change, below)
+async def tell(
+    follower: Follower, since: Cursor | None, emit: Callable[[str], None], clock: Clock | None
+) -> None:
+    """Emit the lines up to the present. With a clock, go on until cancelled."""
+    async for change in follower.begin(since):
+        emit(json.dumps(_as_dict(change)))
+    told = None
     while True:
-        changes = await follower.more()
-        for change in changes:
-            _print(change, below)
-        if changes or not follow:
-            output.line(json.dumps({"cursor": str(follower.cursor)}))
-        if not changes:
-            if not follow:
-                return Exit.OK
-            await session.env.clock.sleep(LOOK_S)
-
-
-def _print(change: Change, below: bytes) -> None:
-    if below == b"/" or change.path == below or change.path.startswith(below + b"/"):
-        output.line(json.dumps(_as_dict(change)))
+        if follower.cursor != told:
+            told = follower.cursor
+            emit(json.dumps({"cursor": str(told)}))
+        if clock is None:
+            return
+        await clock.sleep(LOOK_S)
+        for change in await follower.more():
+            emit(json.dumps(_as_dict(change)))
 
 
 def _as_dict(change: Change) -> dict[str, Any]:
-    told: dict[str, Any] = {"path": os.fsdecode(change.path), "inode": change.inode}
+    told: dict[str, Any] = {
+        "path": os.fsdecode(change.path),
+        "parent": change.parent,
+        "inode": change.inode,
+    }
     found = change.attributes
     if found is None:
         return {**told, "gone": True}

@@ -11,6 +11,7 @@ from dfs.client import Client
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.blocks import Blocks
 from tests.simulation.workloads.clones import Clones
+from tests.simulation.workloads.feed import Feed
 from tests.simulation.workloads.locks import Locks
 from tests.simulation.workloads.logs import Logs
 from tests.simulation.workloads.namespace import Namespace
@@ -47,6 +48,7 @@ class Workload(Protocol):
 WORKLOADS: dict[str, type[Workload]] = {
     "blocks": Blocks,
     "clones": Clones,
+    "feed": Feed,
     "locks": Locks,
     "logs": Logs,
     "namespace": Namespace,
