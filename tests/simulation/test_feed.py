@@ -100,8 +100,6 @@ def test_readers_that_go_on_from_their_cursors_keep_true_copies(
 
 
 def test_a_tree_that_moves_during_the_walk_is_not_missed(tmp_path: Path) -> None:
-    """Another client keeps making directories, too, and the reader still comes to an end."""
-
     async def work(cluster: SimCluster, one: Client) -> None:
         places = [await make_directory(one, ROOT_INODE, b"%d" % n) for n in range(8)]
         for n in range(4):
