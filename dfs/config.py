@@ -133,7 +133,7 @@ class MasterLimits:
     server_silence_s: float = 2.5
     servers_return_s: float = 2.5  # a new leader waits this long for known chunkservers to register
     hand_over_s: float = 10.0  # how long `dfs snapshot create` waits for a silent client
-    pause_s: float = 0.8  # how long writers pause for a snapshot; twice that in the next attempt
+    pause_s: float = 0.8  # how long all writers pause for a snapshot at most
     reap_batch: int = 256  # orphans, chunks and deletions per command
     reap_interval_s: float = 1.0
     check_slice: int = 256  # records that `dfs fsck` reads at a time, outside the event loop

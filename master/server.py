@@ -92,7 +92,7 @@ class MasterServer:
         if leads:
             assert self._nursery is not None
             self.leadership = Leadership(self._shared)
-            self.leadership.snapshots.on_shown = self._dumps.follow_snapshot
+            self.leadership.snapshots.on_change = self._dumps.follow_snapshot
             self._nursery.start_soon(self.leadership.run)
 
     async def run(

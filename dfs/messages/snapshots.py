@@ -36,11 +36,15 @@ class CreateSnapshot(Message, tag=281):
 
 
 class Creating(Message, tag=282):
-    """`step` says what the leader waits for. `silent` are clients that have not handed over."""
+    """`step` says what the leader waits for. `silent` are clients that have not handed over.
+
+    `unended` are inodes of dead clients' files whose last appends the snapshot may lack.
+    """
 
     step: str
     snapshot: Snapshot | None = None
     silent: tuple[str, ...] = ()
+    unended: tuple[int, ...] = ()
 
 
 class ListSnapshots(Message, tag=283):

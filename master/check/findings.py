@@ -72,6 +72,7 @@ class Kind(enum.StrEnum):
     STRAY_MODE = "stray-mode"
     SNAPSHOT_CATALOG = "snapshot-catalog"
     SNAPSHOT_INDEX = "snapshot-index"
+    DAMAGED_SNAPSHOT = "damaged-snapshot"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"
@@ -101,6 +102,7 @@ _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
     {
         Kind.DANGLING_EXTENT: Severity.DATA,
         Kind.BAD_CONTENTS: Severity.DATA,
+        Kind.DAMAGED_SNAPSHOT: Severity.DATA,
         Kind.LOST_CHUNK: Severity.DATA,
         Kind.DAMAGED_RANGE: Severity.DATA,
         Kind.MISSING_REPLICA: Severity.REDUNDANCY,

@@ -1,7 +1,10 @@
 """Checks the snapshots' own records: their catalog, the old rows, and the index of these.
 
-It counts the references to chunks that old extents hold, for the check of chunks. Whether the rows
-of one snapshot agree with each other is not checked: that would walk all files for each snapshot.
+It counts the references to chunks that old extents hold, for the check of chunks. Each old name is
+checked in the newest snapshot that has it. Other rows of one snapshot are not compared with each
+other: that would walk all files for each snapshot.
+
+An entry of the index whose record is lost is the only trace of a changed snapshot. So it stays.
 
 No repair deletes an old row. One that has lost its place in the index is given to the sweep, which
 hands it to the snapshot that needs it (`master.state.past`).
@@ -11,6 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from types import MappingProxyType
 
@@ -54,11 +58,26 @@ def _number(encoded: bytes) -> int:
     return key_number(encoded.ljust(8, b"\0"))
 
 
+def _fault_of_name(then: Readable, old: Old, value: bytes) -> str:
+    """Return what is wrong with an old name in a snapshot, or ""."""
+    directory = key_number(old.row_key)
+    if old.table == names.DENTRIES:
+        (inode, cookie), name = rows.decode_entry(value), old.row_key[8:]
+    else:
+        (inode, name), cookie = rows.decode_index(value), key_number(old.row_key, 8)
+    entry = then.get(names.DENTRIES, key(directory) + name)
+    listed = then.get(names.DIRINDEX, rows.key2(directory, cookie))
+    about = f"the old name {name!r} in directory {directory}"
+    if (entry, listed) != (rows.encode_entry(inode, cookie), rows.encode_index(inode, name)):
+        return f"{about} differs between look-ups and listings"
+    return "" if past.is_named(then, inode) else f"{about} leads to no inode"
+
+
 class Snapshots:
     """One check of all that snapshots keep. It adds their references to `extents`."""
 
-    def __init__(self, tables: Readable, extents: Extents) -> None:
-        self._tables, self._extents = tables, extents
+    def __init__(self, tables: Readable, extents: Extents, next_handle: int) -> None:
+        self._tables, self._extents, self._next_handle = tables, extents, next_handle
         self._records: dict[int, Record] = {}  # the newest first
         self._damaged: dict[int, None] = {}  # snapshots whose record is lost or unreadable
         self._holders: list[int] = []  # all numbers under which records stand, in rising order
@@ -119,6 +138,8 @@ class Snapshots:
         due = stored._replace(
             last=last, kept=len(self._records), contents_bytes=self._contents_bytes
         )
+        if due.frontier > self._next_handle:
+            due = due._replace(frontier=0)
         due = snapshots.with_newest(due, next(iter(self._records.values()), None))
         if due != stored or not is_read:
             fields = zip(Catalog._fields, stored, due, strict=True)
@@ -155,11 +176,21 @@ class Snapshots:
         row = decoded(_DECODERS[old.table], value)
         if isinstance(row, Extent):
             yield from self._check_extent(old, row)
+        elif old.table in (names.DENTRIES, names.DIRINDEX):
+            yield from self._check_name(old, value)
         elif old.table == names.CONTENTS:
             data, written = rows.decode_contents(value)
             if checksum(data) != written:
                 text = f"the {len(data)} bytes of a small file are not what was written"
                 yield Found(Kind.BAD_CONTENTS, text, inode=_number(old.row_key), old=old)
+
+    def _check_name(self, old: Old, value: bytes) -> Iterator[Found]:
+        holder, directory = self._holder_of(old), _number(old.row_key)
+        if holder in self._records and not self._damaged:
+            with suppress(Unreadable):  # reported with that row
+                then = past.AsOf(self._tables, holder)
+                if text := decoded(partial(_fault_of_name, then, old), value):
+                    yield Found(Kind.DAMAGED_SNAPSHOT, text, inode=directory, old=old)
 
     def _check_extent(self, old: Old, extent: Extent) -> Iterator[Found]:
         self._extents.note_elsewhere(extent.handle)
@@ -205,11 +236,21 @@ class Snapshots:
         for at, _ in starting_with(self._tables, INDEX):
             yield 1
             if self._tables.get(SETTINGS, PAST + at[8:]) is None:
-                text = f"the index of snapshot {_number(at)} names a row that is not there"
-                yield self._mended(Kind.SNAPSHOT_INDEX, text, INDEX + at, b"")
+                yield from self._check_lost(at)
             elif self._is_second(at):
                 text = f"the index of snapshot {_number(at)} names a row of another snapshot"
                 yield self._mended(Kind.SNAPSHOT_INDEX, text, INDEX + at, b"")
+
+    def _check_lost(self, entry: bytes) -> Iterator[Found]:
+        """Tell of an entry without a record. It is dropped only if no snapshot has needed one."""
+        with suppress(Unreadable):
+            old = decoded(Old.decode, entry[8:])
+            if decoded(lambda _: past.newest_with(self._tables, old), b""):
+                text = f"an old row of inode {_number(old.row_key)} in {old.table} is lost"
+                yield Found(Kind.DAMAGED_SNAPSHOT, text, inode=_number(old.row_key), old=old)
+                return
+        text = f"the index of snapshot {_number(entry)} names a row that is not there"
+        yield self._mended(Kind.SNAPSHOT_INDEX, text, INDEX + entry, b"")
 
     def _is_second(self, entry: bytes) -> bool:
         try:

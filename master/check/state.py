@@ -81,7 +81,7 @@ class _Pass:
         self.quotas = QuotaUse(tables)
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
-        yield from Snapshots(tables, extents).check()
+        yield from Snapshots(tables, extents, self.counters.next_handle).check()
         chunks = Chunks(tables, extents)
         yield from chunks.check()
         yield from self._deletions(chunks)

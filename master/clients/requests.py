@@ -118,7 +118,8 @@ class Clients:
         now_ns = self._raft.clock.now_ns()
         small_files, full = self._room.has_for_contents(), not self._room.has_for_names()
         about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
-        pause = snapshots.catalog(self._tables).last, self._leases.is_pausing
+        pauses = self._leases.is_pausing or session in self._leases.pausing_first
+        pause = snapshots.catalog(self._tables).last, pauses
         return Registered(introduced, holds, self._limits.lease_ttl_s, *about, *pause)
 
     def _open_inode(self, request: Request) -> Attributes:

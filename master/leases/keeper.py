@@ -86,6 +86,10 @@ class Keeper:
         """How many files are kept."""
         return len(self._kept)
 
+    def stuck(self) -> list[int]:
+        """Return the files whose ends nobody can tell for now."""
+        return list(filter(self.is_stuck, self._kept))
+
     def is_stuck(self, inode: int) -> bool:
         """Whether nobody can tell the file's end for now."""
         kept = self._kept.get(inode)

@@ -44,6 +44,7 @@ from master.leases.keeper import KEEPER, Keeper
 from master.leases.overdue import OverdueRecalls
 from master.leases.put_off import Asking, PutOff
 from master.shared import Shared
+from master.snapshots.scans import Scans, Unfinished
 from master.snapshots.view import showing
 from master.state import queries
 from master.state.commands import EndSession, NoteSilence
@@ -52,6 +53,7 @@ from master.state.mending import LOST_NAME
 log = logging.getLogger(__name__)
 
 AGAIN_S = 0.05  # seconds until the leader asks again a client that it could not ask
+STEP_S = 0.002  # seconds between two steps of a long scan, in which others are served
 SLOWER = 3  # a recall may take so many times as long as the last one of the same inode
 HELD_UP_S = 0.02  # seconds for a client to forget names, before its own operations are put off
 ENOUGH = 0.9  # share of `max_leases` in use, from which on each session may keep only its share
@@ -83,6 +85,7 @@ class Leases:
         self._busy: dict[int, int] = {}  # inode -> number of changes on their way; no new leases
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
+        self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
         self._put_off = PutOff()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
@@ -105,26 +108,38 @@ class Leases:
     # -- giving
 
     def _get_rows(self, request: Request) -> Any:
-        rows, giver = self._tell(request, {})
-        return self._tell_later(request) if giver.in_the_way else rows
+        scans = Scans()
+        try:
+            rows, giver = self._tell(request, {}, scans)
+        except Unfinished:
+            return self._tell_in_steps(request, scans)
+        return self._tell_in_steps(request, scans) if giver.in_the_way else rows
 
-    def _tell(self, request: Request, missed: dict[int, None]) -> tuple[Rows, Giver]:
+    def _tell(self, request: Request, missed: dict[int, None], scans: Scans) -> tuple[Rows, Giver]:
         message: GetRows = request.message
         giver = Giver(self, message.session, request.connection, missed)
-        tables = showing(self._tables, max((one.inode for one in message.wanted), default=0))
+        tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
         return telling.tell(tables, message.wanted, self._limits, giver), giver
 
-    async def _tell_later(self, request: Request) -> Rows:
+    async def _tell_in_steps(self, request: Request, scans: Scans) -> Rows:
+        while True:
+            try:
+                return await self._tell_later(request, scans)
+            except Unfinished:
+                request.is_at_work()
+                await self._env.clock.sleep(STEP_S)
+
+    async def _tell_later(self, request: Request, scans: Scans) -> Rows:
         """Return the rows once no other session owns them.
 
         Raises OVERLOADED if that takes too long.
         """
         with self._env.clock.move_on_after(self._limits.recall_wait_s):
-            return await self._tell_when_free(request)
+            return await self._tell_when_free(request, scans)
         text = "the client that owns these rows does not answer; ask again"
         raise Failure(Code.OVERLOADED, text)
 
-    async def _tell_when_free(self, request: Request) -> Rows:
+    async def _tell_when_free(self, request: Request, scans: Scans) -> Rows:
         missed, asking = (
             dict[int, None](),
             self.begin_asking(request.message.session, request.message),
@@ -134,7 +149,7 @@ class Leases:
             # Another master may lead by now, and have changed the rows.
             if not self._raft.may_read():
                 raise self._raft.no_lease()
-            rows, giver = self._tell(request, missed)
+            rows, giver = self._tell(request, missed, scans)
             if not giver.in_the_way:
                 return rows
             if UNTOLD in giver.in_the_way:

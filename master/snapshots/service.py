@@ -4,7 +4,7 @@ One snapshot is taken at a time, in a task of the leadership. So a request can b
 operator can go away, without harm.
 
 Clients cache a snapshot's rows and the list of snapshots under leases. They forget the list before
-it changes, and a snapshot's rows before it is removed: its chunks may be written to afterwards.
+it changes, and a snapshot's rows before it is removed: its chunks may be deleted afterwards.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class SnapshotService:
         self._surplus = Surplus(shared, trash.lacks_room)
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
-        self.on_shown: Callable[[], None] = lambda: None
+        self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
 
     def handlers(self) -> Handlers:
         return {
@@ -107,7 +107,7 @@ class SnapshotService:
         if isinstance(job.outcome, Failure):
             self._jobs.pop(message.token, None)
             raise job.outcome
-        return Creating(job.taking.step, job.outcome, job.taking.silent)
+        return Creating(job.taking.step, job.outcome, job.taking.silent, job.taking.unended)
 
     def _begin(self, message: CreateSnapshot) -> _Job:
         self._must_be_possible()
@@ -166,8 +166,11 @@ class SnapshotService:
             snapshot = await taking.run(command, patience_s)
             await self._change_list(ShowSnapshot(snapshot.number))
         log.info("%s: snapshot %r is taken", self._env.name, name.decode(errors="replace"))
+        if taking.unended:
+            text = "%s: the new snapshot may lack a dead client's last appends to inodes %s"
+            log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
         self._news.tell()
-        self.on_shown()
+        self.on_change()
         return snapshot
 
     def _check_name(self, name: bytes) -> None:
@@ -212,6 +215,7 @@ class SnapshotService:
         await self._change_list(DropSnapshot(record.number), record.slot)
         log.info("%s: snapshot %r is removed", self._env.name, record.name.decode(errors="replace"))
         self._news.tell()
+        self.on_change()
 
     # -- the tasks
 

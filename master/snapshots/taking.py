@@ -5,9 +5,11 @@ of all clients:
 
 1. **Hand over.** Each client commits what it has, and goes on working. A client that stays silent
    loses its session, as when another client wants its files. The ends of its files are committed.
+   A file whose end nobody can tell for now is taken as it is committed.
 2. **Pause.** Each client stops writing, and commits the rest (`dfs.client.pause`). Clients that
-   appear meanwhile are told to pause with their first sign of life. If this takes too long, the
-   clients go on, and the next attempt allows twice the time.
+   appear meanwhile are told to pause with their first sign of life. If this takes longer than
+   `pause_s`, the clients go on, and the attempt is repeated. Clients that have needed longer than
+   that are *slow*. They pause first, and the others only once the slow ones have answered.
 3. **Take.** `TakeSnapshot` enters the log in the step in which no client is missing. The clients
    go on when it is applied, or when the next leader knows whether it was. They have forgotten
    where their chunks are by then, and learn that these are frozen.
@@ -39,6 +41,7 @@ from dfs.rpc import Connection
 from master.chunks.servers import Chunkservers, LiveServer
 from master.chunks.settling import Settling
 from master.clients.sessions import LiveSessions
+from master.leases.keeper import STUCK_S
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries, snapshots
@@ -49,6 +52,7 @@ log = logging.getLogger(__name__)
 
 AGAIN_S = 0.05  # until a condition is looked at again
 ATTEMPTS = 4
+UNENDED_MAX = 100  # files that are named in an answer
 GIVEN_UP_S = 3.0  # after so long a dead server has stopped trying to forward its last packets
 AT_REST_S = 60.0  # after so long a server that is cut off has synced its replicas by itself
 
@@ -83,7 +87,10 @@ def admit_old_client(tables: Tables, leases: Leases, session: int) -> None:
 
 
 class Taking:
-    """The taking of one snapshot. `step` says what it waits for, `silent` who has not answered."""
+    """The taking of one snapshot. `step` says what it waits for, `silent` who has not answered.
+
+    `unended` are files of dead clients whose last appends the snapshot may lack.
+    """
 
     def __init__(
         self,
@@ -98,20 +105,23 @@ class Taking:
         self._chunkservers, self._settling = chunkservers, settling
         self.step = "waiting for another snapshot"
         self.silent: tuple[str, ...] = ()
+        self.unended: tuple[int, ...] = ()
+        self._slow: dict[int, None] = {}  # sessions
 
     async def run(self, command: TakeSnapshot, patience_s: float) -> Snapshot:
         """Return the snapshot, durable and still hidden. Raises EBUSY, or the command's refusal.
 
         `patience_s`: how long a silent client is waited for.
         """
-        pause_s, why = self._limits.pause_s, ""
+        why = ""
         for _ in range(ATTEMPTS):
             await self._hand_over(patience_s)
             servers = await self._servers()
             self._must_reach_all_chunks(servers)
-            taken = await self._while_paused(command, pause_s)
+            taken = await self._while_paused(command)
             if isinstance(taken, str):
-                pause_s, why = 2 * pause_s, taken
+                why = taken
+                await self._env.clock.sleep(self._limits.pause_s)  # so pauses do not add up
             elif why := await self._make_durable(taken.number, servers):
                 await commit(self._leases, DropSnapshot(taken.number))
             else:
@@ -126,25 +136,33 @@ class Taking:
         left = dict.fromkeys(self._leases.holders.sessions())
         with self._env.clock.move_on_after(patience_s):
             await _for_each(partial(self._ask_patiently, left), left)
+        self._slow.update(left)
         names = {session: self._name(session) for session in left}
         self.step = "waiting for " + (", ".join(names.values()) or "the files of dead clients")
         with self._env.clock.move_on_after(self._limits.hand_over_s) as scope:
             await _for_each(partial(self._ask_or_end, left, pauses=False), left)
             await self._leases.until_told()
-            await self._until(lambda: not self._leases.keeper.count)
         if scope.cancelled_caught:
             raise busy(self._lacking(left))
+        with self._env.clock.move_on_after(STUCK_S + self._limits.pause_s):
+            await self._until(self._ends_are_known)
         gone = (name for one, name in names.items() if not self._leases.holders.may_hold(one))
         self.silent = tuple(dict.fromkeys((*self.silent, *gone)))
 
+    def _ends_are_known(self) -> bool:
+        """Whether the ends of dead clients' files are committed, except those that are stuck."""
+        return len(self._leases.keeper.stuck()) == self._leases.keeper.count
+
     async def _ask_patiently(self, left: dict[int, None], session: int) -> None:
         """Ask until the client has handed over, or has no leases. This ends no session."""
-        holders = self._leases.holders
+        holders, began = self._leases.holders, self._env.clock.monotonic()
         while holders.may_hold(session):
             connection = holders.connection(session)
             if connection and await self._ask(session, False, connection, self._limits.hand_over_s):
                 break
             await self._env.clock.sleep(AGAIN_S)
+        if self._env.clock.monotonic() - began > self._limits.pause_s:
+            self._slow[session] = None
         del left[session]
 
     async def _ask_or_end(self, left: dict[int, None], session: int, *, pauses: bool) -> None:
@@ -166,30 +184,45 @@ class Taking:
             return False
         return self._leases.holders.connection(session) is connection
 
-    async def _while_paused(self, command: TakeSnapshot, pause_s: float) -> Snapshot | str:
-        """Return the new snapshot, or why it was not taken in that time."""
-        self.step, left = "writers pause", dict[int, None]()
-        self._leases.is_pausing = True
+    async def _while_paused(self, command: TakeSnapshot) -> Snapshot | str:
+        """Return the new snapshot, or why it was not taken in time."""
         try:
-            with self._env.clock.move_on_after(pause_s) as scope:
+            await self._pause_slow()
+            self.step, left = "writers pause", dict[int, None]()
+            self._leases.is_pausing = True
+            with self._env.clock.move_on_after(self._limits.pause_s) as scope:
                 await self._pause_all(left)
             if scope.cancelled_caught:
+                self._slow.update(left)
                 return self._lacking(left)
+            self.unended = tuple(self._leases.keeper.stuck()[:UNENDED_MAX])
             snapshot: Snapshot = await commit(self._leases, command)
             return snapshot
         finally:
-            self._leases.is_pausing = False
+            self._leases.is_pausing, self._leases.pausing_first = False, {}
             for session in self._leases.holders.sessions():
                 connection = self._leases.holders.connection(session)
                 if connection is not None:
                     connection.notify(Resume())
 
+    async def _pause_slow(self) -> None:
+        """Return when the slow clients pause. The others write meanwhile. Raises EBUSY."""
+        left = dict.fromkeys(filter(self._leases.holders.may_hold, self._slow))
+        if not left:
+            return
+        self.step = "waiting for " + ", ".join(map(self._name, left))
+        self._leases.pausing_first = dict(left)
+        with self._env.clock.move_on_after(self._limits.hand_over_s):
+            await _for_each(partial(self._ask_or_end, left, pauses=True), left)
+        if left:
+            raise busy(self._lacking(left))
+
     async def _pause_all(self, left: dict[int, None]) -> None:
-        """Return in a step in which every client pauses, and every file has its end."""
-        asked, holders = dict[int, None](), self._leases.holders
+        """Return in a step in which every client pauses, and all ends of files are known."""
+        asked, holders = dict(self._leases.pausing_first), self._leases.holders
         while True:
             left.update((session, None) for session in holders.sessions() if session not in asked)
-            if not left and not self._leases.keeper.count:
+            if not left and self._ends_are_known():
                 return
             asked.update(left)
             if left:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Iterator
+from functools import partial
 from typing import Protocol
 
 from dfs.layout import ROOT_INODE
@@ -28,6 +29,7 @@ from dfs.namespace.tables import (
     XATTRS,
     Readable,
 )
+from master.snapshots.scans import Scans
 from master.state import snapshots
 from master.state.level import level_at_least
 from master.state.past import AsOf, Pair
@@ -37,9 +39,9 @@ CAPABILITY = b"security.capability"
 _FIRST_KEY = key(history.HISTORY)
 
 
-def showing(tables: Readable, inode: int) -> Readable:
+def showing(tables: Readable, inode: int, scans: Scans | None = None) -> Readable:
     """Return tables that have the inode. Those of the present need no view."""
-    return View(tables) if history.is_history(inode) else tables
+    return View(tables, scans=scans) if history.is_history(inode) else tables
 
 
 class _Part(Protocol):
@@ -54,10 +56,13 @@ class View:
     """A `Readable`: the present and all snapshots. It is good until the tables change.
 
     A scan of history rows has to stay within one inode. `present` may be a forecast of `tables`.
+    With `scans`, a long scan raises Unfinished.
     """
 
-    def __init__(self, tables: Readable, present: Readable | None = None) -> None:
-        self._tables, self._present = tables, present or tables
+    def __init__(
+        self, tables: Readable, present: Readable | None = None, scans: Scans | None = None
+    ) -> None:
+        self._tables, self._present, self._scans = tables, present or tables, scans
         self._parts: dict[int, _Part | None] = {}  # by the bits above `INODE_BITS`
 
     def get(self, table: str, key: bytes) -> bytes | None:
@@ -77,11 +82,11 @@ class View:
     def _part(self, inode: int) -> _Part | None:
         kind = inode >> history.INODE_BITS
         if kind not in self._parts:
-            self._parts[kind] = _part(self._tables, inode)
+            self._parts[kind] = _part(self._tables, inode, self._scans)
         return self._parts[kind]
 
 
-def _part(tables: Readable, inode: int) -> _Part | None:
+def _part(tables: Readable, inode: int, scans: Scans | None) -> _Part | None:
     if inode >= records.NUMBER_END or not level_at_least(tables, snapshots.LEVEL):
         return None
     if not history.slot_of(inode):
@@ -89,14 +94,15 @@ def _part(tables: Readable, inode: int) -> _Part | None:
     record = snapshots.by_slot(tables, history.slot_of(inode))
     if record is None or not record.shown:
         return None
-    return _Links(record) if history.is_link(inode) else _Snapshot(tables, record)
+    return _Links(record) if history.is_link(inode) else _Snapshot(tables, record, scans)
 
 
 class _Snapshot:
     """The inodes of one snapshot."""
 
-    def __init__(self, tables: Readable, record: Record) -> None:
+    def __init__(self, tables: Readable, record: Record, scans: Scans | None) -> None:
         self._rows, self._record = AsOf(tables, record.number), record
+        self._scan = self._rows.scan if scans is None else partial(scans.scan, self._rows)
         self._first = history.in_slot(record.slot, 0)
 
     def get(self, table: str, inode: int, rest: bytes) -> bytes | None:
@@ -108,7 +114,7 @@ class _Snapshot:
 
     def scan(self, table: str, inode: int, start: bytes, end: bytes) -> Iterator[Pair]:
         first, last = (key(key_number(at) - self._first) + at[8:] for at in (start, end))
-        for row_key, value in self._rows.scan(table, first, last):
+        for row_key, value in self._scan(table, first, last):
             shown = self._shown(table, inode, row_key[8:], value)
             if shown is not None:
                 yield key(inode) + row_key[8:], shown

@@ -42,7 +42,11 @@ PAST, INDEX = b"snap p", b"snap i"
 _CODES = {table: bytes([code]) for code, table in enumerate(ROW_TABLES)}
 _ABSENT = bytes([FORMAT])
 
+FEW = 4  # records of a row that a scan reads; if there are more, it seeks
+_RECORDED, _PRESENT, _ONLY_OLDER = range(3)  # ranks of a row's values: the lowest one counts
+
 Pair = tuple[bytes, bytes]
+Step = tuple[bytes, bytes | None]
 
 
 class Old(NamedTuple):
@@ -73,32 +77,51 @@ class AsOf:
     """A `Readable`: the rows as a snapshot has them. Only what its root leads to is reliable."""
 
     def __init__(self, tables: Readable, number: int) -> None:
-        self._tables, self._number = tables, number
+        self._tables, self.number = tables, number
 
     def get(self, table: str, key: bytes) -> bytes | None:
-        for _, value in _records(self._tables, table, key, self._number):
+        for _, value in _records(self._tables, table, key, self.number):
             return value
         return self._tables.get(table, key)
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
-        present = ((k, 1, value) for k, value in self._tables.scan(table, start, end))
+        return ((at, value) for at, value in self.steps(table, start, end) if value is not None)
+
+    def steps(self, table: str, start: bytes, end: bytes | None) -> Iterator[Step]:
+        """Like `scan`, but each step is short: a row that only other times have comes as None."""
+        present = ((k, _PRESENT, value) for k, value in self._tables.scan(table, start, end))
         both = heapq.merge(self._recorded(table, start, end), present, key=itemgetter(0, 1))
         for row_key, values in groupby(both, key=itemgetter(0)):
-            value = next(values)[2]
-            if value is not None:
-                yield row_key, value
+            yield row_key, next(values)[2]
 
     def _recorded(
         self, table: str, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, int, bytes | None]]:
-        prefix = PAST + _CODES[table]
-        stop = prefix + (end or b"") + b"\xff"  # a record's key is longer than its row's
-        for at, stored in self._tables.scan(SETTINGS, prefix + start, stop):
-            old = Old.decode(at[len(PAST) :])
-            if end is not None and old.row_key >= end:
+        """Yield key, rank and value of each row that has records."""
+        for row_key, records in _by_row(self._tables, table, start, end):
+            values = (value for number, value in records if number >= self.number)
+            if len(records) > FEW:
+                values = (v for _, v in _records(self._tables, table, row_key, self.number))
+            yield next(((row_key, _RECORDED, v) for v in values), (row_key, _ONLY_OLDER, None))
+
+
+def _by_row(
+    tables: Readable, table: str, start: bytes, end: bytes | None
+) -> Iterator[tuple[bytes, list[tuple[int, bytes | None]]]]:
+    """Yield the recorded rows in a range, with number and value of up to FEW + 1 records each."""
+    prefix = PAST + _CODES[table]
+    at, stop = prefix + start, prefix + (end or b"") + b"\xff"  # keys are longer than their rows'
+    while at:
+        found, at = tables.scan(SETTINGS, at, stop), b""
+        for row_key, pairs in groupby(found, key=lambda pair: pair[0][len(prefix) : -9]):
+            if end is not None and row_key >= end:
                 return
-            if old.number >= self._number and old.row_key >= start:
-                yield old.row_key, 0, value_of(stored)
+            few = [(key_number(k, len(k) - 8), value_of(v)) for k, v in islice(pairs, FEW + 1)]
+            if row_key >= start:
+                yield row_key, few
+            if len(few) > FEW:
+                at = prefix + row_key + b"\0\xff"
+                break
 
 
 def _records(
@@ -132,12 +155,23 @@ def newest_with(tables: Readable, old: Old) -> snapshots.Record | None:
     """Return the newest snapshot that has this record; None if only removed ones do."""
     inode = key_number(old.row_key)
     for record in snapshots.up_to(tables, old.number):
-        first = next(_records(tables, old.table, old.row_key, record.number))[0]
-        if first != old.number or inode >= record.next_inode:
+        if not _serves(tables, old, record.number) or inode >= record.next_inode:
             break
-        if _has_name(AsOf(tables, record.number).get(INODES, key(inode))):
+        is_lost = old.table == INODES and tables.get(SETTINGS, PAST + old.encode()) is None
+        if is_lost or is_named(AsOf(tables, record.number), inode):
             return record
     return None
+
+
+def _serves(tables: Readable, old: Old, number: int) -> bool:
+    """Whether that snapshot reads this record, or would if damage had not removed it."""
+    first = next(_records(tables, old.table, old.row_key, number), None)
+    return first is None or first[0] >= old.number
+
+
+def is_named(rows: Readable, inode: int) -> bool:
+    """Whether the inode exists there, and has a name."""
+    return _has_name(rows.get(INODES, key(inode)))
 
 
 def _has_name(row: bytes | None) -> bool:
@@ -180,8 +214,7 @@ class Past:
             newest = self._catalog.newest
             stored = self._from(Old(INODES, key(inode), newest))
             row = self._tables.get(INODES, key(inode)) if stored is None else value_of(stored)
-            is_named = _has_name(row)
-            holder = newest if is_named else _holder_before(self._tables, inode, newest)
+            holder = newest if _has_name(row) else _holder_before(self._tables, inode, newest)
             self._holders[inode] = holder
         return self._holders[inode]
 
@@ -244,7 +277,7 @@ class Past:
         older = next(snapshots.up_to(tables, going), None)
         for old in found:
             holder = 0 if older is None else self._next_holder(old, older)
-            if holder and next(_records(tables, old.table, old.row_key, holder))[0] == old.number:
+            if holder and _serves(tables, old, holder):
                 tables.delete(SETTINGS, INDEX + key(going) + old.encode())
                 tables.put(SETTINGS, INDEX + key(holder) + old.encode(), _ABSENT)
             else:
@@ -257,8 +290,6 @@ class Past:
         inode = key_number(old.row_key)
         if inode >= older.next_inode:
             return 0
-        if old.table == INODES or _has_name(
-            AsOf(self._tables, older.number).get(INODES, key(inode))
-        ):
+        if old.table == INODES or is_named(AsOf(self._tables, older.number), inode):
             return older.number
         return _holder_before(self._tables, inode, older.number)

@@ -3,8 +3,9 @@
 A snapshot is the rows as they were when `TakeSnapshot` was applied. It is *hidden* until its data
 is durable (`ShowSnapshot`). A removed one is *going* until `past` has dropped what only it needed.
 
-Chunks with handles below the newest snapshot's *frontier* are frozen: the chunk map calls them
-shared, so a writer makes a copy first. The frontier falls when that snapshot is removed.
+Chunks with handles below the *frontier* are frozen: the chunk map calls them shared, so a writer
+makes a copy first. The frontier never falls. A recovery from a dump may bring back a removed
+snapshot, and that must not show later bytes. A copy lies above the frontier, so it is made once.
 
 Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits:
 
@@ -54,7 +55,7 @@ class Catalog(NamedTuple):
     kept: int = 0  # how many there are
     newest: int = 0
     next_inode: int = 0  # of the newest one: it has no inode from here on
-    frontier: int = 0  # of the newest one
+    frontier: int = 0  # the highest one that a snapshot has had
     contents_bytes: int = 0  # of small files that only snapshots have
     root_only: bool = False
 
@@ -201,10 +202,9 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
 def with_newest(before: Catalog, record: Record | None) -> Catalog:
     """Return the catalog in which that snapshot is the newest one."""
     if record is None:
-        return before._replace(newest=0, next_inode=0, frontier=0)
-    return before._replace(
-        newest=record.number, next_inode=record.next_inode, frontier=record.frontier
-    )
+        return before._replace(newest=0, next_inode=0)
+    frontier = max(before.frontier, record.frontier)
+    return before._replace(newest=record.number, next_inode=record.next_inode, frontier=frontier)
 
 
 def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:

@@ -240,7 +240,7 @@ def test_an_open_file_of_a_removed_snapshot_is_stale(
                 s.world.partition("mount", master)
         await remove(command, b"one")
         await write(command, 1, b"file", NEW)
-        assert s.stored()[0] == NEW  # in place
+        assert s.stored()[-1].startswith(NEW)
         assert mount.known_row(file.inode) is None
         s.world.heal()
         if trouble == "same slot":
@@ -267,7 +267,7 @@ def test_a_read_that_a_removal_overtakes_returns_nothing(tmp_path: Path) -> None
             await s.clock.sleep(0.1)  # it knows the chunk by now
             await remove(command, b"one")
             await write(command, 1, b"file", NEW)
-            assert s.stored()[0] == NEW
+            assert s.stored()[-1].startswith(NEW)
             s.world.heal()
 
     with_snapshot(tmp_path, check)

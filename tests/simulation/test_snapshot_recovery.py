@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from dfs.client import Client
 from dfs.client import snapshots as managing
+from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
@@ -136,5 +139,45 @@ def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None
             await until_settled(s.cluster, client, Kind.MISSING_REPLICA)
             assert await s.cluster.until_redundant(60)
             assert (await s.cluster.fsck(client)).findings == []
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["chunk is there", "chunk is deleted"])
+def test_a_removed_snapshot_that_a_dump_brings_back_has_no_later_bytes(
+    tmp_path: Path, expected_logs: ExpectedLogs, is_deleted: bool
+) -> None:
+    the_noise_of_lost_masters(expected_logs)
+    old = {b"file": pattern(100_000)}
+
+    async def main(s: Scene) -> None:
+        await s.clock.sleep(3.0)
+        async with s.command() as client:
+            await write_file(client, b"file", old[b"file"], sync=True)
+            removed, dump = await take(client, b"removed"), await make_dump(s.cluster)
+            await managing.remove(client, removed)
+            await s.clock.sleep(6.0)
+            assert (await s.cluster.fsck(client)).findings == []
+            handles = []
+            for _ in range(2):
+                await overwrite(client, b"file")
+                handles.append((await handle_of(client, b"file"))[0])
+            assert handles[0] == handles[1], "the chunk is copied only once"
+            while is_deleted and len(s.stored()) > 1:
+                await s.clock.sleep(20.0)
+        await lose_masters(s.cluster, 1, 2, 3, disks=True)
+        await load(s.cluster, 1, dump)
+        async with s.command("operator") as client:
+            await until_reported(s.cluster, client, 3)
+            await recovery(client, finish=True)
+            await s.cluster.until_registered(client, 3)
+            if not is_deleted:
+                assert await read_all(s, removed, old) == old
+                return
+            found = (await s.cluster.fsck(client)).findings
+            [lost] = [one for one in found if one.kind == Kind.LOST_CHUNK]
+            assert lost.path == b"/file"
+            with pytest.raises(Failure):
+                await read_all(s, removed, old)
 
     play(tmp_path, main)

@@ -61,8 +61,11 @@ def create_command(target: Target, name: bytes, as_json: bool) -> int:
         assert made.snapshot is not None
         for client in made.silent:
             output.remark(f"warning: {client} did not answer; its last changes may be missing")
+        for inode in made.unended:
+            output.remark(f"warning: inode {inode} may lack the last appends of a dead client")
         if as_json:
-            output.emit_json({**_as_dict(made.snapshot), "silent": made.silent})
+            lacking = {"silent": made.silent, "unended": made.unended}
+            output.emit_json({**_as_dict(made.snapshot), **lacking})
         else:
             output.line(output.shown(made.snapshot.name))
         return Exit.OK

@@ -1,8 +1,8 @@
 """An open file of a snapshot. Its reads end with ESTALE once the snapshot is removed.
 
-After the removal a file of the present may be written in the chunks that it shared with the
-snapshot. So a read counts only if the snapshot is still there when the bytes have arrived. The
-row's `clones` is the snapshot's number, which tells it from a later one in the same slot.
+After the removal its chunks may be deleted, and its inode numbers used again. So a read counts only
+if the snapshot is still there when the bytes have arrived. The row's `clones` is the snapshot's
+number, which tells it from a later one in the same slot.
 """
 
 from __future__ import annotations

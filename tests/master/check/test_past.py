@@ -183,3 +183,32 @@ def test_a_check_may_be_restricted_to_a_directory_of_a_snapshot(kept: Kept) -> N
         list(find_scope(kept.tables, top, scope))
         assert kept.gone in scope
         assert (kept.small in scope) == (ROOT_INODE in scope) == has_small
+
+
+@pytest.mark.parametrize("table", [names.INODES, names.CONTENTS])
+def test_a_lost_old_row_is_told_as_long_as_a_snapshot_lacks_it(kept: Kept, table: str) -> None:
+    kept.tables.delete(SETTINGS, PAST + Old(table, key(kept.small), kept.second).encode())
+    for number, root in ((kept.second, b"/.snapshots/second"), (kept.first, b"/.snapshots/first")):
+        assert {found.kind for found in kept.mend()} == {"damaged-snapshot"}
+        assert ("damaged-snapshot", root + b"/small") in kept.told()
+        kept.drop(number)
+        kept.mend()
+        kept.sweep()
+    assert kept.kinds() == []
+
+
+@pytest.mark.parametrize("table", [names.DENTRIES, names.DIRINDEX, names.INODES])
+def test_an_old_name_must_agree_with_its_twin_and_lead_somewhere(kept: Kept, table: str) -> None:
+    inode = kept.gone if table == names.INODES else kept.sub
+    [old] = [old for old in kept.records() if (old.table, old.row_key[:8]) == (table, key(inode))]
+    kept.tables.delete(SETTINGS, PAST + old.encode())
+    kept.tables.delete(SETTINGS, INDEX + key(kept.second) + old.encode())
+    assert set(kept.told()) == {("damaged-snapshot", b"/.snapshots/second/sub")}
+
+
+def test_a_frontier_beyond_all_handles_is_mended(kept: Kept) -> None:
+    right = snapshots.catalog(kept.tables)
+    snapshots.put_catalog(kept.tables, right._replace(frontier=1 << 60))
+    assert kept.kinds() == ["snapshot-catalog"]
+    assert kept.mend() == []
+    assert snapshots.catalog(kept.tables) == right

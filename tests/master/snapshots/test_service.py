@@ -17,7 +17,7 @@ from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import LEVEL, CreateSnapshot, Schedule, SetSchedule
 from master.snapshots.summary import summary
 from master.state import snapshots as state
-from master.state.commands import RaiseLevel
+from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.master.state.machine_driver import Driver
@@ -151,3 +151,18 @@ def test_scheduled_snapshots_make_room_and_others_stay(
             assert await intervals(client) == [0]
 
     play(tmp_path, main, knobs=SLOW)
+
+
+def test_a_dump_follows_the_removal_of_a_snapshot(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.command() as client:
+            await until_possible(s, client)
+            leases = s.cluster.leadership().leases
+            async with s.cluster.leadership().snapshots._turn:  # no dump follows this one
+                taken = await leases.propose(TakeSnapshot(b"a", 0, 0))
+                await leases.propose(ShowSnapshot(taken.number))
+            await snapshots.remove(client, taken)
+            await s.clock.sleep(2.0)
+            assert list(s.world.disk(s.cluster.leader()).files("/data/snapshots/after-"))
+
+    play(tmp_path, main)

@@ -62,7 +62,7 @@ def let_late_sessions_write(taps: Taps) -> None:
         left.update(dict.fromkeys(self._leases.holders.sessions()))
         asked.update(left)
         await taking._for_each(partial(self._ask_or_end, left, pauses=True), left)
-        await self._until(lambda: not self._leases.keeper.count)
+        await self._until(self._ends_are_known)
 
     async def register(original: Any, clients: Clients, request: Any) -> Any:
         answer = await original(clients, request)
