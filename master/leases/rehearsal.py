@@ -14,17 +14,24 @@ from dfs.messages.operations import (
     CommitWrite,
     DropReplicas,
     Operation,
+    RemoveDirectory,
+    Rename,
     ReplaceChunk,
     SetAttributes,
+    SetContents,
+    Unlink,
+    named,
 )
 from dfs.rpc.codec import encode
 from master.leases.forecast import Forecast
+from master.state import feed, snapshots
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
 from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk)
+LOSING_NAMES = (RemoveDirectory, Rename, Unlink)
 
 
 class _Scratch(Forecast):
@@ -55,17 +62,26 @@ def rehearse(tables: Tables, command: object, now_ns: int) -> None:
 
 
 def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
-    """Whether the operations concern neither chunks nor quotas.
+    """Whether the operations concern neither chunks, quotas, trash, feed nor snapshots.
 
     Raises if the tables needed for that cannot be read.
     """
-    if any(_concerns_chunks(numbered.operation) for numbered in command.operations):
+    operations = [numbered.operation for numbered in command.operations]
+    if any(map(_concerns_chunks_or_trash, operations)) or feed.find(tables) is not None:
         return False
     Transaction(_Scratch(tables), 0).find_session(command.session)
-    return next(tables.scan(QUOTAS), None) is None
+    return next(tables.scan(QUOTAS), None) is None and not _concern_snapshots(tables, operations)
 
 
-def _concerns_chunks(operation: Operation) -> bool:
+def _concerns_chunks_or_trash(operation: Operation) -> bool:
     if isinstance(operation, SetAttributes):
         return operation.size_bytes is not None
-    return isinstance(operation, OF_CHUNKS)
+    if isinstance(operation, SetContents):
+        return not operation.size_bytes
+    return isinstance(operation, OF_CHUNKS + LOSING_NAMES)
+
+
+def _concern_snapshots(tables: Tables, operations: list[Operation]) -> bool:
+    catalog = snapshots.catalog(tables)
+    inodes = (inode for operation in operations for inode in named(operation))
+    return bool(catalog.newest) and any(inode < catalog.next_inode for inode in inodes)

@@ -11,15 +11,26 @@ import pytest
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.scrub.walk import verify
 from dfs.client import Client
+from dfs.client.snapshots import create as create_snapshot
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
-from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import DropReplicas, MakeDirectory, SetAttributes, Unlink
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.feed import GetChanges
+from dfs.messages.operations import (
+    DropReplicas,
+    Keep,
+    MakeDirectory,
+    RemoveDirectory,
+    SetAttributes,
+    Unlink,
+)
 from dfs.namespace.records import key
 from master import tables as names
+from master.state import feed, past, snapshots, trash
 from tests.conftest import ExpectedLogs
 from tests.leases.test_late_answers import let_leader_decide
 from tests.simulation.cluster import PORT, SimCluster
+from tests.simulation.test_trash import until_kept
 from tests.simulation.test_whole_cluster import simulate, write_file
 
 
@@ -33,12 +44,13 @@ async def spoil(cluster: SimCluster, inode: int, *masters: str) -> None:
         await server.raft.flush_applied()
 
 
-async def spoil_all(cluster: SimCluster, table: str) -> None:
-    """No master can read any record of the table."""
+async def spoil_all(cluster: SimCluster, table: str, prefix: bytes = b"") -> None:
+    """No master can read any record of the table whose key begins like that."""
     await cluster.until_agreed()
     for server in cluster.running.values():
         for row_key, row in list(server.tables.scan(table)):
-            server.tables.put(table, row_key, b"\x63" + row[1:])
+            if row_key.startswith(prefix):
+                server.tables.put(table, row_key, b"\x63" + row[1:])
         await server.raft.flush_applied()
 
 
@@ -269,5 +281,53 @@ def test_chunks_are_repaired_without_what_no_master_can_read_of_servers(
             (chunk,) = (await client.chunk_map(inode, 0, 1)).chunks
             assert len([replica.address for replica in chunk.replicas if replica.address]) == 3
             assert sum(alive(cluster)) == 2
+
+    simulate(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("record", [trash.COUNT, feed.ON, snapshots.CATALOG, past.PAST])
+def test_a_damaged_record_of_history_ends_one_master_at_most(
+    tmp_path: Path, expected_logs: ExpectedLogs, record: bytes
+) -> None:
+    """Plain changes of names read these records, though their rules do not."""
+    expected_logs(".")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await until_kept(cluster, client)
+            root = client.root_inode
+            inode = await make_directory(client, b"d")
+            for name in (b"e", b"f"):
+                await make_directory(client, name)
+            await client.perform(RemoveDirectory(root, b"e", ROOT, keep=Keep.ALONE))
+            if record == feed.ON:
+                await client.cluster_call(GetChanges())
+            elif record != trash.COUNT:
+                await create_snapshot(client, b"s")
+                await client.perform(SetAttributes(inode, ROOT, mode=0o750))
+            await spoil_all(cluster, names.SETTINGS, record)
+            chmod = SetAttributes(inode, ROOT, mode=0o700)
+            removal = RemoveDirectory(root, b"f", ROOT, keep=Keep.ALONE)
+            for operation in (chmod, MakeDirectory(inode, b"g", 0o755, ROOT), removal):
+                with suppress(Failure):
+                    await client.perform(operation)
+            await cluster.world.clock.sleep(10)
+            assert sum(alive(cluster)) >= 2
+
+    simulate(tmp_path, scenario)
+
+
+def test_a_caller_whose_uid_no_record_can_hold_harms_no_master(tmp_path: Path) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await until_kept(cluster, client)
+            root = client.root_inode
+            await client.perform(SetAttributes(root, ROOT, mode=0o777))
+            await make_directory(client, b"d")
+            stranger = Credentials(1 << 32, 0)
+            await client.perform(RemoveDirectory(root, b"d", stranger, keep=Keep.ALONE))
+            await cluster.until_agreed()
+            assert alive(cluster) == [True, True, True]
+            assert trash.count(cluster.running[cluster.leader()].tables) == 1
 
     simulate(tmp_path, scenario)
