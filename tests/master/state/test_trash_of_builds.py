@@ -17,8 +17,9 @@ SECOND_NS, HOUR_NS = 10**9, 3600 * 10**9
 SHORT_NS, LONG_NS = 5 * SECOND_NS, 36 * SECOND_NS
 
 
-def forget_what_is_due(driver: Driver) -> None:
-    while due := trash.ending(driver.tables, driver.now_ns, 256):
+def forget_what_is_due(driver: Driver, now_ns: int) -> None:
+    while due := trash.ending(driver.tables, now_ns, 256):
+        driver.now_ns = now_ns
         driver.command(ForgetLost(due))
 
 
@@ -37,11 +38,10 @@ def test_an_hour_of_a_build(files: int) -> None:
             while names and names[0][0] + life_ns <= now_ns:
                 driver.now_ns = now_ns  # the driver adds a second with each command
                 driver.remove(names.popleft()[1])
-        forget_what_is_due(driver)
+        forget_what_is_due(driver, now_ns)
         most = max(most, trash.count(driver.tables))
     assert most == pytest.approx(TIMES_AS_LONG * LONG_NS / (2 * step_ns), rel=0.02)
-    driver.now_ns += HOUR_NS
-    forget_what_is_due(driver)
+    forget_what_is_due(driver, began_ns + 2 * HOUR_NS)
     driver.reap()
     assert trash.count(driver.tables) == 0
     invariants.check(driver.tables)
