@@ -88,11 +88,12 @@ class Leader:
         attempts: Attempts | None = None,
         retry_for_s: float | None = None,
         arrived: Callable[[Connection, A], None] | None = None,
+        may_last: bool = False,
     ) -> A:
         """As `call`, with the message made anew for each attempt, after the introduction.
 
         `arrived` is called as soon as an answer arrives, before anything that the leader sends
-        after it is looked at.
+        after it is looked at. `may_last`: an attempt goes on while the leader reports progress.
         """
 
         async def send(connection: Connection) -> object:
@@ -101,7 +102,9 @@ class Leader:
                     arrived(connection, message)
 
             timeout_s = self._limits.metadata_timeout_s
-            return (await connection.call(make(), timeout_s=timeout_s, arrived=hear)).message
+            silence_s = timeout_s if may_last else None
+            call = connection.call(make(), timeout_s=timeout_s, silence_s=silence_s, arrived=hear)
+            return (await call).message
 
         received = await self.converse(send, attempts, retry_for_s)
         if not isinstance(received, answer):

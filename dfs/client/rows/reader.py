@@ -23,6 +23,7 @@ from dfs.client.rows.leases import Leases
 from dfs.config import Rpc
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.rows import GetRows, Rows, Wanted
+from dfs.namespace import history
 from dfs.rpc import Connection
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -161,8 +162,9 @@ class RowReader:
             changing.update((r.inode, None) for r in rows.inodes if leases.is_changing(r.inode))
             leases.arrived(connection, rows)
 
+        may_last = any(history.is_history(one.inode) for one in wanted)  # `master.snapshots.scans`
         rows = await self._leader.ask(
-            lambda: GetRows(leases.session.number, wanted), Rows, arrived=arrived
+            lambda: GetRows(leases.session.number, wanted), Rows, arrived=arrived, may_last=may_last
         )
         overtaken = not all(map(leases.is_changing, changing))
         return None if overtaken or any(leases.is_dirty(r.inode) for r in rows.inodes) else rows

@@ -13,7 +13,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES
-from master.leases import telling
+from master.leases import leases, telling
 from master.snapshots import scans
 from master.state.past import AsOf, Pair
 from master.tables import Tables
@@ -40,6 +40,7 @@ def test_names_of_older_and_later_times_are_passed_over_in_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scans, "PASSED_MAX", 10)
+    monkeypatch.setattr(leases, "STEP_S", 0.5)  # longer in all than a client waits in silence
     counts, steps = [0], list[int]()
 
     def tell(original: Any, *arguments: Any) -> Any:
