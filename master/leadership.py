@@ -119,7 +119,7 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.settling
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self.trash.snapshots_give_way = self.snapshots.has_scheduled
+        self.trash.limits.snapshots_give_way = self.snapshots.has_scheduled
         self.upkeep = Upkeep(shared, self.chunkservers, self.settling, self.repair, self.deletions)
         self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
@@ -138,6 +138,7 @@ class Leadership:
         operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.settling, self.repair
         )
+        operations.makes_room = self.trash.limits.makes_room_for_names
         return {
             **recovery.guarding(
                 {**clients.handlers(), **self.leases.handlers(), **operations.handlers()}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -38,6 +38,16 @@ class LostPath:
     lost: LostName
 
 
+@contextmanager
+def _unless_closed() -> Iterator[None]:
+    """Pass over what the user may not read, or what is gone meanwhile."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.errno not in (errno.EACCES, errno.ENOENT):
+            raise
+
+
 class TrashCan:
     """The trash as one user may see it."""
 
@@ -53,7 +63,7 @@ class TrashCan:
         if now is not None:
             files[now] = None
         for file in files:
-            with naming(path):
+            with naming(path), _unless_closed():
                 found += await self._of(file, b"", path)
         return sorted(found, key=lambda one: -one.lost.lost_ns)
 
@@ -66,19 +76,24 @@ class TrashCan:
         pending = [(path, top)]
         while pending:
             at, directory = pending.pop()
-            after, complete = b"", False
-            while not complete:
-                asked = ListLost(directory, self._caller, None, after)
-                with naming(at):
-                    page: LostNames = await self._client.cluster_call(asked)
-                complete = page.complete
-                for lost in page.lost:
-                    after = lost.name
-                    yield LostPath(join(at, lost.name), directory, lost)
-                    if recursive and stat.S_ISDIR(lost.mode):
-                        pending.append((join(at, lost.name), lost.inode))
+            async for lost in self._lost_in(directory, at, must=directory == top):
+                yield LostPath(join(at, lost.name), directory, lost)
+                if recursive and stat.S_ISDIR(lost.mode):
+                    pending.append((join(at, lost.name), lost.inode))
             if recursive:
                 pending += [found async for found in self._directories(directory, at)]
+
+    async def _lost_in(self, directory: int, path: bytes, *, must: bool) -> AsyncIterator[LostName]:
+        """Yield what one directory has lost. A closed one has nothing, unless it `must` be read."""
+        after, complete = b"", False
+        while not complete:
+            page, asked = LostNames((), True), ListLost(directory, self._caller, None, after)
+            with naming(path), nullcontext() if must else _unless_closed():
+                page = await self._client.cluster_call(asked)
+            complete = page.complete
+            for lost in page.lost:
+                after = lost.name
+                yield lost
 
     async def _directories(self, directory: int, path: bytes) -> AsyncIterator[tuple[bytes, int]]:
         """Yield the directories that are in a directory, as far as the user may look there."""
@@ -87,7 +102,7 @@ class TrashCan:
             attributes = await self._client.attributes(directory)
             async for entry in tree.entries(attributes, path):
                 if stat.S_ISDIR(entry.attributes.mode) and may(
-                    entry.attributes, self._caller, READ
+                    entry.attributes, self._caller, READ | EXECUTE
                 ):
                     yield join(path, entry.name), entry.attributes.inode
         except Failure as failure:

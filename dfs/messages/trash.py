@@ -24,7 +24,7 @@ class ListLost(Message, tag=260):
 
     `after`: only names that follow this one. `name`: only this one; the empty name means the lost
     contents of a file, whose inode is `directory` then. Raises EACCES unless the caller may read
-    the directory, or the file.
+    and search the directory, or read the file.
     """
 
     directory: int

@@ -70,11 +70,12 @@ class Mending:
 
     async def _commit(self, command: object) -> str:
         """Commit a repair once no client caches the rows that it changes."""
+        await self._leases.until_told()
         inodes = _inodes(command, self._leases.lost_and_found())
         self._leases.occupy(inodes)
         try:
             await self._leases.clear(inodes)
-            answer = await self._leases.propose(command)
+            answer = await self._leases.submit(command, inodes).wait()
         finally:
             self._leases.release(inodes)
         return answer.message if isinstance(answer, Refused) else ""

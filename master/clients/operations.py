@@ -8,7 +8,7 @@ replicas. The rules of the namespace are in `dfs.namespace` and `master.state`.
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 
 import msgspec
 
@@ -64,6 +64,7 @@ class Operations:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._settling, self._repair = chunkservers, settling, repair
         self._room = Room(shared)
+        self.makes_room: Callable[[], bool] = lambda: False  # whether full masters get any soon
 
     def handlers(self) -> Handlers:
         return {
@@ -149,10 +150,13 @@ class Operations:
     def _check_room(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
 
-        A repeated operation passes, since it has been carried out already.
+        While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has been
+        carried out already.
         """
         lacks = isinstance(numbered.operation, GROWING) and not self._room.has_for_names()
         if lacks and not self._gate.is_repeated(session, numbered.sequence):
+            if self.makes_room():
+                raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash makes room")
             raise os_failure(errno.ENOSPC, "the masters' disks are full")
 
     async def _commit(self, sender: Sender, operations: list[Numbered]) -> dict[int, Answer]:

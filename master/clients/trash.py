@@ -1,8 +1,7 @@
-"""The leader's part of the trash: it lists and brings back lost names, and forgets them in time.
+"""The leader's part of the trash: it lists lost names, brings them back, and forgets them if asked.
 
-`master.state.trash` has the records and says how long they are kept. Here they go earlier if there
-are too many, or if chunkservers run out of room. While the trash has anything to give, a full
-cluster is only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC.
+`master.state.trash` has the records and says how long they are kept. `trash_limits` forgets them
+when that time is over, or earlier.
 
 Names are brought back by the leader itself. First all clients forget the rows that will change, as
 for a repair by `dfs fsck`.
@@ -11,10 +10,8 @@ for a repair by `dfs fsck`.
 from __future__ import annotations
 
 import errno
-import logging
-import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Container, Iterable, Sequence
 from itertools import compress, groupby, islice
 from typing import Any
 
@@ -50,22 +47,16 @@ from dfs.namespace.records import (
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
-from master.clients.room import Room
+from master.clients.trash_limits import TrashLimits
 from master.leases.leases import Leases
+from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import trash
 from master.state.commands import ForgetLost, KeepLost, RestoreName, WakeKept
-from master.state.recovery import recovering
 from master.state.trash import Lost
 
-log = logging.getLogger(__name__)
-
-NAMES_MAX = 1_000_000
 PAGE = 500  # names in an answer
 AT_ONCE = 256  # names that are brought back or forgotten together
-LOOK_S = 5.0
-DELETED_S = 15.0  # until deleted replicas show as free room, after their grace
-FREE_LEAST = 0.1  # share of the cluster's room; below it the trash gives way
 Restoring = tuple[Lost, RestoreName]
 HOUR_NS = 3600 * 10**9  # a directory comes back with what it lost in this time before
 
@@ -74,11 +65,10 @@ class Trash:
     """The handlers of the trash, and the task that empties it."""
 
     def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
-        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._leases, self._chunkservers, self._room = leases, chunkservers, Room(shared)
-        self._limits, self._room_until = shared.limits, -math.inf  # boottime
-        self.snapshots_give_way: Callable[[], bool] = lambda: False  # once the trash is empty
-        chunkservers.makes_room = self.makes_room
+        self._tables, self._leases = shared.tables, leases
+        self.limits = TrashLimits(shared, leases, chunkservers)
+        self.run, self.lacks_room = self.limits.run, self.limits.lacks_room
+        chunkservers.makes_room = self.limits.makes_room
 
     def handlers(self) -> Handlers:
         return {
@@ -95,7 +85,8 @@ class Trash:
 
     def _list(self, request: Request) -> LostNames:
         message: ListLost = request.message
-        self._require(message.directory, message.caller, READ)
+        if self._require(message.directory, message.caller, READ).parent:
+            self._require(message.directory, message.caller, EXECUTE)
         if message.name is not None:
             found = trash.of_name(self._tables, message.directory, message.name)
             told = [self._told(message.name, id, lost) for id, lost in found]
@@ -231,12 +222,17 @@ class Trash:
 
     async def _directories_in(self, directory: int) -> AsyncIterator[int]:
         """Yield the directories that have a name in this one."""
+        async for inodes in self._inodes_in(directory):
+            for inode in inodes:
+                if inode.parent:
+                    yield inode.number
+
+    async def _inodes_in(self, directory: int) -> AsyncIterator[list[Inode]]:
+        """Yield the inodes that have a name in a directory, a few at a time."""
         start, end = range_of(directory)
         while page := list(islice(self._tables.scan(DENTRIES, start, end), AT_ONCE)):
-            for _, value in page:
-                inode = self._inode(decode_entry(value)[0])
-                if inode is not None and inode.parent:
-                    yield inode.number
+            found = (self._inode(decode_entry(value)[0]) for _, value in page)
+            yield [inode for inode in found if inode is not None]
             start = page[-1][0] + b"\0"
             await trio.lowlevel.checkpoint()
 
@@ -244,17 +240,21 @@ class Trash:
         """Commit commands once no client caches the rows that they change."""
         changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
         busy = list[int]()
+        await self._leases.until_told()
         try:
             await self._clear(changing, busy)
             # Only now is it certain what is there.
             names = [command for _, command in wanted if command.replaces]
             replaced = {self._at(command.to_directory, command.to_name) for command in names}
             await self._clear(replaced - changing - {0}, busy)
-            self._leases.check_leading()
-            waiters = [self._raft.submit(command) for _, command in wanted]
+            waiters = [self._submit(lost, command) for lost, command in wanted]
             return [await waiter.wait() for waiter in waiters]
         finally:
             self._leases.release(busy)
+
+    def _submit(self, lost: Lost, command: RestoreName) -> Waiter:
+        replaced = self._at(command.to_directory, command.to_name) if command.replaces else 0
+        return self._leases.submit(command, {lost.inode, command.to_directory, replaced} - {0})
 
     async def _clear(self, inodes: set[int], busy: list[int]) -> None:
         """Have all clients forget these inodes, and add them to those that stay busy."""
@@ -287,23 +287,45 @@ class Trash:
         return BroughtBack(forgotten)
 
     async def _empty_below(self, request: Request) -> int:
-        """Forget what a directory has lost, and what removed directories in it had."""
-        directories, forgotten = [request.message.directory], 0
+        """Forget what a directory and its files have lost, and what removed directories had."""
+        top, caller = request.message.directory, request.message.caller
+        directories, forgotten = [top], 0
         for directory in directories:  # it grows meanwhile
             async for page in self._pages(directory):
                 found = (self._inode(lost.inode) for _, versions in page for _, lost in versions)
-                directories += [one.number for one in found if one is not None and one.parent]
+                inner = (one for one in found if one is not None and one.parent)
+                directories += [one.number for one in inner if may(one, caller, EXECUTE)]
+        async for inodes in self._inodes_in(top):
+            mine = (inode.number for inode in inodes if _may_write(inode, caller))
+            forgotten += await self._forget(request, self._contents_of(mine))
         for directory in reversed(directories):
             async for page in self._pages(directory):
-                batch = tuple(
-                    key(directory) + name + b"\0" + key(id)
-                    for name, versions in page
-                    for id, lost in versions
-                    if self._may_forget(directory, lost, request.message.caller)
-                )
-                for start in range(0, len(batch), AT_ONCE):
-                    forgotten += await self._forget(request, batch[start : start + AT_ONCE])
+                forgotten += await self._forget(request, self._to_forget(directory, page, caller))
         return forgotten
+
+    def _to_forget(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
+        """Return the records of a page that the caller may forget, after those of their files."""
+        names = {
+            key(directory) + name + b"\0" + key(id): lost.inode
+            for name, versions in page
+            for id, lost in versions
+            if self._may_forget(directory, lost, caller)
+        }
+        files = (n for n in dict.fromkeys(names.values()) if self._is_given_up(n, names, caller))
+        return [*self._contents_of(files), *names]
+
+    def _is_given_up(self, file: int, going: Container[bytes], caller: Credentials) -> bool:
+        """Whether the caller may write the file, or only the records in `going` lead to it."""
+        inode = self._inode(file)
+        if inode is None or _may_write(inode, caller):
+            return True
+        records = trash.records_of(self._tables, file, AT_ONCE + 1)
+        return not inode.nlink and all(at in going for at in records)
+
+    def _contents_of(self, files: Iterable[int]) -> list[bytes]:
+        """Return the records of what these files had before they were emptied."""
+        found = ((file, trash.of_name(self._tables, file, b"")) for file in files)
+        return [key(file) + b"\0" + key(id) for file, versions in found for id, _ in versions]
 
     def _may_forget(self, directory: int, lost: Lost, caller: Credentials) -> bool:
         """Whether the caller could have removed that name, with all that was in it."""
@@ -312,51 +334,14 @@ class Trash:
             return True
         if not may(parent, caller, WRITE | EXECUTE) or sticky_forbids(parent, victim, caller):
             return False
-        return not (victim.parent and trash.page(self._tables, victim.number, b"", 1))
+        return not trash.holds_names(self._tables, victim.number)
 
-    async def _forget(self, request: Request, records: tuple[bytes, ...]) -> int:
-        await self._leases.propose(ForgetLost(records, wholly=True))
-        request.is_at_work()
+    async def _forget(self, request: Request, records: Sequence[bytes]) -> int:
+        for start in range(0, len(records), AT_ONCE):
+            batch = tuple(records[start : start + AT_ONCE])
+            await self._leases.propose(ForgetLost(batch, wholly=True))
+            request.is_at_work()
         return len(records)
-
-    async def run(self) -> None:
-        """Forget what has been kept long enough, and more if room runs out, until cancelled."""
-        while True:
-            await self._env.clock.sleep(LOOK_S)
-            try:
-                while self._raft.may_read() and await self._forget_some():
-                    pass
-            except Failure as failure:
-                log.info("%s: the trash is not emptied yet: %s", self._env.name, failure.message)
-
-    async def _forget_some(self) -> bool:
-        """Forget a few records that are due. Returns whether there may be more."""
-        if recovering(self._tables) is not None:
-            return False
-        are_too_many, is_short = trash.count(self._tables) > NAMES_MAX, self.lacks_room()
-        until_ns = TIME_MAX_NS if are_too_many or is_short else self._raft.clock.now_ns()
-        due = trash.ending(self._tables, until_ns, AT_ONCE)
-        if due:
-            await self._leases.propose(ForgetLost(due))
-        # Freed room shows only some seconds later. Until then no more than needed should go.
-        return len(due) == AT_ONCE and (are_too_many or not is_short)
-
-    def lacks_room(self) -> bool:
-        """Whether the chunkservers or the masters' disks are nearly full."""
-        if not self._room.has_for_names():
-            return True
-        total, free = self._chunkservers.space()
-        return total > 0 and free < FREE_LEAST * total
-
-    def makes_room(self) -> bool:
-        """Whether a full cluster gets room from the trash soon.
-
-        Chunkservers delete what was forgotten after a grace.
-        """
-        now = self._env.clock.boottime()
-        if trash.count(self._tables) or self.snapshots_give_way():
-            self._room_until = now + self._limits.deletion_grace_s + DELETED_S
-        return now < self._room_until
 
     # -- for how long
 
@@ -376,3 +361,8 @@ class Trash:
         message: GetKeep = request.message
         days = trash.days_of(self._tables, message.directory)
         return Kept(days, trash.count(self._tables))
+
+
+def _may_write(inode: Inode, caller: Credentials) -> bool:
+    """Whether the caller may write the inode, or could change its mode to that end."""
+    return may(inode, caller, WRITE) or owns(inode, caller)

@@ -43,6 +43,7 @@ from master.leases.holders import LeaseHolders
 from master.leases.keeper import KEEPER, Keeper
 from master.leases.overdue import OverdueRecalls
 from master.leases.put_off import Asking, PutOff
+from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.snapshots.view import showing
 from master.state import queries
@@ -458,6 +459,14 @@ class Leases:
         """Commit a command, unless this leadership is over."""
         self.check_leading()
         return await self._raft.propose(command)
+
+    def submit(self, command: object, inodes: Collection[int]) -> Waiter:
+        """Submit a command. The inodes are busy until it is over, even if nobody waits for it."""
+        self.check_leading()
+        waiter = self._raft.submit(command)
+        self.occupy(inodes)
+        waiter.on_done = lambda: self.release(inodes)
+        return waiter
 
     def _wake(self) -> None:
         self._news.set()

@@ -76,7 +76,7 @@ class SnapshotService:
         self._turn = Lock()  # held while a snapshot is taken
         self._jobs: dict[int, _Job] = {}  # by token
         self._news = News()  # of schedules and snapshots
-        self._surplus = Surplus(shared, trash.lacks_room)
+        self._surplus = Surplus(shared, trash.limits)
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
         self.on_shown: Callable[[], None] = lambda: None

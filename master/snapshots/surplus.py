@@ -1,16 +1,17 @@
 """Chooses the scheduled snapshots that have to go. Those that a person has taken never do.
 
-A schedule keeps its newest ones. When room is short and the trash is empty, the oldest of all
-scheduled snapshots go, too, one after the other. That includes those of schedules that have ended.
+A schedule keeps its newest ones. When room is short and the trash has too little to give, the
+oldest of all scheduled snapshots go, too, one after the other. That includes those of schedules
+that have ended.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
+from master.clients.trash_limits import TrashLimits
 from master.shared import Shared
-from master.state import queries, snapshots, trash
+from master.state import queries, snapshots
 from master.state.snapshots import Record
 
 FREED_S = 15.0  # until deleted replicas show as free room
@@ -19,9 +20,9 @@ FREED_S = 15.0  # until deleted replicas show as free room
 class Surplus:
     """The choice of one leadership."""
 
-    def __init__(self, shared: Shared, lacks_room: Callable[[], bool]) -> None:
+    def __init__(self, shared: Shared, trash: TrashLimits) -> None:
         self._clock, self._tables, self._limits = shared.env.clock, shared.tables, shared.limits
-        self._lacks_room = lacks_room
+        self._trash = trash
         self._scheduled: dict[int, list[Record]] = {}
         self._read_at: object = None  # what the catalog was when they were read
         self._gave_way_at = -math.inf  # monotonic
@@ -42,16 +43,16 @@ class Surplus:
         for schedule in snapshots.schedules(self._tables):
             if len(scheduled.get(schedule.every_s, ())) > schedule.keep:
                 return scheduled[schedule.every_s][-1]
-        if not scheduled or trash.count(self._tables) or not self._is_short():
+        if not scheduled or not self._is_short():
             return None
         self._gave_way_at = self._clock.monotonic()
         return min(its[-1] for its in scheduled.values())
 
     def _is_short(self) -> bool:
-        """Whether room is short, although that of the last removed snapshot shows as free."""
-        if not self._lacks_room():
+        """Whether the trash has just had too little, though the last snapshot's room was free."""
+        if not self._trash.is_spent():
             return False
         servers = queries.servers(self._tables)
         is_deleting = any(queries.deletions(self._tables, id, 1) for id, _, _ in servers)
         wait_s = FREED_S + self._limits.deletion_grace_s * is_deleting
-        return self._clock.monotonic() >= self._gave_way_at + wait_s
+        return self._trash.spent_at >= self._gave_way_at + wait_s

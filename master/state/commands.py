@@ -323,6 +323,7 @@ class ForgetLost(Message, tag=214):
     """Forget these records of lost names (`master.state.trash`). Answers Done.
 
     A directory that has lost names itself stays until these end, unless `wholly` is set.
+    Notes of `master.state.name_ages` that are due go, too.
     """
 
     records: tuple[bytes, ...]

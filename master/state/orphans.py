@@ -59,7 +59,7 @@ def _reap_inode(transaction: Transaction, number: int, budget: int) -> tuple[int
         inode.quota = 0
         rows.changed(inode)
         effects.carry_out(transaction, rows)
-        trash.keep(transaction, number)
+        trash.keep(transaction, inode)
         return 1, False
     cost, finished = removal.free(rows, inode, budget)
     effects.carry_out(transaction, rows)

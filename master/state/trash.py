@@ -7,9 +7,10 @@ operations are applied. The rules of the namespace know nothing of it.
 **For how long.** 24 times as long as the directory has had the name, 30 days at most. So a thesis
 that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
 removed name is not recorded at all if it would be kept for less than ten minutes. Replacing a file
-does not restart the count. `SetKeep` changes the 30 days for a directory and all below it. A
-directory stays as long as there are names that it has lost, since nothing else leads to them. What
-a person removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
+does not restart the count, nor does making it anew within a minute after it was removed or moved
+away (`name_ages`). `SetKeep` changes the 30 days for a directory and all below it. A directory
+stays as long as there are names that it has lost, since nothing else leads to them. What a person
+removes or replaces by hand is kept for the full time: the operation says so (`Keep`).
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
@@ -29,6 +30,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "lost c"                                  # number of records
 
 The contents of an emptied file stand under the file's own number and the empty name.
+`trash_shares` counts the records by user.
 """
 
 from __future__ import annotations
@@ -59,8 +61,10 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS, Readable
+from master.state import name_ages, trash_shares
 from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
+from master.state.name_ages import GAP_NS, Age
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
 from master.tables import ORPHANS, SETTINGS, Tables
@@ -72,11 +76,14 @@ DAY_NS = 86_400 * 10**9
 LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded
 LOOKS_AT = 16  # names that a directory has lost, to see when they end
 LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with another file
+BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
+BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
+BACKUP = b"~"  # editors add this to the name of the old file while they write the new one
 VERSIONS_MAX = 256  # of one name; thinning leaves far fewer
 HIDDEN = b".dfs-s3"  # names that begin like this belong to gateways
 
 NAMES, BY_INODE, BY_TIME, KEEPS, COUNT = b"lost n", b"lost i", b"lost t", b"lost d", b"lost c"
-_LOST = struct.Struct(">BBQqqqIq?")
+_LOST = struct.Struct(">BBQqqqIq?BBQ")
 _NUMBER = struct.Struct(">BQ")
 
 
@@ -91,6 +98,9 @@ class Lost(NamedTuple):
     uid: int  # who has lost it
     directory_ns: int  # the directory's mtime before
     is_alone: bool = False  # it does not come back when its directory does
+    brief: int = 0  # see `Age`
+    load: int = 0  # a `trash_shares.Load`
+    load_bytes: int = 0
 
     def encode(self) -> bytes:
         return _LOST.pack(FORMAT, *self)
@@ -101,6 +111,7 @@ class Lost(NamedTuple):
         return Lost(*_LOST.unpack(value)[1:])
 
 
+Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 Found = tuple[int, Lost]  # id and record
 Page = list[tuple[bytes, list[Found]]]  # names with what was lost under them, the oldest first
 
@@ -145,8 +156,17 @@ def leads_to(tables: Tables, inode: int) -> bool:
 
 def lost_names(tables: Tables, inode: int, limit: int) -> tuple[tuple[int, bytes], ...]:
     """Return directory and name of lost names that lead to the inode."""
-    records = islice(_records_of(tables, inode), limit)
-    return tuple((key_number(at[:8]), at[8:-9]) for at in records)
+    return tuple((key_number(at[:8]), at[8:-9]) for at in records_of(tables, inode, limit))
+
+
+def records_of(tables: Tables, inode: int, limit: int) -> tuple[bytes, ...]:
+    """Return the keys of records that lead to the inode."""
+    return tuple(islice(_records_of(tables, inode), limit))
+
+
+def holds_names(tables: Tables, directory: int) -> bool:
+    """Whether this is a directory that has lost names."""
+    return next(in_directory(tables, directory), None) is not None
 
 
 def is_kept(tables: Readable, inode: int) -> bool:
@@ -198,26 +218,29 @@ def _number(stored: bytes | None) -> int:
 
 def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
-    gone = _lost_entries(transaction.tables, changes)
+    gone, moved = _left_entries(transaction.tables, changes)
     emptied = _emptied(transaction, changes)
-    if not (gone or emptied) or not level_at_least(transaction.tables, LEVEL):
+    if not (gone or moved or emptied) or not level_at_least(transaction.tables, LEVEL):
         return
     for at, inode in gone:
         _lose_name(transaction, at, inode, replaced=changes[DENTRIES][at] is not None)
+    for at, inode in moved:
+        if changes[DENTRIES][at] is None:
+            _note_move(transaction, at, inode)
     for before in emptied:
         _lose_contents(transaction, changes, before)
 
 
-def _lost_entries(tables: Tables, changes: Changes) -> list[tuple[bytes, int]]:
-    """Return the names that no longer lead to an inode, and these inodes. A move loses nothing."""
-    gone, led_to = [], set[int]()
+def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:
+    """Return the names that no longer lead to their inodes: the lost ones, and the moved ones."""
+    left, led_to = [], set[int]()
     for at, after in changes.get(DENTRIES, {}).items():
         if after is not None:
             led_to.add(decode_entry(after)[0])
         before = tables.get(DENTRIES, at)
         if before is not None and before != after:
-            gone.append((at, decode_entry(before)[0]))
-    return [(at, inode) for at, inode in gone if inode not in led_to]
+            left.append((at, decode_entry(before)[0]))
+    return [one for one in left if one[1] not in led_to], [one for one in left if one[1] in led_to]
 
 
 def _emptied(transaction: Transaction, changes: Changes) -> list[Inode]:
@@ -234,15 +257,58 @@ def _emptied(transaction: Transaction, changes: Changes) -> list[Inode]:
     return found
 
 
-def _lose_name(transaction: Transaction, at: bytes, inode: int, *, replaced: bool) -> None:
-    tables, directory, name = transaction.tables, key_number(at), at[8:]
-    row, above = tables.get(INODES, key(inode)), tables.get(INODES, at[:8])
-    if row is None or above is None or name.startswith(HIDDEN):
+def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bool) -> None:
+    tables, directory = transaction.tables, key_number(at)
+    row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
+    if row is None or above is None or at[8:].startswith(HIDDEN):
         return
+    inode, mtime_ns = Inode.decode(number, row), Inode.decode(directory, above).mtime_ns
+    age = _age(transaction, at, inode)
+    name_ages.drop(tables, at)
+    if not replaced and (saved := _saved_over(transaction, at, number)):
+        at, age, replaced = at.removesuffix(BACKUP), saved, True
     how = How.REPLACED if replaced else How.REMOVED
-    born_ns = Inode.decode(inode, row).btime_ns
-    mtime_ns = Inode.decode(directory, above).mtime_ns
-    _record(transaction, directory, name, how, inode, born_ns, mtime_ns, days_at=directory)
+    _record(transaction, at, how, inode, age, mtime_ns, days_at=directory)
+
+
+def _saved_over(transaction: Transaction, at: bytes, inode: int) -> Age | None:
+    """Return the age of `name` if the file has just become `name~`, and a new one has `name`."""
+    if not at.endswith(BACKUP) or transaction.keep:
+        return None
+    tables, original = transaction.tables, at.removesuffix(BACKUP)
+    age = name_ages.find(tables, original)
+    if age is None or age.inode != inode or transaction.now_ns > age.left_ns + GAP_NS:
+        return None
+    return None if tables.get(DENTRIES, original) is None else age
+
+
+def _note_move(transaction: Transaction, at: bytes, number: int) -> None:
+    """Note the age of a name that a file is moved away from, unless it is too young to count."""
+    tables = transaction.tables
+    row = tables.get(INODES, key(number))
+    age = None if row is None else _age(transaction, at, Inode.decode(number, row))
+    name_ages.drop(tables, at)
+    if age is not None and TIMES_AS_LONG * (age.left_ns - age.since_ns) >= LEAST_REMOVED_NS:
+        name_ages.note(tables, at, age)
+
+
+def _age(transaction: Transaction, at: bytes, inode: Inode) -> Age:
+    """Return the age of a name that this inode leaves now."""
+    tables, now_ns, born_ns = transaction.tables, transaction.now_ns, inode.btime_ns
+    is_brief = now_ns - born_ns < BRIEF_NS
+    own = Age(inode.number, now_ns, born_ns, int(is_brief))
+    before = name_ages.find(tables, at)
+    for _, lost in of_name(tables, key_number(at), at[8:])[-1:]:
+        if before is not None and before.left_ns >= lost.lost_ns:
+            break
+        if lost.how != How.REMOVED:  # the name has gone on with another file
+            return own._replace(since_ns=min(born_ns, lost.since_ns))
+        before = Age(lost.inode, lost.lost_ns, lost.since_ns, lost.brief)
+    if before is None or stat.S_ISDIR(inode.mode) or born_ns > before.left_ns + GAP_NS:
+        return own
+    brief = before.brief + 1 if is_brief else 0
+    since_ns = min(born_ns, before.since_ns)
+    return own if brief > BRIEF_MAX else own._replace(since_ns=since_ns, brief=brief)
 
 
 def _lose_contents(transaction: Transaction, changes: Changes, before: Inode) -> None:
@@ -279,7 +345,8 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     """Return a new inode for a file's contents, without chunks yet. None: they are not kept."""
     tables, file, number = transaction.tables, before.number, transaction.take_number()
     how, mtime_ns, days_at = How.EMPTIED, before.mtime_ns, before.quota or ROOT_INODE
-    if not _record(transaction, file, b"", how, number, before.btime_ns, mtime_ns, days_at=days_at):
+    age = _age(transaction, key(file), before)._replace(inode=number)
+    if not _record(transaction, key(file), how, before, age, mtime_ns, days_at=days_at):
         return None
     contents = tables.get(CONTENTS, key(file)) if before.contents else None
     if contents is not None:
@@ -293,21 +360,20 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
 
 def _record(
     transaction: Transaction,
-    directory: int,
-    name: bytes,
+    at: bytes,
     how: How,
-    inode: int,
-    born_ns: int,
+    held: Inode,
+    age: Age,
     directory_ns: int,
     *,
     days_at: int,
 ) -> bool:
-    """Record a loss. Returns False if it would be kept for too short a time."""
+    """Record a loss. Returns False if it would be kept for too short a time.
+
+    `at` is directory and name. `age.inode` is kept, and has the data of `held`.
+    """
     tables, now_ns = transaction.tables, transaction.now_ns
-    earlier = of_name(tables, directory, name)
-    since_ns = born_ns
-    if earlier and earlier[-1][1].how != How.REMOVED:
-        since_ns = min(born_ns, earlier[-1][1].since_ns)  # the name has gone on with another file
+    inode, since_ns = age.inode, age.since_ns
     least_ns = LEAST_REMOVED_NS if how == How.REMOVED else LEAST_NS
     kept_ns = max(TIMES_AS_LONG * (now_ns - since_ns), _needed_until(tables, inode) - now_ns)
     if transaction.keep:
@@ -318,19 +384,26 @@ def _record(
         return False
     uid, is_alone = transaction.uid, transaction.keep == Keep.ALONE
     lost = Lost(how, inode, now_ns, since_ns, now_ns + kept_ns, uid, directory_ns, is_alone)
-    id = transaction.take_number()
-    _put_record(tables, key(directory) + name + b"\0" + key(id), lost)
-    for old, version in _too_many([*earlier, (id, lost)], now_ns):
+    lost = _weighed(tables, lost._replace(brief=age.brief), held)
+    _put_record(tables, at + b"\0" + key(transaction.take_number()), lost)
+    for old, version in _too_many(of_name(tables, key_number(at), at[8:]), now_ns):
         if not _needed_until(tables, version.inode):  # else names were lost in it
-            forget(transaction, key(directory) + name + b"\0" + key(old))
+            forget(transaction, at + b"\0" + key(old))
     return True
+
+
+def _weighed(tables: Tables, lost: Lost, inode: Inode) -> Lost:
+    load, load_bytes = trash_shares.weigh(tables, inode)
+    return lost._replace(load=load, load_bytes=load_bytes)
 
 
 def _put_record(tables: Tables, at: bytes, lost: Lost) -> None:
     id = key_number(at, len(at) - 8)
+    place = key2(lost.ends_ns, id)
     tables.put(SETTINGS, NAMES + at, lost.encode())
     tables.put(SETTINGS, BY_INODE + key2(lost.inode, id), bytes([FORMAT]) + at)
-    tables.put(SETTINGS, BY_TIME + key2(lost.ends_ns, id), bytes([FORMAT]) + at)
+    tables.put(SETTINGS, BY_TIME + place, bytes([FORMAT]) + at)
+    trash_shares.enter(tables, lost.load, lost.uid, place, lost.load_bytes, at)
     _add_to_count(tables, 1)
 
 
@@ -364,10 +437,16 @@ def _add_to_count(tables: Tables, change: int) -> None:
 # -- keeping and forgetting
 
 
-def keep(transaction: Transaction, inode: int) -> None:
+def keep(transaction: Transaction, inode: Inode) -> None:
     """Keep an orphan that nobody has open, because a lost name leads to it."""
-    transaction.tables.delete(ORPHANS, key(inode))
-    transaction.add_orphan(NUMBER_END + inode, Orphan(OrphanKind.KEPT))
+    tables = transaction.tables
+    tables.delete(ORPHANS, key(inode.number))
+    transaction.add_orphan(NUMBER_END + inode.number, Orphan(OrphanKind.KEPT))
+    for at in records_of(tables, inode.number, LOOKS_AT):  # it may have been written to meanwhile
+        lost = find(tables, at)
+        if lost is not None and (weighed := _weighed(tables, lost, inode)) != lost:
+            take_record(transaction, at)
+            _put_record(tables, at, weighed)
 
 
 def forget(transaction: Transaction, at: bytes) -> Lost | None:
@@ -406,6 +485,7 @@ def take_record(transaction: Transaction, at: bytes) -> Lost | None:
     tables.delete(SETTINGS, NAMES + at)
     tables.delete(SETTINGS, BY_INODE + key2(lost.inode, id))
     tables.delete(SETTINGS, BY_TIME + key2(lost.ends_ns, id))
+    trash_shares.strike(tables, lost.load, lost.uid, key2(lost.ends_ns, id), lost.load_bytes)
     _add_to_count(tables, -1)
     return lost
 
@@ -413,6 +493,7 @@ def take_record(transaction: Transaction, at: bytes) -> Lost | None:
 def forget_lost(transaction: Transaction, command: ForgetLost) -> Done:
     """See `ForgetLost`."""
     tables = transaction.tables
+    name_ages.sweep(tables, transaction.now_ns)
     for at in command.records:
         lost = None if command.wholly else find(tables, at)
         needed_ns = 0 if lost is None else _needed_until(tables, lost.inode)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import errno
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
+import trio
 
-import master.clients.trash
 from dfs.client import Client
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
@@ -16,16 +16,19 @@ from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, RemoveDirectory, SetAttributes, Unlink
-from master.clients.room import Room
-from master.clients.trash import LOOK_S, Trash
+from master.check.mending import Mending
+from master.clients.trash import Trash
+from master.leases.holders import LeaseHolders
 from master.state import trash
+from master.state.commands import AdjustInode, RestoreName
 from master.state.trash import LEVEL, count
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
 
 AGE_S = 60  # what is younger than 25 s is not kept when it is removed
 ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
+SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
 
 
 async def until_kept(cluster: SimCluster, client: Client) -> None:
@@ -292,55 +295,6 @@ def test_nobody_forgets_what_others_have_lost_in_a_sticky_directory(tmp_path: Pa
     simulate(tmp_path, scenario)
 
 
-def test_too_many_names_go_at_once_and_a_full_disk_takes_few(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(master.clients.trash, "AT_ONCE", 2)
-
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one", sync=False) as one:
-            await until_kept(cluster, one)
-            names = [b"%d" % number for number in range(30)]
-            for name in names:
-                await (
-                    await one.create_file(Create(one.root_inode, name, 0o644, True, ROOT))
-                ).close()
-            await cluster.world.clock.sleep(AGE_S)
-            for name in names:
-                await one.perform(Unlink(one.root_inode, name, ROOT))
-            await one.commit()
-            tables = cluster.leading().tables
-            assert count(tables) == 30
-            monkeypatch.setattr(master.clients.trash, "NAMES_MAX", 20)
-            await cluster.world.clock.sleep(2 * LOOK_S)
-            assert count(tables) == 20
-            monkeypatch.setattr(Trash, "lacks_room", lambda _: True)
-            for _ in range(50):  # clients that ask again and again for room
-                assert cluster.leadership().trash.makes_room()
-                await cluster.world.clock.sleep(LOOK_S / 25)
-            assert 14 <= count(tables) <= 18
-
-    simulate(tmp_path, scenario)
-
-
-def test_the_trash_makes_room_on_the_disks_of_masters(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("one", sync=False) as one:
-            await until_kept(cluster, one)
-            await write_file(one, b"f", b"text")
-            await cluster.world.clock.sleep(AGE_S)
-            await one.perform(Unlink(one.root_inode, b"f", ROOT))
-            await one.commit()
-            assert count(cluster.leading().tables) == 1
-            monkeypatch.setattr(Room, "has_for_names", lambda _: False)
-            await cluster.world.clock.sleep(2 * LOOK_S)
-            assert count(cluster.leading().tables) == 0
-
-    simulate(tmp_path, scenario)
-
-
 def test_what_only_the_trash_has_is_absent_otherwise(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one", sync=False) as one:
@@ -356,3 +310,97 @@ def test_what_only_the_trash_has_is_absent_otherwise(tmp_path: Path) -> None:
             assert caught.value.errno == errno.ENOENT
 
     simulate(tmp_path, scenario)
+
+
+async def directory_of(client: Client, parent: int, name: bytes, mode: int) -> int:
+    """Make a directory of Alice."""
+    made = await client.perform(MakeDirectory(parent, name, mode, ALICE))
+    assert isinstance(made, Attributes)
+    return made.inode
+
+
+def test_the_trash_asks_for_the_permissions_that_the_files_did(tmp_path: Path) -> None:
+    """Bringing back needs no read permission. Listing and emptying need search permission."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("one", sync=False) as one:
+            await until_kept(cluster, one)
+            await one.perform(SetAttributes(1, ROOT, mode=0o777))
+            closed = await directory_of(one, 1, b"closed", 0o744)
+            inner = await directory_of(one, closed, b"inner", 0o777)
+            for parent in (1, inner):
+                await (await one.create_file(Create(parent, b"f", 0o600, True, ROOT))).close()
+            await cluster.world.clock.sleep(AGE_S)
+            for parent in (1, inner):
+                await one.perform(Unlink(parent, b"f", ROOT))
+            await one.perform(RemoveDirectory(closed, b"inner", ROOT))
+            await one.perform(RemoveDirectory(1, b"closed", ROOT))
+            can = TrashCan(one, BOB)
+            [found] = await can.versions(b"/f")
+            await can.bring_back(found)
+            assert [lost.path async for lost in can.below(b"/", recursive=True)] == [b"/closed"]
+            with pytest.raises(Failure) as caught:
+                await can.versions(b"/closed/inner/f")
+            assert caught.value.errno == errno.EACCES
+            assert (await can.empty(b"/")).names == 0
+
+    simulate(tmp_path, scenario, knobs=SLOW)
+
+
+def test_emptying_a_directory_forgets_the_earlier_contents_of_its_files(tmp_path: Path) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("one") as one:
+            await until_kept(cluster, one)
+            await one.perform(SetAttributes(1, ROOT, mode=0o777))
+            files = [await write_file(one, name, b"secret") for name in (b"gone", b"here", b"root")]
+            await one.perform(SetAttributes(files[1], ROOT, uid=BOB.uid))
+            await cluster.world.clock.sleep(AGE_S)
+            for file in files:
+                await one.set_attributes(SetAttributes(file, ROOT, size_bytes=0))
+            await one.perform(Unlink(1, b"gone", ROOT))
+            assert (await TrashCan(one, BOB).empty(b"/")).names == 3
+            tables = cluster.leading().tables
+            assert [len(trash.of_name(tables, file, b"")) for file in files] == [0, 0, 1]
+
+    simulate(tmp_path, scenario, knobs=SLOW)
+
+
+@pytest.mark.parametrize("by_fsck", [False, True])
+def test_the_leader_changes_no_rows_that_a_client_may_cache(
+    tmp_path: Path, *, by_fsck: bool
+) -> None:
+    """Not before all clients have reported their leases, and not after a cancelled request."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("one", sync=False) as one:
+            await until_kept(cluster, one)
+            inode = await write_file(one, b"f", b"text")
+            await cluster.world.clock.sleep(AGE_S)
+            await one.perform(Unlink(1, b"f", ROOT))
+            await one.commit()
+            leadership, tables = cluster.leadership(), cluster.leading().tables
+            leases, [(id, lost)] = leadership.leases, trash.of_name(tables, 1, b"f")
+
+            async def change() -> None:
+                if by_fsck:
+                    await Mending(leases, cast(Any, None), print)._commit(AdjustInode(inode))
+                else:
+                    command = RestoreName(1, b"f", id, 1, b"f", ROOT)
+                    await leadership.trash._restore([(lost, command)])
+
+            holders, clock = leases.holders, cluster.world.clock
+            leases.holders = LeaseHolders(60.0, [7], leases.attendance.now())  # as at a new leader
+            with clock.move_on_after(0.5):
+                await change()
+                raise AssertionError("session 7 has not reported its leases")
+            leases.holders = holders
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(change)
+                while not cluster.leading().raft.proposals.under_way:
+                    await clock.sleep(0.00001)
+                nursery.cancel_scope.cancel()
+            assert leases.is_busy(inode, 7)
+            while leases.busy_count:
+                await clock.sleep(0.01)
+
+    simulate(tmp_path, scenario, knobs=SLOW)

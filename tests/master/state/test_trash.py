@@ -313,3 +313,61 @@ def test_a_long_file_keeps_all_its_chunks(
         assert (kept.size_bytes, kept.allocated_bytes) == (5 * CHUNK_BYTES, 5 * BLOCK_BYTES)
     assert trash.count(driver.tables) == 2
     invariants.check(driver.tables)
+
+
+def save(driver: Driver, name: bytes, *, like_vim: bool) -> None:
+    """Write the file anew, after it was renamed or removed."""
+    if like_vim:
+        driver.rename((ROOT_INODE, name), (ROOT_INODE, name + b"~"))
+    else:
+        driver.remove(name)
+    driver.now_ns += 10**8
+    written(driver, name)
+    if like_vim:
+        driver.remove(name + b"~")
+
+
+def tidy(driver: Driver) -> None:
+    driver.command(ForgetLost(trash.ending(driver.tables, driver.now_ns, 100)))
+    driver.reap()
+
+
+@pytest.mark.parametrize("like_vim", [True, False])
+def test_a_file_that_is_written_anew_keeps_its_age(driver: Driver, *, like_vim: bool) -> None:
+    written(driver, b"thesis")
+    for pause_ns in (10 * DAY_NS, 10**9, HOUR_NS, 10 * 10**9):
+        driver.now_ns += pause_ns
+        tidy(driver)
+        save(driver, b"thesis", like_vim=like_vim)
+    driver.remove(b"thesis")
+    versions = [lost for _, lost in trash.of_name(driver.tables, ROOT_INODE, b"thesis")]
+    assert len(versions) >= 3
+    assert {lost.ends_ns - lost.lost_ns for lost in versions} == {30 * DAY_NS}
+    assert trash.count(driver.tables) == len(versions)
+    driver.now_ns += 31 * DAY_NS
+    tidy(driver)
+    assert [at for at, _ in driver.tables.scan("settings", b"lost", b"losu")] == [b"lost c"]
+    invariants.check(driver.tables)
+
+
+@pytest.mark.parametrize("is_moved", [True, False])
+def test_a_name_that_was_free_for_a_while_is_new(driver: Driver, *, is_moved: bool) -> None:
+    written(driver, b"f")
+    driver.now_ns += DAY_NS
+    if is_moved:
+        driver.rename((ROOT_INODE, b"f"), (ROOT_INODE, b"g"))
+    else:
+        driver.remove(b"f")
+    driver.now_ns += 2 * MINUTE_NS
+    written(driver, b"f")
+    driver.remove(b"f")
+    assert trash.count(driver.tables) == (not is_moved)
+
+
+def test_the_journals_of_a_database_do_not_inherit_an_age_for_ever(driver: Driver) -> None:
+    written(driver, b"journal")
+    driver.now_ns += HOUR_NS
+    for _ in range(30):
+        save(driver, b"journal", like_vim=False)
+    _, last = trash.of_name(driver.tables, ROOT_INODE, b"journal")[-1]
+    assert driver.now_ns - last.lost_ns > 10**9

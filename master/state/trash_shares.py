@@ -1,0 +1,98 @@
+"""How much of the trash each user has, and in which order that gives way.
+
+A record of the trash belongs to the user who has lost the name. Its `Load` says where its file
+takes room. Records are in `settings`, and begin with the byte of their format, 1. `#` is a number
+of 64 bits:
+
+    "lost o", load, # uid                        # number of records, # their bytes
+    "lost u", load, # uid, # when it ends, # id  the key of the record, without "lost n"
+"""
+
+from __future__ import annotations
+
+import enum
+import heapq
+import struct
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from dfs.layout import BLOCK_BYTES
+from dfs.namespace.records import FORMAT, Inode, check_format, key, key_number
+from dfs.namespace.tables import CONTENTS
+from master.tables import SETTINGS, Tables
+
+SHARES, BY_USER = b"lost o", b"lost u"
+_SHARE = struct.Struct(">BQQ")
+
+
+class Load(enum.IntEnum):
+    """Where a file takes room, apart from its name and attributes."""
+
+    NONE = 0
+    CONTENTS = 1  # on the masters
+    CHUNKS = 2
+
+
+class Share(NamedTuple):
+    """What one user has of one load. A file with several lost names counts for each."""
+
+    names: int = 0
+    load_bytes: int = 0
+
+
+def weigh(tables: Tables, inode: Inode) -> tuple[Load, int]:
+    """Return where the file takes room, and how many bytes."""
+    if inode.extents:
+        return Load.CHUNKS, max(inode.blocks, 1) * BLOCK_BYTES
+    contents = tables.get(CONTENTS, key(inode.number)) if inode.contents else None
+    return (Load.CONTENTS, len(contents)) if contents else (Load.NONE, 0)
+
+
+def shares(tables: Tables, load: Load) -> Iterator[tuple[int, Share]]:
+    """Yield each user who has records of this load, and how much."""
+    for at, value in tables.scan(SETTINGS, SHARES + bytes([load]), SHARES + bytes([load + 1])):
+        yield key_number(at, len(SHARES) + 1), _decode(value)
+
+
+def of_user(
+    tables: Tables, loads: Iterable[Load], uid: int, after: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield place and key of a user's records behind the place `after`, the next to end first."""
+    return heapq.merge(*(_placed(tables, _owner(load, uid), after) for load in loads))
+
+
+def _placed(tables: Tables, owner: bytes, after: bytes) -> Iterator[tuple[bytes, bytes]]:
+    prefix = BY_USER + owner
+    for at, value in tables.scan(SETTINGS, prefix + after + b"\0", prefix + b"\xff"):
+        yield at[len(prefix) :], value[1:]
+
+
+def enter(tables: Tables, load: int, uid: int, place: bytes, load_bytes: int, at: bytes) -> None:
+    """Count a record. Its `place` is when it ends, and its id."""
+    tables.put(SETTINGS, BY_USER + _owner(load, uid) + place, bytes([FORMAT]) + at)
+    _add(tables, SHARES + _owner(load, uid), 1, load_bytes)
+
+
+def strike(tables: Tables, load: int, uid: int, place: bytes, load_bytes: int) -> None:
+    """Undo `enter`."""
+    tables.delete(SETTINGS, BY_USER + _owner(load, uid) + place)
+    _add(tables, SHARES + _owner(load, uid), -1, -load_bytes)
+
+
+def _add(tables: Tables, at: bytes, names: int, load_bytes: int) -> None:
+    stored = tables.get(SETTINGS, at)
+    share = Share() if stored is None else _decode(stored)
+    names, load_bytes = share.names + names, max(0, share.load_bytes + load_bytes)
+    if names > 0:
+        tables.put(SETTINGS, at, _SHARE.pack(FORMAT, names, load_bytes))
+    else:
+        tables.delete(SETTINGS, at)
+
+
+def _owner(load: int, uid: int) -> bytes:
+    return bytes([load]) + key(uid)
+
+
+def _decode(value: bytes) -> Share:
+    check_format(value, "settings")
+    return Share(*_SHARE.unpack(value)[1:])
