@@ -150,8 +150,8 @@ class Operations:
     def _check_room(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
 
-        While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has been
-        carried out already.
+        While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has
+        been carried out already.
         """
         lacks = isinstance(numbered.operation, GROWING) and not self._room.has_for_names()
         if lacks and not self._gate.is_repeated(session, numbered.sequence):

@@ -15,6 +15,7 @@ from __future__ import annotations
 import heapq
 import logging
 import math
+import struct
 from collections import Counter, deque
 from collections.abc import Callable
 from itertools import islice
@@ -33,8 +34,9 @@ from master.chunks.servers import Chunkservers
 from master.clients.room import Room
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_ages, queries, trash, trash_shares
+from master.state import name_ages, queries, snapshots, trash, trash_shares
 from master.state.commands import ForgetLost
+from master.state.past import Past
 from master.state.recovery import recovering
 from master.state.trash import Lost
 from master.state.trash_shares import Load
@@ -187,7 +189,7 @@ class TrashLimits:
         while self._freed and self._freed[0][0] <= now:
             self._freed.popleft()
         if self._is_asked():
-            missing = max(missing, FREED_LEAST * total)
+            missing = max(missing, FREED_LEAST * total, 1)
         elif now < self._short_since + SHORT_S or self._awaits_servers():
             return 0
         return missing - sum(freed for _, freed in self._freed)
@@ -211,12 +213,20 @@ class TrashLimits:
 
     def _own_bytes(self, lost: Lost) -> int:
         """The bytes in chunks that only this file has, if only the trash has the file."""
-        inode = find_inode(self._tables, lost.inode)
+        try:
+            return self._bytes_only_of(lost.inode)
+        except (Failure, struct.error):  # an unreadable row must not hold up the other files
+            return 0
+
+    def _bytes_only_of(self, file: int) -> int:
+        inode = find_inode(self._tables, file)
         if inode is None or inode.nlink:
             return 0
-        rows = islice(self._tables.scan(EXTENTS, *range_of(lost.inode)), EXTENTS_SEEN)
+        rows = islice(self._tables.scan(EXTENTS, *range_of(file)), EXTENTS_SEEN)
         extents = [Extent.decode(value) for _, value in rows]
-        blocks = sum(max(1, one.blocks) for one in extents if self._is_alone(one.handle))
+        frontier = Past(self._tables, snapshots.catalog(self._tables)).frontier_of(file)
+        own = (one for one in extents if one.handle >= frontier and self._is_alone(one.handle))
+        blocks = sum(max(1, one.blocks) for one in own)
         return blocks * BLOCK_BYTES * inode.extents // max(1, len(extents))
 
     def _is_alone(self, handle: int) -> bool:

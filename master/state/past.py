@@ -175,6 +175,11 @@ class Past:
                     self._follow_row(table, row_key, after)
         self._count_contents()
 
+    def frontier_of(self, inode: int) -> int:
+        """Return the handle below which a snapshot has this inode's chunks; 0 if none has it."""
+        holder = self._holder(inode) if inode < self._catalog.next_inode else 0
+        return next(snapshots.up_to(self._tables, holder)).frontier if holder else 0
+
     def _holder(self, inode: int) -> int:
         if inode not in self._holders:
             newest = self._catalog.newest

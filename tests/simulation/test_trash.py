@@ -389,6 +389,7 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
                     await leadership.trash._restore([(lost, command)])
 
             holders, clock = leases.holders, cluster.world.clock
+            await leases.clear([1, inode])
             leases.holders = LeaseHolders(60.0, [7], leases.attendance.now())  # as at a new leader
             with clock.move_on_after(0.5):
                 await change()

@@ -57,7 +57,13 @@ async def squeeze(s: Scene, missing_bytes: int) -> None:
         capacity -= int(free + missing_bytes - FREE_LEAST * total) // 2
 
 
-def test_only_files_go_that_free_room_and_no_more_than_are_needed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_one_away", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_only_files_go_that_free_room_and_no_more_than_are_needed(
+    tmp_path: Path, expected_logs: ExpectedLogs, *, is_one_away: bool
+) -> None:
+    if is_one_away:
+        expected_logs("")
+
     async def main(s: Scene) -> None:
         async with s.mount() as client:
             await until_possible(s, client)
@@ -71,15 +77,20 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(tmp_path: Path
             await remove(client, b"old", b"other")
             await squeeze(s, MIB // 4)
             await s.clock.sleep(SHORT_S / 2)  # servers with room may be away for so long
+            if is_one_away:
+                s.kill(s.servers[:1])
+                await s.clock.sleep(SHORT_S)
+                s.restart(s.servers[:1])
             assert len(lost(s)) == 4
             await s.clock.sleep(SHORT_S)
             assert len(lost(s)) == 3
             assert lost(s)[:2] == [b"empty", b"held"]
             assert not s.cluster.leadership().trash.lacks_room()
 
-    play(tmp_path, main, knobs=SLOW)
+    play(tmp_path, main, knobs=replace(SLOW, repair_grace_s=2 * SHORT_S))
 
 
+@pytest.mark.long
 def test_scheduled_snapshots_give_way_though_the_trash_has_names(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -116,10 +127,13 @@ def test_writers_wait_while_the_trash_makes_room_on_the_masters(tmp_path: Path) 
             disks = [s.world.disk(name) for name in s.masters]
             for disk in disks:
                 disk.capacity_bytes += MasterLimits().names_reserve_bytes // 2 - disk.free_bytes()
+            await s.clock.sleep(2)  # clients are told once a second
+            assert s.cluster.leadership().trash.lacks_room()
 
             async def free_with_the_trash() -> None:
                 while lost(s):
                     await s.clock.sleep(0.5)
+                await s.clock.sleep(2)
                 for disk in disks:
                     disk.capacity_bytes *= 4
 
