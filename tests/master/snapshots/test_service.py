@@ -15,6 +15,7 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import LEVEL, CreateSnapshot, Schedule, SetSchedule
+from master.clients.trash_limits import SHORT_S
 from master.snapshots.summary import summary
 from master.state import snapshots as state
 from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
@@ -146,7 +147,7 @@ def test_scheduled_snapshots_make_room_and_others_stay(
                 s.world.disk(server).capacity_bytes = room
             for number in range(count):
                 await write_file(client, b"new%d" % number, content(number, size), sync=True)
-            await s.clock.sleep(25)
+            await s.clock.sleep(SHORT_S + 25)
             assert s.cluster.leadership().trash.lacks_room()
             assert await intervals(client) == [0]
 
