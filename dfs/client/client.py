@@ -390,13 +390,17 @@ class Client(Files):
         assert isinstance(received.message, ReplicaInfo)
         return received.message
 
-    async def cluster_call(self, message: Message, *, retry_for_s: float | None = None) -> Any:
+    async def cluster_call(
+        self, message: Message, *, retry_for_s: float | None = None, may_last: bool = False
+    ) -> Any:
         """The leader's answer to any request, asked again until `retry_for_s` are over.
 
         What was changed here is committed first, so the answer takes it into account.
+        `may_last`: an attempt goes on while the leader reports progress.
         """
         await self.commit()
-        return await self.shared.leader.ask(lambda: message, object, retry_for_s=retry_for_s)
+        ask = self.shared.leader.ask
+        return await ask(lambda: message, object, retry_for_s=retry_for_s, may_last=may_last)
 
     async def known(self) -> None:
         """Return once a master knows this client, however long that takes.

@@ -126,7 +126,7 @@ class TrashCan:
             found.lost.lost_ns,
         )
         with naming(place.path):
-            answer: BroughtBack = await self._client.cluster_call(asked)
+            answer: BroughtBack = await self._client.cluster_call(asked, may_last=True)
             return answer
 
     async def empty(self, path: bytes | None) -> BroughtBack:
@@ -134,7 +134,7 @@ class TrashCan:
         directory = 0 if path is None else await self._directory(path)
         with naming(path or b"/"):
             answer: BroughtBack = await self._client.cluster_call(
-                EmptyTrash(directory, self._caller)
+                EmptyTrash(directory, self._caller), may_last=True
             )
             return answer
 

@@ -135,6 +135,29 @@ def test_the_leader_dies_while_it_brings_a_tree_back(
     simulate(tmp_path, scenario)
 
 
+def test_a_slow_restore_is_not_begun_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It takes longer than a call may. A second attempt would count only the remaining names."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("one", sync=False) as one:
+            await until_kept(cluster, one)
+            before = await make_tree(one, 5)
+            await cluster.world.clock.sleep(AGE_S)
+            await remove_tree(one)
+            restore = Trash._restore
+
+            async def slowly(self: Trash, batch: Any) -> Any:
+                await cluster.world.clock.sleep(0.4 * one.shared.limits.metadata_timeout_s)
+                return await restore(self, batch)
+
+            monkeypatch.setattr(Trash, "_restore", slowly)
+            can = TrashCan(one, ROOT)
+            [found] = await can.versions(b"/d")
+            assert (await can.bring_back(found)).names == len(before)
+
+    simulate(tmp_path, scenario)
+
+
 def test_what_another_client_has_just_removed(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
