@@ -122,8 +122,10 @@ class Work:
         if self._on_conflict == "keep_both":
             return Place(to, await self._free_name(to, name))
         is_needed = source is not None and _is_within(source, old)
-        if self._on_conflict == "fail" or is_needed or not _is_like(old, is_folder):
+        if is_needed or not _is_like(old, is_folder):
             raise os_failure(errno.EEXIST)
+        if self._on_conflict == "fail":
+            raise _folder_exists() if is_folder else os_failure(errno.EEXIST)
         return Place(to, name, old)
 
     async def _free_name(self, to: Node, name: bytes) -> bytes:
@@ -187,7 +189,10 @@ class Work:
         files, items = self._call.files(remover), await self._survey(node, remover)
         await trees.must_remove(files, items)
         await self._copy(items, remover, place, moves=True)
-        await trees.remove(files, items, Progress(), unchanged=True)
+        try:
+            await trees.remove(files, items, Progress(), unchanged=True)
+        except Failure as failure:
+            raise _source_stays() from failure
 
     async def _copy(
         self, items: Sequence[Item], reader: Credentials, place: Place, *, moves: bool = False
@@ -233,6 +238,16 @@ class Work:
             )
         if is_folder:
             await self._take_over(first, place)
+
+
+def _folder_exists() -> WebError:
+    help = "Choose another name. To replace it would put all that is in it into the trash."
+    return WebError(409, "folder_exists", "A folder has that name already.", help)
+
+
+def _source_stays() -> WebError:
+    text = "The copy is complete, but what could not be removed stays at the old place."
+    return WebError(409, "source_stays", text, "Compare the two. Do not move it over the copy.")
 
 
 def _result(node: Node, kept_id: str | None = None) -> Result:

@@ -76,7 +76,7 @@ def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -
         assert await read(elsewhere, "content/ann/to/top/inner/large") == LARGE
         assert await names(ann, job["results"][0]["new_file_id"]) == ["inner", "link", "small"]
 
-        assert await jobs.codes(ann, "copy", top, file, to=to) == ["exists", "exists"]
+        assert await jobs.codes(ann, "copy", top, file, to=to) == ["folder_exists", "exists"]
         assert await jobs.codes(ann, "move", top, to=top) == ["invalid"]
         assert (await jobs.do(ann, "move", file, to=to, on_conflict="skip"))["results"] == []
         await jobs.do(ann, "copy", file, to=to, on_conflict="keep_both")

@@ -79,6 +79,10 @@ def test_a_new_tree_is_deleted_and_comes_back_as_it_was(tmp_path: Path) -> None:
         assert [await read(ann, f"kept/{id}/download") for id in deleted] == [b"data"] * 4
 
         await site.mount.cluster_call(SetKeep(int(inner), 0, ROOT))
+        days = [(await ann.good("GET", f"files/{id}/keep"))["days"] for id in (top, inner)]
+        assert days == [30, 0]
+        assert await status(ann, "GET", f"files/{both['file_id']}/keep") == 409
+        assert await status(await site.user(BOB), "GET", f"files/{top}/keep") == 404
         assert await ann.good("DELETE", f"files/{both['file_id']}") == {"kept_id": None}
         for bad in ("x", "1-2-", f"{top}-1-A", f"{top}-{'9' * 19}-YQ", f"{top}-s1-YQ", "0-0-Li4"):
             assert await status(ann, "GET", f"kept/{bad}/download") == 404

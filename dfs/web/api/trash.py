@@ -15,7 +15,7 @@ from dfs.files.acting import is_errno
 from dfs.files.history import InTrash, Version, right_to_history
 from dfs.files.rights import Node
 from dfs.http.connection import Response
-from dfs.messages.trash import FindLosses, How, Losses
+from dfs.messages.trash import FindLosses, GetKeep, How, Losses
 from dfs.web import kept
 from dfs.web.api.content import CONTENT, INLINE
 from dfs.web.api.files import FILE, described
@@ -24,6 +24,7 @@ from dfs.web.call import API, Call, Route, bytes_of
 from dfs.web.conditions import Conditions
 from dfs.web.download import send_open
 from dfs.web.errors import not_found
+from dfs.web.folders import must_be_folder
 from dfs.web.kept import Kept
 from dfs.web.work import Work
 
@@ -36,6 +37,12 @@ class Deleted(Struct):
     """`kept_id` is null if the folder keeps nothing, or the visitor may not see its trash."""
 
     kept_id: str | None
+
+
+class Keeping(Struct):
+    """For how many days a folder keeps what is deleted or replaced. With 0 it is lost at once."""
+
+    days: int
 
 
 class Trash(Struct):
@@ -71,6 +78,11 @@ async def _delete(call: Call, node: Node) -> Deleted:
     conditions.check(node.attributes)
     is_conditional = bool(conditions.match)
     return Deleted((await Work(call).delete(node, unchanged=is_conditional)).kept_id)
+
+
+async def keep(call: Call) -> Keeping:
+    folder = must_be_folder(await call.node())
+    return Keeping((await call.parts.client.cluster_call(GetKeep(folder.inode))).days)
 
 
 async def trash(call: Call) -> Trash:
@@ -161,6 +173,7 @@ _KEPT, _WHERE = API + "/kept/{kept_id}", {"under": str, "limit": int}
 ROUTES = (
     Route("DELETE", FILE, delete, "Put a file or a folder into the trash", Deleted),
     Route("DELETE", CONTENT, delete_at_path, "Delete by path", Deleted),
+    Route("GET", f"{FILE}/keep", keep, "For how long a folder keeps what is deleted", Keeping),
     Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
     Route("GET", f"{FILE}/versions", versions, "The earlier versions of a file", Versions),
     Route("GET", f"{_KEPT}/download", download, "An earlier file's bytes", bytes, query=INLINE),
