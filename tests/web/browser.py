@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 import subprocess
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 from playwright.sync_api import Browser, Dialog, Locator, Page, expect
 
+from dfs.cli.target import Session, Target
+from dfs.messages.operations import MakeNode
 from tests.local.driver import Local
 
 PASSWORD = "a long enough password"
 PATIENCE_MS = 60_000
+PRESSES_MAX = 40  # of one key, on the way to an element
 NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
 AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
@@ -37,6 +42,19 @@ class Office:
         )
         assert done.returncode == 0, done.stderr
         return self.local.mount / "home" / name
+
+    def fill(self, folder: Path, names: Iterable[str]) -> None:
+        """Make empty files through the client library, which is cheaper than the mount."""
+
+        async def make(session: Session) -> int:
+            path = os.fsencode(folder.relative_to(self.local.mount))
+            parent = (await session.tree.find(b"/" + path)).inode
+            for name in names:
+                node = MakeNode(parent, name.encode(), stat.S_IFREG | 0o644, 0, session.caller)
+                await session.client.perform(node)
+            return 0
+
+        Target(f"{self.local.root}/client.toml", PATIENCE_MS / 1000).run(make)
 
     def tab(self, name: str = "") -> Tab:
         """Open a browser with cookies of its own, and log in if there is a name."""
@@ -74,12 +92,51 @@ class Tab:
         """The one in the dialog, if one is open."""
         return self.page.get_by_role("button", name=name, exact=True).last
 
+    def reach(self, target: Locator, key: str = "Tab") -> None:
+        """Press a key until the element has the focus."""
+        expect(target).to_be_visible()
+        self._press_until(key, target, ":focus")
+
+    def _press_until(self, key: str, target: Locator, selector: str) -> None:
+        for _ in range(PRESSES_MAX):
+            if target.evaluate("(element, selector) => element.matches(selector)", selector):
+                return
+            self.page.keyboard.press(key)
+        raise AssertionError(f"{key} does not lead to {target}")
+
+    def press(self, target: Locator | str, key: str = "Tab") -> None:
+        """Use a link or a button by the keyboard alone."""
+        target = self.button(target) if isinstance(target, str) else target
+        expect(target).to_be_enabled()
+        self.reach(target, key)
+        self.page.keyboard.press("Enter")
+
+    def select(self, name: str) -> None:
+        """By the keyboard alone."""
+        expect(self.row(name)).to_be_visible()
+        self.reach(self.page.get_by_role("grid"))
+        self.page.keyboard.press("Home")
+        self._press_until("ArrowDown", self.row(name), "[aria-selected=true]")
+
     def do(self, action: str, name: str) -> None:
-        self.row(name).locator(".detail").click()
-        self.page.get_by_role("group", name="Actions").get_by_text(action, exact=True).click()
+        """By the keyboard alone."""
+        self.select(name)
+        self.press(self.page.get_by_role("group").get_by_text(action, exact=True), "Shift+Tab")
+
+    def pick(self, action: str, path: Path) -> None:
+        """Upload by the keyboard alone. The dialog for files is the browser's."""
+        with self.page.expect_file_chooser() as chooser:
+            self.press(action, "Shift+Tab")
+        chooser.value.set_files(path)
 
     def open(self, name: str) -> None:
-        self.row(name).get_by_role("button").click()
+        """By the keyboard alone."""
+        self.select(name)
+        self.page.keyboard.press("Enter")
+
+    def close_dialog(self) -> None:
+        self.page.keyboard.press("Escape")
+        expect(self.page.locator("dialog")).to_have_count(0)
 
     def note(self, text: str, timeout_ms: int = PATIENCE_MS) -> Locator:
         """Wait for a note in the corner."""

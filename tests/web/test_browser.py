@@ -7,6 +7,7 @@ import os
 import random
 import re
 import shutil
+import subprocess
 import time
 import wave
 from collections.abc import Iterator
@@ -16,14 +17,15 @@ from typing import Any
 import pillow_heif
 import pytest
 from PIL import Image
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Route, expect, sync_playwright
 
 from dfs.people.factors import code_at
 from tests.local.driver import Local
-from tests.web.browser import AXE, PASSWORD, PATIENCE_MS, Office
+from tests.web.browser import AXE, PASSWORD, PATIENCE_MS, Office, Tab
 
 CHROMIUM = shutil.which("chromium")
 HOSTILE = '<img src=x onerror=alert(1)> "it\'s" & שלום.html'
+OURS = {"sec-fetch-site": "same-origin"}
 SCRIPT = "<script>alert(document.cookie)</script>"
 
 pytestmark = [
@@ -39,7 +41,9 @@ def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
     local = Local(tmp_path_factory.mktemp("browser"))
     expect.set_options(timeout=PATIENCE_MS)
     try:
-        printed = local.ok("up", "--masters", 1, "--web", "--mount", local.mount)
+        printed = local.ok(
+            "up", "--masters", 1, "--chunkservers", 1, "--web", "--mount", local.mount
+        )
         [url] = re.findall(r"export DFS_WEB_URL='?([^'\s]+)", printed)
         with sync_playwright() as playwright:
             yield Office(local, url, playwright.chromium.launch(executable_path=CHROMIUM))
@@ -75,74 +79,183 @@ def test_a_login_needs_the_second_factor(office: Office) -> None:
     expect(other.page.get_by_role("heading", name="My files")).to_be_visible()
 
 
-@pytest.mark.parametrize("mib", [20, pytest.param(2048, marks=pytest.mark.long)])
+def make_large(path: Path, mib: int) -> None:
+    """Each MiB begins with bytes of its own. The rest is a hole, which costs nothing to make."""
+    chance = random.Random(mib)
+    with path.open("wb") as file:
+        for at in range(mib):
+            os.pwrite(file.fileno(), chance.randbytes(4096), at << 20)
+        file.truncate(mib << 20)
+
+
+def are_equal(one: Path, other: Path) -> bool:
+    """Many times faster than `filecmp`."""
+    return subprocess.run(["cmp", one, other], check=False).returncode == 0
+
+
+def give(home: Path, *paths: Path) -> None:
+    for path in paths:
+        shutil.chown(path, home.stat().st_uid)
+
+
+@pytest.mark.timeout(900)
 def test_a_dropped_folder_arrives_although_the_network_fails(
-    office: Office, tmp_path: Path, mib: int
+    office: Office, tmp_path: Path
 ) -> None:
-    home, folder, chance = office.person(f"bo{mib}"), tmp_path / "photos", random.Random(1)
+    home, folder = office.person("bo"), tmp_path / "photos"
     (folder / "inner").mkdir(parents=True)
     names = [f"{'inner/' * (number % 2)}{number}.txt" for number in range(500)]
     for name in names:
         (folder / name).write_text(name)
     os.utime(folder / "0.txt", (10**9, 10**9))
-    with (folder / "large").open("wb") as large:
-        large.writelines(chance.randbytes(1 << 20) for _ in range(mib))
-    tab = office.tab(f"bo{mib}")
+    make_large(folder / "large", 2048)
+    tab = office.tab("bo")
     tab.drop(folder)
     tab.note(r"Uploading: [1-9]")
     tab.page.context.set_offline(True)
     tab.note("Waiting for the server")
     tab.page.context.set_offline(False)
-    tab.note(r"Uploaded 501 files\.", 240_000)
-    _, different, missing = filecmp.cmpfiles(folder, home / "photos", [*names, "large"], False)
+    tab.note(r"Uploaded 501 files\.", 600_000)
+    _, different, missing = filecmp.cmpfiles(folder, home / "photos", names, False)
     assert (different, missing, tab.errors) == ([], [], [])
+    assert are_equal(folder / "large", home / "photos/large")
     assert (home / "photos/0.txt").stat().st_mtime == 10**9
 
 
-def test_files_are_renamed_moved_deleted_and_brought_back(office: Office, tmp_path: Path) -> None:
+def test_a_lost_answer_makes_neither_a_question_nor_a_duplicate(
+    office: Office, tmp_path: Path
+) -> None:
+    home, tab = office.person("hal"), office.tab("hal")
+    (note := tmp_path / "é.txt").write_text("text")
+
+    def lose_answer(route: Route) -> None:
+        assert route.fetch(post_data="text", headers=route.request.all_headers() | OURS).ok
+        route.abort()
+
+    tab.page.route(re.compile("on_conflict=fail"), lose_answer, times=1)
+    tab.drop(note)
+    tab.note("Uploaded 1 file").get_by_label("Dismiss").click()
+    tab.page.route(re.compile("on_conflict=keep_both"), lose_answer, times=1)
+    tab.drop(note)
+    tab.press("Keep both")
+    tab.note("Uploaded 1 file")
+    assert (sorted(os.listdir(home)), tab.errors) == (["é (2).txt", "é.txt"], [])
+
+
+def test_a_large_upload_gives_way_and_keeps_its_pieces(office: Office, tmp_path: Path) -> None:
+    home, tab, sent = office.person("ivy"), office.tab("ivy"), list[str]()
+    make_large(large := tmp_path / "large", 9)
+    (urgent := tmp_path / "urgent").write_text("now")
+    tab.page.on("request", lambda request: sent.append(request.url))
+    tab.page.route(last := re.compile(r"/upload/[^/]+/1$"), lambda _: None, times=1)  # it hangs
+    with tab.page.expect_request(last):
+        tab.drop(large)
+    tab.drop(urgent)
+    tab.note("Waiting for the upload before").get_by_text("Cancel").click()
+    tab.note("Uploaded 0 files, then cancelled")
+    tab.press("Pause")
+    tab.drop(urgent)
+    tab.note("Uploaded 1 file").get_by_label("Dismiss").click()
+
+    tab.page.route(re.compile("/complete"), lambda route: route.fulfill(status=500), times=1)
+    tab.press("Resume")
+    tab.note("1 failed")
+    (home / "large").write_text("of somebody else")
+    tab.press("Try again")
+    tab.press("Keep both")
+    tab.note("Uploaded 1 file")
+    assert are_equal(large, home / "large (2)")
+    assert (sum(url.endswith("/0") for url in sent), tab.errors) == (1, [])
+
+
+def test_files_are_renamed_deleted_and_brought_back(office: Office, tmp_path: Path) -> None:
     home = office.person("cy")
     tab, watcher = office.tab("cy"), office.tab("cy")
     keys = tab.page.keyboard
     (draft := tmp_path / "draft.txt").write_text("first")
-    tab.drop(draft)
+    tab.pick("Upload files", draft)
     tab.note("Uploaded 1 file")
     expect(watcher.row("draft.txt")).to_be_visible()
     draft.write_text("second")
-    tab.drop(draft)
-    tab.button("Replace").click()
+    tab.pick("Upload files", draft)
+    tab.press("Replace")
     expect(watcher.row("draft.txt")).to_contain_text("6 B")
     tab.do("Versions", "draft.txt")
-    tab.button("Restore").click()
+    tab.press("Restore")
     tab.note("Restored the version")
     assert (home / "draft.txt").read_text() == "first"
-
     expect(tab.row("draft.txt")).to_contain_text("5 B")
-    tab.page.get_by_role("grid").focus()
-    for key in ("Home", "F2", "Control+a"):
+    keys.press("Control+z")
+    tab.note("Restored “draft.txt”")
+    assert (home / "draft.txt").read_text() == "second"
+
+    expect(tab.row("draft.txt")).to_contain_text("6 B")
+    tab.select("draft.txt")
+    for key in ("F2", "Control+a"):
         keys.press(key)
     keys.type("final.txt\n")
     expect(watcher.row("final.txt")).to_be_visible()
-    expect(tab.page.get_by_role("dialog")).to_be_hidden()
+    expect(tab.page.locator("dialog")).to_have_count(0)
     keys.press("Delete")
     tab.note("Deleted “final.txt”")
     assert os.listdir(home) == []
+    expect(tab.row("final.txt")).to_be_hidden()
     keys.press("Control+z")
     tab.note("Restored “final.txt”")
-    assert (home / "final.txt").read_text() == "first"
+    assert (home / "final.txt").read_text() == "second"
 
-    (home / "box").mkdir()
-    shutil.chown(home / "box", home.stat().st_uid)
-    expect(tab.row("box")).to_be_visible()
-    tab.do("Move", "final.txt")
-    tab.page.get_by_role("dialog").get_by_role("button", name="box").click()
-    expect(tab.page.get_by_role("navigation", name="Destination")).to_contain_text("box")
-    tab.button("Move here").click()
-    moved = tab.note("Moved “final.txt”")
-    assert os.listdir(home / "box") == ["final.txt"]
-    expect(watcher.row("final.txt")).to_be_hidden()
-    moved.get_by_role("button", name="Undo").click()
-    expect(watcher.row("final.txt")).to_be_visible()
+    tab.do("Delete", "final.txt")
+    tab.note("Deleted “final.txt”")
+    tab.press(tab.page.get_by_role("link", name="Trash"))
+    expect(tab.page.get_by_role("heading", name="Trash")).to_be_visible()
+    tab.do("Restore", "final.txt")
+    tab.press(tab.page.locator(".note", has_text="Restored").get_by_text("Undo"))
+    office.local.until(lambda: os.listdir(home) == [])
+
+    with watcher.page.expect_request(re.compile("/children")):  # rather than an hour of news
+        watcher.page.clock.set_system_time(time.time() + 3600)
+        watcher.page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
     assert tab.errors + watcher.errors == []
+
+
+def move_into_box(tab: Tab, name: str) -> None:
+    tab.do("Move", name)
+    tab.press(tab.page.get_by_role("dialog").get_by_role("button", name="box"), "ArrowDown")
+    expect(tab.page.get_by_role("navigation", name="Destination")).to_contain_text("box")
+    tab.press("Move here")
+
+
+def test_a_move_is_undone_and_nothing_is_destroyed_unasked(office: Office) -> None:
+    home = office.person("jo")
+    for folder in (home / "art", home / "box", home / "box/art"):
+        folder.mkdir()
+        (folder / "a.txt").write_text(folder.name)
+    (home / "a.txt").write_text("mine")
+    give(home, *home.rglob("*"))
+    tab = office.tab("jo")
+    move_into_box(tab, "a.txt")
+    tab.press("Keep both")
+    tab.note("Moved “a.txt”")
+    assert (home / "box/a (2).txt").read_text() == "mine"
+    tab.page.keyboard.press("Control+z")
+    expect(tab.button("Undo")).to_be_hidden()
+    tab.note("Moved “a")
+    assert sorted(os.listdir(home)) == ["a.txt", "art", "box"]
+
+    move_into_box(tab, "art")
+    expect(tab.button("Keep both")).to_be_visible()
+    expect(tab.button("Replace")).to_be_hidden()
+    tab.close_dialog()
+
+    config = f"--config={office.local.root}/client.toml"
+    assert office.local.dfs("trash", "keep", "/home/jo", "--days", 0, config).returncode == 0
+    tab.do("Delete", "art")
+    expect(tab.button("Cancel")).to_be_focused()
+    tab.close_dialog()
+    tab.do("Delete", "box")
+    tab.press("Delete for good")
+    tab.note("Deleted “box”")
+    assert (sorted(os.listdir(home)), tab.errors) == (["a.txt", "art"], [])
 
 
 def make_kinds(home: Path) -> None:
@@ -154,6 +267,7 @@ def make_kinds(home: Path) -> None:
     (home / "a.svg").write_text(svg)
     (home / "a.md").write_text(f"### A title\n{SCRIPT}\n\n[here](javascript:alert(1))")
     (home / HOSTILE).write_text(SCRIPT)
+    (home / "invoice\u202efdp.exe").write_text("one\ntwo")
     with wave.open(str(home / "a.wav"), "wb") as sound:
         sound.setparams((1, 2, 8000, 0, "NONE", ""))
         sound.writeframes(bytes(16_000))
@@ -167,52 +281,68 @@ def test_each_kind_of_file_is_shown_and_stays_data(office: Office) -> None:
         tab.open(name)
         expect(viewer.get_by_role("img")).to_have_js_property("naturalWidth", width)
         svg = viewer.get_by_role("img").get_attribute("src")
-        page.keyboard.press("Escape")
-    tab.open("a.wav")
+        tab.close_dialog()
+    tab.open("a.svg")
+    page.keyboard.press("ArrowRight")
     expect(viewer.locator("audio")).to_have_js_property("duration", 1)
-    page.keyboard.press("Escape")
+    tab.reach(viewer.locator("audio"))
+    tab.close_dialog()
     with page.expect_response(re.compile("inline")) as pdf:
         tab.open("a.pdf")
     assert pdf.value.headers["content-type"] == "application/pdf"
-    tab.button("Close").click()
+    tab.press("Close", "Shift+Tab")
     tab.open("a.md")
     expect(viewer.get_by_role("heading", name="A title")).to_be_visible()
     expect(viewer.locator("article script, article a[href]")).to_have_count(0)
-    page.keyboard.press("Escape")
+    tab.close_dialog()
+    tab.row("invoice_fdp.exe").get_by_role("button", name="invoice_fdp.exe").click()
+    expect(viewer.get_by_role("heading")).to_have_text("invoice_fdp.exe")
+    assert viewer.locator("pre").text_content() == "one\ntwo"
+    tab.close_dialog()
     tab.open(HOSTILE)
     expect(viewer.locator("pre")).to_have_text(SCRIPT)
     page.goto(str(svg))  # by itself, where its script would run
     assert (page.evaluate("origin"), tab.errors) == ("null", [])
 
 
-def test_a_file_is_shared_with_a_person_and_by_link(office: Office) -> None:
+def test_a_file_is_shared_with_a_person_and_by_link(office: Office, tmp_path: Path) -> None:
     home = office.person("ed")
     office.person("flo")
     (home / HOSTILE).write_text("the offer")
-    shutil.chown(home / HOSTILE, home.stat().st_uid)
+    give(home, home / HOSTILE)
     tab = office.tab("ed")
     tab.do("Share", HOSTILE)
-    tab.page.get_by_label("Message").fill(SCRIPT)
-    tab.page.get_by_label("Person or group").fill("flo")
-    tab.page.keyboard.press("Enter")
+    for label, text in (("Permission", "E"), ("Message", SCRIPT), ("Person or group", "flo\n")):
+        tab.reach(tab.page.get_by_label(label), "Shift+Tab" if label == "Permission" else "Tab")
+        tab.page.keyboard.type(text)
     expect(tab.page.get_by_role("list", name="Shared with")).to_contain_text("flo")
-    tab.button("Create link").click()
+    tab.reach(tab.page.get_by_label("Link password"))
+    tab.page.keyboard.type(f"{PASSWORD}\n")
+    expect(tab.page.get_by_label("Link", exact=True)).to_be_focused()
     link = tab.page.get_by_label("Link", exact=True).input_value()
 
     flo = office.tab("flo")
-    flo.page.get_by_role("link", name="Shared").click()
+    flo.press(flo.page.get_by_role("link", name="Shared"))
     flo.open(HOSTILE)
     expect(flo.page.locator("dialog pre")).to_have_text("the offer")
+    flo.close_dialog()
+    (answer := tmp_path / "answer.html").write_text("the answer")
+    flo.pick("Upload new version", answer)
+    expect(flo.row(HOSTILE)).to_contain_text("10 B")
+    assert (home / HOSTILE).read_text() == "the answer"
+
     stranger = office.tab()
     stranger.page.goto(link)
+    expect(stranger.page.get_by_label("Password")).to_be_focused()
+    stranger.page.keyboard.type(f"{PASSWORD}\n")
     expect(stranger.page.get_by_role("heading")).to_have_text(HOSTILE)
     expect(stranger.page.get_by_text(SCRIPT)).to_be_visible()
     with stranger.page.expect_download() as download:
-        stranger.page.get_by_role("link", name="Download").click()
-    assert Path(download.value.path()).read_text() == "the offer"
+        stranger.press(stranger.page.get_by_role("link", name="Download"))
+    assert Path(download.value.path()).read_text() == "the answer"
 
     given = tab.page.get_by_role("listitem").filter(has_text="Anyone with the link")
-    given.get_by_role("button", name="Stop sharing").click()
+    tab.press(given.get_by_role("button", name="Stop sharing"))
     expect(given).to_be_hidden()
     assert stranger.page.request.get(link).status == 404
     assert tab.errors + flo.errors + stranger.errors == []
@@ -223,7 +353,7 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office) -> None:
 def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, width: int) -> None:
     home = office.person(colours)
     make_kinds(home)
-    shutil.chown(home / "a.md", home.stat().st_uid)
+    give(home, home / "a.md")
     tab = office.tab()
     page = tab.page
     page.emulate_media(color_scheme=colours)
@@ -242,16 +372,16 @@ def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, 
         tab.judge(f"{colours}-{name}")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_folder_of_100_000_files_scrolls(office: Office) -> None:
-    home = office.person("gus")
-    for number in range(100_000):
-        os.mknod(home / f"file {number}")
+    office.fill(office.person("gus"), (f"file {number}" for number in range(100_000)))
     tab = office.tab("gus")
     expect(tab.page.locator("#count")).to_have_text("100,000 items", timeout=300_000)
     tab.page.get_by_role("grid").press("End")
     expect(tab.row("file 99999")).to_be_in_viewport()
     assert tab.page.get_by_role("row").count() < 100
+    tab.page.keyboard.press("Control+a")
+    tab.button("Download").click()
+    tab.note("One download takes up to 10,000 items")
     tab.page.get_by_label("Filter").fill("e 5432")
     expect(tab.page.locator("#count")).to_have_text("11 items")

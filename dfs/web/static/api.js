@@ -71,6 +71,15 @@ export async function subfolders(id) {
   return found;
 }
 
+/** Return a folder's entries from this name on, in the order of bytes.
+ * @param {string} id @param {string} name @param {number} limit @returns {Promise<Entry[]>} */
+export async function childrenFrom(id, name, limit) {
+  const before = [...new TextEncoder().encode(name), 0xff]; // no name in UTF-8 lies between this and `name`
+  before[before.length - 2]--;
+  const after = before.map((byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
+  return (await get(`/files/${id}/children?limit=${limit}&after=${after}`)).files;
+}
+
 /** Return the folders from the highest one down to this one.
  * @param {string} id @param {AbortSignal} [signal] @returns {Promise<Entry[]>} */
 export async function trail(id, signal) {

@@ -3,21 +3,27 @@
 /** @type {(id: string) => any} */
 export const byId = (id) => document.getElementById(id);
 
+/** Return text without control characters, and without those that reverse its direction and so disguise
+ * the ending of a name. Downloads replace the same ones. @param {string} text */
+export const printable = (text) => text.replace(/[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, "_");
+
 /** Return an element. `on…` attributes are listeners, and the user is told of their errors.
  * @param {string} tag @param {Record<string, any>} attributes @param {...any} children @returns {any} */
 export function h(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) element.addEventListener(name.slice(2), telling(value));
+    else if (["title", "aria-label", "alt"].includes(name)) element.setAttribute(name, printable(value));
     else if (value !== false && value != null) element.setAttribute(name, value === true ? "" : value);
   }
   return fill(element, ...children);
 }
 
-/** Replace the children. Empty ones are left out. @param {Element} element @param {...any} children */
+/** Replace the children. Empty ones are left out. Strings are made printable; a `Text` stays as it is.
+ * @param {Element} element @param {...any} children */
 export function fill(element, ...children) {
   element.replaceChildren();
-  for (const child of children.flat()) if (child) element.append(child);
+  for (const child of children.flat()) if (child) element.append(typeof child === "string" ? printable(child) : child);
   return element;
 }
 
@@ -37,12 +43,17 @@ export const telling = (act) => async (...values) => {
 export function tell(error) {
   if (error.name === "AbortError") return;
   const place = [...document.querySelectorAll("dialog[open] > .error")].at(-1);
-  if (place) place.textContent = error.message;
+  if (place) fill(place, error.message);
   else new Note().end(h("span", { class: "error", role: "alert" }, error.message));
 }
 
 const NOTES_KEPT = 3;
 const NOTE_MS = 15000;
+
+/** Give the list the focus, if the element that had it has gone. */
+function rescueFocus() {
+  if (document.activeElement === document.body) byId("list").focus();
+}
 
 /** A message in the corner. */
 export class Note {
@@ -51,6 +62,7 @@ export class Note {
   /** @param {...any} parts */
   show(...parts) {
     fill(this.element, ...parts);
+    rescueFocus();
     return this;
   }
 
@@ -69,6 +81,7 @@ export class Note {
 
   close() {
     this.element.remove();
+    rescueFocus();
   }
 }
 
@@ -77,7 +90,7 @@ export function dialog(title, ...parts) {
   const box = h("dialog", { "aria-label": title }, h("h2", {}, title), ...parts, h("p", { class: "error", role: "alert" }));
   box.addEventListener("close", () => {
     box.remove();
-    if (document.activeElement === document.body) byId("list").focus();
+    rescueFocus();
   });
   document.body.append(box);
   box.showModal();
@@ -104,14 +117,16 @@ export function askName(title, verb, value, use) {
   input.setSelectionRange(0, value.lastIndexOf(".") > 0 ? value.lastIndexOf(".") : value.length);
 }
 
-/** Ask what to do with names that exist. Escape means to skip.
- * @param {string} name @returns {Promise<string>} */
-export function askConflict(name) {
-  const choices = Object.entries({ skip: "Skip", keep_both: "Keep both", replace: "Replace" });
-  const text = h("p", {}, `“${name}” exists already. Your answer counts for all such files.`);
-  const box = dialog("Exists already", text, footer(choices.map(([how, word]) => button(word, () => box.close(how)))));
-  return new Promise((resolve) => box.addEventListener("close", () => resolve(box.returnValue || "skip")));
+/** Return the key of the chosen answer. The first one has the focus, and Escape means it, too.
+ * @param {string} title @param {string} text @param {Record<string, string>} answers @returns {Promise<string>} */
+export function ask(title, text, answers) {
+  const box = dialog(title, h("p", {}, text), footer(...Object.entries(answers).map(([key, word]) => button(word, () => box.close(key)))));
+  return new Promise((resolve) => box.addEventListener("close", () => resolve(box.returnValue || Object.keys(answers)[0])));
 }
+
+/** Ask what to do with files whose names exist. @param {string} name */
+export const askConflict = (name) =>
+  ask("Exists already", `“${name}” exists already. Your answer counts for all such files.`, { skip: "Skip", keep_both: "Keep both", replace: "Replace" });
 
 /** Return a note's list of what has failed. @param {string[]} lines */
 export function failures(lines) {

@@ -1,8 +1,8 @@
 // What the file system has kept: the trash, and the earlier versions of a file.
 
-import { API, call, folderName, get } from "./api.js";
-import { Note, button, closer, dialog, footer, h, save, sizeText, timeText } from "./dom.js";
-import { restore } from "./jobs.js";
+import { API, folderName, get } from "./api.js";
+import { button, closer, dialog, footer, h, save, sizeText, timeText } from "./dom.js";
+import { restore, restoreVersion } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
 
 /** @typedef {import("./api.js").Kept} Kept */
@@ -37,12 +37,7 @@ function actions(kept) {
 /** @param {import("./api.js").Entry} file */
 export async function showVersions(file) {
   const { versions } = await get(`/files/${file.file_id}/versions`);
-  const bringBack = async (/** @type {Kept} */ kept) => {
-    await call("POST", `/kept/${encodeURIComponent(kept.kept_id)}/restore`, { on_conflict: "replace" });
-    box.close();
-    new Note().end(h("span", {}, `Restored the version of ${timeText(kept.when)}.`));
-    await list.view.reload?.();
-  };
+  const bringBack = (/** @type {Kept} */ kept) => (box.close(), restoreVersion(kept.kept_id, `the version of ${timeText(kept.when)}`));
   const items = versions.map((/** @type {Kept} */ kept) => h("li", { class: "line" },
     h("span", {}, timeText(kept.when), h("small", { class: "quiet" }, `${sizeText(kept.size)} · ${kept.how}${kept.by ? ` by ${kept.by}` : ""}`)),
     h("a", { class: "button", href: address(kept), download: true }, "Download"),

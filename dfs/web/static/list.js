@@ -1,7 +1,7 @@
 // The one list: its rows, their order, the filter, the selection and the line of actions.
 // Only the visible rows are in the document.
 
-import { button, byId, counted, fill, h, sizeText, telling, timeText } from "./dom.js";
+import { button, byId, counted, fill, h, printable, sizeText, telling, timeText } from "./dom.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
  *   item: any, order?: string, folded?: string}} Row */
@@ -283,5 +283,5 @@ export function showCrumbs(steps) {
   const last = steps[steps.length - 1].text;
   fill(byId("crumbs"), steps.slice(0, -1).map(({ text, href }) => h("a", { href }, text)), h("h1", { "aria-current": "page" }, last));
   byId("crumbs").scrollLeft = byId("crumbs").scrollWidth;
-  document.title = `${last} – dfs`;
+  document.title = `${printable(last)} – dfs`;
 }

@@ -96,6 +96,7 @@ async function start() {
   on(document, "keydown", shortcut);
   on(window, "hashchange", () => (byId("list").focus(), route()));
   takeUploads();
+  if (document.activeElement === document.body) byId("list").focus();
   await route();
 }
 

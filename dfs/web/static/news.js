@@ -4,6 +4,7 @@ import { get, query, sleep } from "./api.js";
 
 const RETRY_MS = 3000;
 const BREATH_MS = 300;
+const STALE_MS = 60000; // an older cursor may have much of the cluster's history before it
 
 /** Return the cursor of now; null if there are no news to be had.
  * @param {string} under @param {AbortSignal} signal @returns {Promise<string|null>} */
@@ -13,21 +14,24 @@ export const presentCursor = (under, signal) => get(`/sync/delta?under=${under}`
  * @param {string} under @param {string|null} cursor @param {AbortSignal} signal
  * @param {(changes: any[]) => Promise<void>} apply @param {() => Promise<void>} reload */
 export async function follow(under, cursor, signal, apply, reload) {
+  let heard = Date.now(); // when the last answer was asked for
   while (!signal.aborted) {
     if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+    const now = Date.now();
     try {
-      cursor = cursor ? await next(under, cursor, signal, apply) : await beginAgain(under, signal, reload);
+      const goesOn = cursor && now - heard < STALE_MS;
+      cursor = goesOn ? await next(under, /** @type {string} */ (cursor), signal, apply) : await beginAgain(under, signal, reload);
+      heard = goesOn ? now : Date.now();
     } catch (/** @type {any} */ error) {
+      if (error.status === 404 || error.status === 403) throw error;
       if (error.status === 410) cursor = null;
-      else if (error.status === 404 || error.status === 403) throw error;
-      else if (error.name !== "AbortError") await sleep(RETRY_MS);
+      if (error.name !== "AbortError") await sleep(RETRY_MS);
     }
   }
 }
 
 /** @param {string} under @param {AbortSignal} signal @param {() => Promise<void>} reload */
 async function beginAgain(under, signal, reload) {
-  await sleep(RETRY_MS);
   const news = await get(`/sync/delta?under=${under}`, signal);
   await reload();
   return news.next_cursor;

@@ -1,8 +1,9 @@
 // Sharing: the dialog of one file, and the view of all shares.
 
 import { API, call, get, query } from "./api.js";
-import { button, closer, dialog, fill, footer, h, save, timeText } from "./dom.js";
+import { button, byId, closer, dialog, fill, footer, h, save, telling, timeText } from "./dom.js";
 import { list, showCrumbs } from "./list.js";
+import { upload } from "./upload.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{share_id: string, file: Entry, maker: string, user: string|null, group: string|null, is_link: boolean,
@@ -39,7 +40,7 @@ function newLink(url) {
     await navigator.clipboard?.writeText(input.value);
     if (navigator.clipboard) copy.textContent = "Copied";
   });
-  return [h("div", { class: "line" }, input, copy), h("small", { class: "quiet" }, "Copy the link now. It is not shown again.")];
+  return [h("div", { class: "line" }, input, copy), h("small", { class: "quiet" }, "Copy the link now. It is not shown again. A link allows no changes.")];
 }
 
 /** @param {Entry} file */
@@ -55,7 +56,7 @@ export async function showShare(file) {
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
     const expires_at = lastDay.value ? new Date(`${lastDay.value}T23:59:59`).toISOString() : undefined;
-    const { shares } = await call("POST", `/files/${file.file_id}/share`, { ...to, permission: permission.value, expires_at, message: message.value });
+    const { shares } = await call("POST", `/files/${file.file_id}/share`, { permission: permission.value, ...to, expires_at, message: message.value });
     if (shares[0]?.url) fill(link, newLink(shares[0].url)).querySelector("input")?.focus();
     await refresh();
   };
@@ -65,14 +66,26 @@ export async function showShare(file) {
     await give(name.startsWith(GROUP) ? { groups: [name.slice(GROUP.length)] } : { users: [name] });
     who.value = "";
   };
+  const makeLink = (/** @type {Event} */ event) => (event.preventDefault(), give({ permission: "view", link: password.value ? { password: password.value } : true }));
   const box = dialog(`Share “${file.file_name}”`,
     h("div", { class: "line fields" }, field("Permission", permission), field("Last day (optional)", lastDay)),
     h("div", { class: "line fields" }, field("Message (optional)", message)),
     h("form", { class: "line fields", onsubmit }, field("Person or group", who), suggestions, h("button", { class: "primary" }, "Share")),
-    h("div", { class: "line fields" }, field("Link password (optional)", password), button("Create link", () => give({ link: password.value ? { password: password.value } : true }))),
+    h("form", { class: "line fields", onsubmit: makeLink }, field("Link password (optional)", password), h("button", {}, "Create link")),
     link, given, footer(closer("Close")));
   who.focus();
   await refresh();
+}
+
+/** Ask for the file that replaces one which is lent without its folder. @param {Entry} old */
+function pickVersion(old) {
+  const input = byId("pick-version");
+  input.onchange = telling(() => {
+    const items = [...input.files].map((file) => ({ folders: [], file, replaces: old.file_id }));
+    input.value = "";
+    return upload("", items);
+  });
+  input.click();
 }
 
 /** @param {AbortSignal} signal @param {(file: Entry) => void} open */
@@ -92,6 +105,7 @@ export async function showShares(signal, open) {
   /** @type {(shares: any[]) => any[]} */
   const actions = (shares) => [
     shares.length === 1 && { label: "Download", run: () => save(`${API}/files/${shares[0].file.file_id}/download`) },
+    shares.length === 1 && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
     shares.length && shares.every((share) => share.isMine) && { label: "Stop sharing", run: () => endAll(shares) },
   ].filter(Boolean);
   showCrumbs([{ text: "Shared" }]);

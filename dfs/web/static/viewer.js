@@ -1,7 +1,7 @@
 // Shows one file over the list: a picture, a PDF, sound, video, Markdown or text.
 
 import { API, Refusal, get } from "./api.js";
-import { button, closer, dialog, fill, h, sizeText } from "./dom.js";
+import { button, closer, dialog, fill, h, printable, sizeText } from "./dom.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
@@ -15,7 +15,7 @@ export function showFile(file, neighbours) {
   const [stage, link] = [h("div", { class: "stage", tabindex: 0, autofocus: true }), h("a", { class: "button", download: true }, "Download")];
   const show = async (/** @type {Entry} */ next) => {
     file = next;
-    box.ariaLabel = box.children[0].textContent = next.file_name;
+    box.ariaLabel = box.children[0].textContent = printable(next.file_name);
     link.href = `${API}/files/${next.file_id}/download`;
     fill(stage);
     const content = await contentOf(next).catch((error) => h("p", { class: "error" }, error.message));
@@ -57,12 +57,12 @@ async function textOf(file, src) {
   if (!response.ok) throw new Refusal(response.status, await response.json().catch(() => null));
   const text = await response.text();
   if (text.includes("\0")) return noPreview(file);
-  return h("article", {}, h("pre", {}, text), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
+  return h("article", {}, h("pre", {}, new Text(text)), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
 }
 
 /** Return a node of Markdown as an element or as text. @param {any} node @returns {any} */
 function built(node) {
-  const inside = node.children?.length ? node.children.map(built) : node.text ?? "";
+  const inside = node.children?.length ? node.children.map(built) : new Text(node.text ?? "");
   const href = node.tag === "a" && /^(https?|mailto):/i.test(node.href ?? "") && node.href;
   return h(TAGS.has(node.tag) ? node.tag : "span", href ? { href, target: "_blank", rel: "noopener noreferrer" } : {}, inside);
 }
