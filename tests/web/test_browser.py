@@ -380,8 +380,11 @@ def test_a_folder_of_100_000_files_scrolls(office: Office) -> None:
     tab.page.get_by_role("grid").press("End")
     expect(tab.row("file 99999")).to_be_in_viewport()
     assert tab.page.get_by_role("row").count() < 100
-    tab.page.keyboard.press("Control+a")
+    tab.button("Name").click()
+    expect(tab.row("file 99999")).to_have_attribute("aria-rowindex", "2")
+    tab.page.get_by_role("grid").press("Control+a")
     tab.button("Download").click()
     tab.note("One download takes up to 10,000 items")
+    tab.page.get_by_role("grid").press("Escape")
     tab.page.get_by_label("Filter").fill("e 5432")
     expect(tab.page.locator("#count")).to_have_text("11 items")

@@ -138,10 +138,15 @@ export function failures(lines) {
 export function sizeText(bytes) {
   const power = Math.min(5, Math.floor(Math.log10(Math.max(bytes, 1)) / 3));
   const value = bytes / 1000 ** power;
-  return `${value.toFixed(power && value < 10 ? 1 : 0)} ${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
+  return `${value.toFixed(power && value < 10 ? 1 : 0)}\u00a0${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
 }
 
 const TIMES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+const CLOCKS = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
+
+/** Return the day, and the time of day, for which a phone has no room. @param {string} time */
+export const timeParts = (time) => [DAYS.format(new Date(time)), h("span", { class: "clock" }, `, ${CLOCKS.format(new Date(time))}`)];
 
 /** @type {(time?: string|null) => string} */
 export const timeText = (time) => (time ? TIMES.format(new Date(time)) : "");

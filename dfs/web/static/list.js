@@ -1,7 +1,8 @@
 // The one list: its rows, their order, the filter, the selection and the line of actions.
 // Only the visible rows are in the document.
 
-import { button, byId, counted, fill, h, printable, sizeText, telling, timeText } from "./dom.js";
+import { button, byId, counted, fill, h, printable, sizeText, telling, timeParts } from "./dom.js";
+import { comparing, orderOf, sortedByWorker } from "./order.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
  *   item: any, order?: string, folded?: string}} Row */
@@ -11,14 +12,11 @@ import { button, byId, counted, fill, h, printable, sizeText, telling, timeText 
 
 const ROW_PX = 44; // as in files.css
 const SPARE_ROWS = 8;
+const SORTED_HERE = 5000; // more rows that are out of order go to a worker
 const FIELDS = ["order", "detail", "when", "size"];
 
-/** Return what sorts names as people do: without case and accents, and 2 before 10. @param {string} name */
-const orderOf = (name) => name.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase().replace(/0*(\d+)/g, (_, digits) => `0${String.fromCharCode(digits.length)}${digits}`);
 /** @type {(name: string) => string} */
 const folded = (name) => name.normalize().toLowerCase();
-/** @type {(a: any, b: any) => number} */
-const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
 
 class List {
   /** @type {View} */ view = { columns: [], empty: "", open() {}, actions: () => [] };
@@ -30,7 +28,9 @@ class List {
   #grid = byId("list");
   #head = h("div", { role: "row", class: "row head", "aria-rowindex": 1 });
   #body = h("div", { role: "rowgroup", class: "rows" });
-  #sort = { field: "order", sign: 1 };
+  #sort = { field: "order", sign: 1, foldersFirst: true };
+  #orderedBy = this.#sort;
+  #isSorting = false; // by the worker
   #at = 0; // the row that the keys act on
   #anchor = 0; // where a range begins
   #isHeld = false;
@@ -54,7 +54,7 @@ class List {
     this.chosen.clear();
     this.#isLoading = true;
     this.#remark = byId("filter").value = "";
-    this.#sort = view.sort ? { field: view.sort, sign: -1 } : { field: "order", sign: 1 };
+    this.#sort = { field: view.sort ?? "order", sign: view.sort ? -1 : 1, foldersFirst: !view.sort };
     this.#drawHead();
     this.#rearrange();
   }
@@ -117,14 +117,25 @@ class List {
     return text ? rows.filter((row) => (row.folded ??= folded(row.name)).includes(text)) : rows;
   }
 
-  /** Sorting begins with the last order, so a few new rows among many cost little. */
+  /** Sorting begins with the last order, so a few new rows among many cost little.
+   * While the worker sorts, the last order stays. */
   #reorder() {
-    const [{ field, sign }, foldersFirst] = [this.#sort, !this.view.sort];
-    const rows = /** @type {any[]} */ (this.#ordered.filter((row) => this.rows.get(row.key) === row));
+    if (this.#isSorting && this.rows.size > SORTED_HERE) return;
+    const rows = this.#ordered.filter((row) => this.rows.get(row.key) === row);
+    const inOrder = this.#orderedBy === this.#sort ? rows.length : 0;
+    if (this.rows.size - inOrder > SORTED_HERE) return void telling(() => this.#reorderByWorker())();
     const known = new Set(rows);
     for (const row of this.rows.values()) if (!known.has(row)) rows.push(Object.assign(row, { order: orderOf(row.name) }));
-    const rank = (/** @type {Row} */ row) => (foldersFirst && row.kind === "folder" ? 0 : 1);
-    this.#ordered = rows.sort((a, b) => rank(a) - rank(b) || sign * compare(a[field], b[field]) || sign * compare(a.order, b.order));
+    [this.#ordered, this.#orderedBy] = [rows.sort(comparing(this.#sort)), this.#sort];
+  }
+
+  /** The next arranging takes in what has changed meanwhile. */
+  async #reorderByWorker() {
+    const [view, sort] = [this.view, this.#sort];
+    this.#isSorting = true;
+    const rows = await sortedByWorker([...this.rows.values()], sort).finally(() => (this.#isSorting = false));
+    if (view === this.view) [this.#ordered, this.#orderedBy] = [rows, sort];
+    this.arrange();
   }
 
   /** No action may reach a row that is hidden or gone. @param {number} scrollPx */
@@ -135,7 +146,7 @@ class List {
     if (scrollPx) this.#grid.scrollTop = top + scrollPx;
     this.#grid.setAttribute("aria-rowcount", this.shown.length + 1);
     this.#grid.setAttribute("aria-busy", this.#isLoading);
-    byId("empty").hidden = this.#isLoading || this.shown.length > 0;
+    byId("empty").hidden = this.#isLoading || this.#isSorting || this.shown.length > 0;
     byId("empty").textContent = this.rows.size ? "No name fits the filter." : this.view.empty;
     this.#selected();
   }
@@ -147,7 +158,7 @@ class List {
   #selected() {
     const [all, chosen] = [this.#head.querySelector("input"), this.chosen.size];
     if (all) Object.assign(all, { checked: chosen > 0, indeterminate: chosen > 0 && chosen < this.shown.length });
-    const parts = [counted(this.shown.length), chosen && `${chosen.toLocaleString()} selected`, this.#isLoading && "loading…", this.#remark];
+    const parts = [counted(this.shown.length), chosen && `${chosen.toLocaleString()} selected`, this.#isLoading ? "loading…" : this.#isSorting && "sorting…", this.#remark];
     byId("count").textContent = parts.filter(Boolean).join(" · ");
     this.#drawActions();
     this.#draw();
@@ -178,7 +189,7 @@ class List {
 
   /** @param {string} field */
   #sortBy(field) {
-    this.#sort = { field, sign: field === this.#sort.field ? -this.#sort.sign : ["when", "size"].includes(field) ? -1 : 1 };
+    this.#sort = { ...this.#sort, field, sign: field === this.#sort.field ? -this.#sort.sign : ["when", "size"].includes(field) ? -1 : 1 };
     this.#markSort();
     this.#rearrange();
   }
@@ -221,7 +232,7 @@ class List {
     return h("div", { role: "row", class: "row", onclick: (/** @type {any} */ event) => this.#click(event, row) },
       cell("box", h("label", {}, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` }))),
       cell("order", icon, h("button", { class: "name", tabindex: -1, title: row.name }, row.name)),
-      cell("detail", row.detail), cell("when", timeText(row.when)), cell("size", row.kind === "file" && sizeText(row.size)));
+      cell("detail", row.detail), cell("when", ...timeParts(row.when)), cell("size", row.kind === "file" && sizeText(row.size)));
   }
 
   /** @param {any} event @param {Row} row */

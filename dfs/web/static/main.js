@@ -48,6 +48,7 @@ function clear(place) {
   links[2].href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
   for (const box of document.querySelectorAll("dialog")) if (box.matches(".viewer")) box.close();
   fill(byId("narrow"));
+  byId("search").q.placeholder = ["shared", "trash"].includes(place) ? "Search your files" : "Search below this folder";
   if (place !== "search") byId("search").reset();
   list.begin({ columns: ["Name", "Owner", "Modified", "Size"], empty: "", open() {}, actions: () => [] });
 }

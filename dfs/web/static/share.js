@@ -50,9 +50,15 @@ export async function showShare(file) {
   const [lastDay, password] = [h("input", { type: "date" }), h("input", { type: "password", autocomplete: "new-password" })];
   const message = h("input", { autocomplete: "off" });
   const [link, given] = [h("div"), h("ul", { class: "entries", "aria-label": "Shared with" })];
+  const stop = async (/** @type {Share} */ share, /** @type {Element} */ line) => {
+    await end(share);
+    if (share.is_link) fill(link);
+    line.remove(); // a file that was saved meanwhile has another id, so the shares are not read again
+    who.focus();
+  };
   const refresh = async () => fill(given, (await get(`/shares?file_id=${file.file_id}`)).given.map((/** @type {Share} */ share) => h("li", { class: "line" },
     h("span", {}, receiver(share), h("small", { class: "quiet" }, `may ${share.permission}${share.expires_at ? ` until ${timeText(share.expires_at)}` : ""}`)),
-    button("Stop sharing", async () => (await end(share), share.is_link && fill(link), await refresh(), who.focus())))));
+    button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.parentElement)))));
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
     const expires_at = lastDay.value ? new Date(`${lastDay.value}T23:59:59`).toISOString() : undefined;
@@ -105,7 +111,7 @@ export async function showShares(signal, open) {
   /** @type {(shares: any[]) => any[]} */
   const actions = (shares) => [
     shares.length === 1 && { label: "Download", run: () => save(`${API}/files/${shares[0].file.file_id}/download`) },
-    shares.length === 1 && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
+    shares.length === 1 && !shares[0].isMine && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
     shares.length && shares.every((share) => share.isMine) && { label: "Stop sharing", run: () => endAll(shares) },
   ].filter(Boolean);
   showCrumbs([{ text: "Shared" }]);

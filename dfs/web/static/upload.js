@@ -1,7 +1,7 @@
 // Uploads: what was dropped or picked, its folders, its pieces, and going on after a break.
 
 import { API, Refusal, call, childrenFrom, get, parsed, query, session, sleep, subfolders } from "./api.js";
-import { Note, askConflict, button, counted, failures, h, sizeText } from "./dom.js";
+import { Note, askConflict, button, counted, failures, h, printable, sizeText } from "./dom.js";
 import { list } from "./list.js";
 
 /** @typedef {{folders: string[], file?: File, error?: Error, replaces?: string}} Item
@@ -139,7 +139,7 @@ class Batch {
   #offerToGoOn() {
     const items = [...this.#failed.keys()].filter((item) => item.file);
     const retry = button("Try again", () => (this.#note.close(), upload(this.target, items)));
-    this.#note.element.append(h("div", { class: "line whole" }, retry, button("Give up", () => (this.#note.close(), this.#giveUpAll()))));
+    this.#note.element.append(h("div", { class: "line" }, retry, button("Give up", () => (this.#note.close(), this.#giveUpAll()))));
   }
 
   /** Pause lets small files finish, since the server may save one whose request is aborted. @param {string} state */
@@ -160,7 +160,9 @@ class Batch {
     const bytes = [...this.#sending.values()].reduce((sum, sent) => sum + sent, this.#counts.bytes);
     const doing = this.#state === "paused" ? "Paused" : this.#state === "cancelled" ? "Cancelling"
       : !this.#hasTurn ? "Waiting for the upload before" : this.#trouble ? "Waiting for the server" : "Uploading";
-    this.#text.textContent = `${doing}: ${this.#counts.uploaded} of ${counted(this.files, "file")}, ${sizeText(bytes)} of ${sizeText(this.bytes)}`;
+    const only = this.items.length === 1 && this.items[0].file;
+    const what = only ? `“${printable(only.name)}”` : `${this.#counts.uploaded} of ${counted(this.files, "file")}`;
+    this.#text.textContent = `${doing}: ${what}, ${sizeText(bytes)} of ${sizeText(this.bytes)}`;
     this.#bar.value = bytes / (this.bytes || 1);
     this.#login.hidden = this.#trouble !== 401 + 1;
   }
@@ -310,6 +312,8 @@ class Batch {
   async #sendPieces(path, file, { chunk_size, chunks_needed }) {
     const pieces = chunks_needed.map((index) => file.slice(index * chunk_size, (index + 1) * chunk_size));
     let sent = pieces.reduce((rest, piece) => rest - piece.size, file.size);
+    this.#sending.set(file, sent);
+    this.#show();
     for (const [at, piece] of pieces.entries()) {
       await this.#patiently(() => this.#put(`${path}/${chunks_needed[at]}`, piece, file, sent));
       sent += piece.size;
