@@ -1,6 +1,7 @@
 """Copies files and trees inside the cluster. Large files share their chunks, so no data moves.
 
-A copy belongs to whoever makes it, and has no set-id bits. A file gets its name when it is whole.
+A copy belongs to whoever makes it, and a file loses its set-id bits. It gets its name when it is
+whole.
 """
 
 from __future__ import annotations
@@ -9,21 +10,36 @@ import errno
 import stat
 from collections.abc import Sequence
 
-from dfs.client import OpenFile
+from dfs.client import Client, OpenFile
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import READ_BYTES, Files, is_errno, stamp_of
 from dfs.files.inheritance import take_after
 from dfs.files.trees import Item, Progress
 from dfs.layout import FILE_MAX_BYTES
-from dfs.messages.common import ROOT, Attributes
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
+from dfs.namespace import acls
+from dfs.namespace.permissions import in_group
 
 S3_RECORD = b"trusted.s3"  # has the key of an object that S3 has encrypted
-ACLS = b"system.posix_acl_"
+
+
+async def attribute_of(client: Client, inode: int, name: bytes, caller: Credentials) -> bytes | None:
+    """Return the value of an extended attribute, or None."""
+    try:
+        return await client.get_xattr(inode, name, caller)
+    except Failure as failure:
+        if not is_errno(failure, errno.ENODATA):
+            raise
+        return None
 
 
 class Copier:
-    """Reads as one user and writes as another, or the same. `exact`: modes and ACLs stay."""
+    """Reads as one user and writes as another, or the same.
+
+    `exact`: groups, modes and ACLs stay. If the writer is not in a file's group, the copy's group
+    may do only what both the old group and all others may.
+    """
 
     def __init__(
         self, reader: Files, writer: Files, progress: Progress, *, exact: bool = False
@@ -31,11 +47,12 @@ class Copier:
         self._reader, self._writer, self._client = reader, writer, writer.client
         self._progress, self._exact = progress, exact
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
+        self.made: dict[int, int] = {}  # the copy of each inode of the tree
 
     async def tree(self, items: Sequence[Item], directory: int, name: bytes) -> None:
         """Copy a surveyed tree to a free name, and commit that."""
         self.top = Item(directory, name, await self._one(items[0], directory, name))
-        made = {items[0].attributes.inode: self.top.attributes.inode}
+        made = self.made = {items[0].attributes.inode: self.top.attributes.inode}
         for item in items[1:]:
             await self._progress.check()
             if not item.is_hidden:
@@ -56,7 +73,8 @@ class Copier:
         """
         files, like = self._writer, source.attributes
         await self._must_be_plain(like.inode)
-        hidden, target = await files.create(directory, like.mode & 0o777)
+        is_private = self._exact or replaces is not None  # until it has its permissions
+        hidden, target = await files.create(directory, 0o600 if is_private else like.mode & 0o777)
         try:
             await self._pour(source, target)
             copy = await files.finish(target)
@@ -76,7 +94,8 @@ class Copier:
     async def _one(self, item: Item, directory: int, name: bytes) -> Attributes:
         found, files = item.attributes, self._writer
         if item.is_folder:
-            return await files.make_directory(directory, name, found.mode & 0o777 | 0o700)
+            mode = 0o700 if self._exact else found.mode & 0o777 | 0o700
+            return await files.make_directory(directory, name, mode)
         if stat.S_ISLNK(found.mode):
             target = await self._client.read_link(found.inode)
             link = await files.perform(MakeSymlink(directory, name, target, files.caller))
@@ -103,20 +122,47 @@ class Copier:
 
     async def _must_be_plain(self, inode: int) -> None:
         """Raise EOPNOTSUPP for an encrypted object: nobody could read its copy."""
-        try:
-            if b'"sealed"' in await self._client.get_xattr(inode, S3_RECORD, ROOT):
-                raise os_failure(errno.EOPNOTSUPP)
-        except Failure as failure:
-            if not is_errno(failure, errno.ENODATA):
-                raise
+        if b'"sealed"' in (await attribute_of(self._client, inode, S3_RECORD, ROOT) or b""):
+            raise os_failure(errno.EOPNOTSUPP)
 
     async def _make_like(self, inode: int, like: Attributes) -> None:
-        files, wanted = self._writer, (b"user.", ACLS) if self._exact else (b"user.",)
-        for name in await self._client.list_xattrs(like.inode, self._reader.caller):
-            if name.startswith(wanted):
-                value = await self._client.get_xattr(like.inode, name, self._reader.caller)
-                await files.perform(SetXattr(inode, name, value, 0, ROOT))
-        mode = None
-        if self._exact:  # a folder keeps the setgid bit of its new place
-            mode = like.mode & 0o1777 | (await files.attributes(inode)).mode & stat.S_ISGID
-        await files.perform(SetAttributes(inode, files.caller, mode, mtime_ns=like.mtime_ns))
+        files, reader = self._writer, self._reader.caller
+        for name in await self._client.list_xattrs(like.inode, reader):
+            if name.startswith(b"user."):
+                value = await attribute_of(self._client, like.inode, name, reader)
+                if value is not None:
+                    await files.perform(SetXattr(inode, name, value, 0, ROOT))
+        if self._exact:
+            await self._permit_like(await files.attributes(inode), like)
+        await files.perform(SetAttributes(inode, files.caller, mtime_ns=like.mtime_ns))
+
+    async def _permit_like(self, copy: Attributes, like: Attributes) -> None:
+        files, is_folder = self._writer, stat.S_ISDIR(like.mode)
+        keeps_group = copy.gid == like.gid or in_group(files.caller, like.gid)
+        group = like if keeps_group else copy
+        mode = like.mode & 0o1777 | (group.mode & stat.S_ISGID if is_folder else 0)
+        if not keeps_group:
+            mode &= ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3
+        await files.perform(SetAttributes(copy.inode, ROOT, gid=group.gid))
+        # An ACL that the new place has handed down goes first. Else the mode would give it effect.
+        for name in acls.NAMES if is_folder else (acls.ACCESS,):
+            acl = await attribute_of(self._client, like.inode, name, ROOT) or b""
+            acl = acl if keeps_group or not acl else _for_another_group(acl)
+            await files.perform(SetXattr(copy.inode, name, acl, 0, ROOT))
+            if acl and name == acls.ACCESS:
+                mode = mode & ~0o777 | acls.mode_of(acls.parse(acl))
+        await files.perform(SetAttributes(copy.inode, ROOT, mode))
+
+
+def _for_another_group(acl: bytes) -> bytes:
+    """Return an ACL in which the owning group may do no more than all others."""
+    entries = acls.parse(acl)
+    others = acls.mode_of(entries) & stat.S_IRWXO
+    return acls.pack(
+        tuple(
+            one._replace(permissions=one.permissions & others)
+            if one.tag == acls.GROUP_OWNER
+            else one
+            for one in entries
+        )
+    )

@@ -15,8 +15,8 @@ from dfs.client import Client, OpenFile, versions
 from dfs.client.tree import require
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import HIDDEN, is_errno, stamp_of
-from dfs.files.rights import Node, Right
-from dfs.messages.common import Attributes
+from dfs.files.rights import Node, Right, first_allowed
+from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import ListLost, LostName, LostNames, ShowLost
 from dfs.namespace.history import present_of
@@ -50,8 +50,12 @@ Version = InTrash | InSnapshot
 
 def right_to_history(folder: Node) -> Right | None:
     """Return a right that shows the folder's earlier files, or None."""
+    return next(iter(_rights_to_history(folder)), None)
+
+
+def _rights_to_history(folder: Node) -> list[Right]:
     usable = (right for right in folder.rights if right.may_change or not right.loan)
-    return next((one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE)), None)
+    return [one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE)]
 
 
 class History:
@@ -112,9 +116,22 @@ class History:
             raise os_failure(errno.ENOENT)
         return found
 
-    async def open(self, version: Version) -> OpenFile:
-        """Open a version for reading. Raises EISDIR, EOPNOTSUPP, EACCES, ENOENT."""
+    async def open(self, version: Version) -> tuple[Credentials, OpenFile]:
+        """Open a version for reading, on behalf of the first user who may. Returns him, too.
+
+        Raises EISDIR, EOPNOTSUPP, EACCES, ENOENT.
+        """
+
+        async def attempt(right: Right) -> tuple[Credentials, OpenFile]:
+            history = History(self._env, self._client, Node(self.folder.way, (right,)))
+            return right.caller, await history._open(version)
+
+        return await first_allowed(_rights_to_history(self.folder), attempt)
+
+    async def _open(self, version: Version) -> OpenFile:
         if isinstance(version, InSnapshot):
+            if await self._in(version.snapshot, version.name) is None:
+                raise os_failure(errno.EACCES)
             require(version.attributes, self.caller, READ, b"")
             return await self._client.open_file(version.attributes.inode, self.caller, write=False)
         if not stat.S_ISREG(version.lost.mode):

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from dfs.client import Client
 from dfs.errors import Failure, os_failure
@@ -25,7 +25,10 @@ from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.names import GetNames, Names
 from dfs.namespace import history
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
+
+T = TypeVar("T")
+U = TypeVar("U")
 
 
 class Right(NamedTuple):
@@ -90,6 +93,16 @@ class Node:
             raise os_failure(errno.EACCES)
         return right.caller
 
+    def callers_for(self, want: int) -> list[Credentials]:
+        """Return all on whose behalf the visitor has these permissions on it."""
+        usable = (right.caller for right in self.rights if right.may_change or not want & WRITE)
+        return [caller for caller in usable if may(self.attributes, caller, want)]
+
+    def replacer(self, old: Attributes) -> Credentials | None:
+        """Return a user who may write to a file of this folder and also remove it, or None."""
+        able = (one for one in self.callers_for(CHANGE) if may(old, one, WRITE))
+        return next((one for one in able if not sticky_forbids(self.attributes, old, one)), None)
+
     def remover(self) -> Credentials:
         """Return on whose behalf to rename or remove it. Raises EACCES."""
         parent = self.parent
@@ -103,6 +116,19 @@ class Node:
         if not rights or name.startswith(HIDDEN):
             return None
         return Node((*self.way, Step(name, attributes)), rights)
+
+
+async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U]]) -> U:
+    """Try one right after the other while permissions are missing. Raises EACCES for none."""
+    if not choices:
+        raise os_failure(errno.EACCES)
+    for choice in choices[:-1]:
+        try:
+            return await attempt(choice)
+        except Failure as failure:
+            if not is_errno(failure, errno.EACCES, errno.EPERM):
+                raise
+    return await attempt(choices[-1])
 
 
 def check_name(name: bytes) -> None:
@@ -121,13 +147,19 @@ class Finder:
         self._client, self._ways, self._rights_on = client, ways, rights_on
 
     async def by_id(self, inode: int) -> Node:
-        """Return the file with that inode."""
+        """Return the file with that inode, by any of its names."""
+        async with aclosing(self.all_by_id(inode)) as nodes:
+            async for node in nodes:
+                return node
+        raise os_failure(errno.ENOENT)
+
+    async def all_by_id(self, inode: int) -> AsyncGenerator[Node, None]:
+        """Yield a file once for each of its names that the visitor reaches."""
         if 0 < inode < history.HISTORY:
             async with aclosing(self._ways.to(inode)) as ways:
                 async for way in ways:
                     if (node := await self._reached(way)) is not None:
-                        return node
-        raise os_failure(errno.ENOENT)
+                        yield node
 
     async def successor(self, inode: int) -> Node | None:
         """Return the file that has the name now which that inode has lost, or None.

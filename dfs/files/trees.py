@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator, Sequence
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing
 from typing import NamedTuple
 
 import trio
@@ -28,6 +30,10 @@ PAGE = 1000
 
 class StoppedError(Exception):
     """The person has asked for the work to end."""
+
+
+class HalfRemovedError(StoppedError):
+    """The work has ended when a part of a tree was removed."""
 
 
 class Progress:
@@ -77,17 +83,37 @@ async def entries(files: Files, folder: Attributes) -> AsyncIterator[Item]:
             yield Item(folder.inode, entry.name, entry.attributes)
 
 
-async def survey(files: Files, top: Item, progress: Progress) -> list[Item]:
-    """Return all names of a tree, each folder before what is in it. Raises EACCES and E2BIG."""
-    items = [top]
-    for item in items:  # it grows meanwhile
-        if item.is_folder and not item.is_hidden:
-            await progress.check()
-            async for entry in entries(files, item.attributes):
-                items.append(entry)
-                if len(items) > NAMES_MAX:
-                    raise os_failure(errno.E2BIG)
+async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[Item, None]:
+    """Yield all names of a tree, each folder before what is in it. Raises EACCES and E2BIG."""
+    waiting, count = deque([top] if top.is_folder else []), 1
+    yield top
+    while waiting:
+        await progress.check()
+        async for item in entries(files, waiting.popleft().attributes):
+            if (count := count + 1) > NAMES_MAX:
+                raise os_failure(errno.E2BIG)
+            if item.is_folder and not item.is_hidden:
+                waiting.append(item)
+            yield item
+
+
+async def survey(
+    files: Files, top: Item, progress: Progress, admit: Callable[[], None] = lambda: None
+) -> list[Item]:
+    """Return what `walk` yields. `admit` is called for each name, and may refuse it."""
+    items = []
+    async with aclosing(walk(files, top, progress)) as found:
+        async for item in found:
+            admit()
+            items.append(item)
     return items
+
+
+def must_read(files: Files, items: Sequence[Item]) -> None:
+    """Raise EACCES unless the user may read all files of a surveyed tree."""
+    for item in items:
+        if stat.S_ISREG(item.attributes.mode) and not item.is_hidden:
+            require(item.attributes, files.caller, READ, b"")
 
 
 async def must_remove(files: Files, items: Sequence[Item]) -> None:
@@ -106,8 +132,14 @@ async def must_be_unchanged(files: Files, items: Sequence[Item]) -> None:
     """Raise ESTALE unless a tree has the same names and bytes as when it was surveyed."""
     top = items[0]
     now = await files.child(top.directory, top.name)
-    again = [] if now is None else await survey(files, top._replace(attributes=now), Progress())
-    if list(map(_state, again)) != list(map(_state, items)):
+    if now is None:
+        raise os_failure(errno.ESTALE)
+    before = map(_state, items)
+    async with aclosing(walk(files, top._replace(attributes=now), Progress())) as found:
+        async for item in found:
+            if _state(item) != next(before, None):
+                raise os_failure(errno.ESTALE)
+    if next(before, None) is not None:
         raise os_failure(errno.ESTALE)
 
 
@@ -118,18 +150,23 @@ def _state(item: Item) -> tuple[object, ...]:
 async def remove(
     files: Files, items: Sequence[Item], progress: Progress, *, unchanged: bool = False
 ) -> None:
-    """Remove a surveyed tree, and commit that. It is not stopped halfway.
+    """Remove a surveyed tree, and commit that. Raises StoppedError and HalfRemovedError.
 
     `unchanged`: raise ESTALE at a file that has changed since the survey.
     """
+    await progress.check()
     for item in reversed(items[1:]):
-        await trio.lowlevel.checkpoint()
         try:
             await _remove(files, item, Keep.WITH_DIRECTORY, unchanged=unchanged)
         except Failure as failure:
             if not is_errno(failure, errno.ENOENT):
                 raise
         progress.done += 1
+        try:
+            await progress.check()
+        except StoppedError:
+            await files.commit()
+            raise HalfRemovedError from None
     await _remove(files, items[0], Keep.ALONE, unchanged=unchanged)
     await files.commit()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 
 import trio
 
@@ -12,7 +13,8 @@ from dfs.errors import os_failure
 from dfs.files.rights import Node
 from dfs.layout import NAME_MAX_BYTES
 from dfs.namespace.permissions import EXECUTE, READ
-from dfs.web.call import Call
+from dfs.web.call import Call, number_of
+from dfs.web.errors import WebError, not_found
 
 PAGE = 1000
 ENDING_MAX_BYTES = 16
@@ -23,6 +25,26 @@ def must_be_folder(node: Node) -> Node:
     if not node.is_folder:
         raise os_failure(errno.ENOTDIR)
     return node
+
+
+async def by_meant_name(call: Call, node: Node, folder: str | None) -> Node:
+    """Return a file by the one name that the visitor can mean. Hard links have the same id.
+
+    `folder` is the id of the folder in which he has seen it. Raises 404 and 409.
+    """
+    if node.is_folder or node.attributes.nlink < 2:
+        return node
+    found = list[Node]()
+    async with aclosing(call.finder.all_by_id(node.inode)) as nodes:
+        async for one in nodes:
+            if folder is None or one.way[-2].attributes.inode == number_of(folder):
+                found.append(one)
+            if len(found) > 1:
+                help = "Name its folder in `folder`, or use its path or a mount."
+                raise WebError(409, "several_names", "The file has several names.", help)
+    if not found:
+        raise not_found()
+    return found[0]
 
 
 async def page(call: Call, folder: Node, after: bytes, limit: int) -> tuple[list[Node], bool]:

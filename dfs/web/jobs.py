@@ -6,37 +6,53 @@ and can ask it to stop. A job whose gateway has been silent for `SILENT_NS` coun
 
 from __future__ import annotations
 
+import hashlib
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, json
 from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.files.documents import Documents
+from dfs.files.trees import NAMES_MAX
 from dfs.runtime import Env
+from dfs.web.errors import RETRY, WebError
 
 FILES_MAX = 10_000  # that one job names
+FAILED_MAX = 1000  # failures that one job lists, besides the names that exist
+ALL_NAMES_MAX = 2 * NAMES_MAX  # of all trees that one gateway works on
+SMALL_NAMES = 500  # a tree with no more than these is always admitted
 KEPT = 100  # jobs of one user; beyond these the older half goes
 SILENT_NS = 60 * 10**9
 
+Do = Literal["copy", "move", "delete", "restore", "zip", "size"]
+READING = "zip", "size"
 OnConflict = Literal["fail", "skip", "keep_both", "replace"]
 Id = Annotated[str, Meta(max_length=400)]
 
 
 class Order(Struct):
-    """What a job shall do. For `restore`, `files` are kept ids. `to` is a folder."""
+    """What a job shall do. For `restore`, `files` are kept ids. `to` is a folder.
 
-    do: Literal["copy", "move", "delete", "restore", "zip", "size"]
+    `folder` has the files now. It tells the names of a file with hard links apart.
+    """
+
+    do: Do
     files: Annotated[list[Id], Meta(min_length=1, max_length=FILES_MAX)]
     to: Id | None = None
     on_conflict: OnConflict = "fail"
+    folder: Id | None = None
+
+    def digest(self) -> str:
+        """Return what tells this order from others."""
+        return hashlib.sha256(json.encode(self)).hexdigest()
 
 
 class Result(Struct, omit_defaults=True):
     """What became of a file. `kept_id` names what was deleted, or replaced at the new place."""
 
     file_id: str
-    file_name: str
+    file_name: str = ""  # not in jobs that only read
     new_file_id: str | None = None
     new_file_name: str | None = None
     kept_id: str | None = None
@@ -53,7 +69,10 @@ class Failed(Struct):
 
 
 class Job(Struct, omit_defaults=True):
-    """`done` and `of` count files and folders. `of` grows while the job looks into folders."""
+    """`done` and `of` count files and folders. `of` grows while the job looks into folders.
+
+    `more_failed` counts the failures for which `failed` has no room.
+    """
 
     state: Literal["running", "done", "stopped"]
     done: int
@@ -62,16 +81,46 @@ class Job(Struct, omit_defaults=True):
     results: list[Result]
     bytes: int
     download_url: str | None = None
+    more_failed: int = 0
 
 
 class Record(Struct):
     """`top` is the directory to which the maker's token is limited. `at_ns`: the last news."""
 
-    order: Order
+    do: Do
+    digest: str  # of the order
     top: int
     job: Job
     at_ns: int
     shall_stop: bool = False
+
+
+class Budget:
+    """Bounds the names that all work of one gateway holds in memory."""
+
+    def __init__(self, most: int = ALL_NAMES_MAX, small: int = SMALL_NAMES) -> None:
+        self.most, self.small, self.held = most, small, 0
+
+
+class Claim:
+    """The part of the budget that one piece of work holds."""
+
+    def __init__(self, budget: Budget) -> None:
+        self._budget, self.held = budget, 0
+
+    def add(self) -> None:
+        """Take room for one more name. Raises 429."""
+        budget = self._budget
+        if self.held >= budget.small and budget.held >= budget.most:
+            text = "The server is working on too many large folders."
+            raise WebError(429, "too_many", text, "Try again later.", headers=RETRY)
+        self.held += 1
+        budget.held += 1
+
+    def release(self, but: int = 0) -> None:
+        """Give back all but so many names."""
+        self._budget.held -= self.held - but
+        self.held = but
 
 
 class Jobs:
@@ -80,6 +129,7 @@ class Jobs:
     def __init__(self, env: Env, client: Client) -> None:
         self._env, self._client = env, client
         self.running: list[int] = []
+        self.budget = Budget()
 
     def of(self, uid: int) -> Documents[Record]:
         """Return a user's records."""

@@ -1,31 +1,50 @@
 """Does one job in the background, file by file, and keeps its record up to date.
 
-Rights are looked up anew for each file that the job names. It stops when its record says so, or
-when its maker's account is disabled.
+Rights are looked up anew for each file that the job names. It stops when its record says so, and
+when the token, the session, the account or a share ends by which it works. It also stops when it
+cannot record its progress, before other gateways say that it has.
 """
 
 from __future__ import annotations
 
 import logging
+from urllib.parse import quote
 
 import trio
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
-from dfs.files.trees import Progress, StoppedError
+from dfs.files.rights import Node
+from dfs.files.trees import HalfRemovedError, Progress, StoppedError
 from dfs.http.connection import Refusal
 from dfs.namespace.permissions import READ
-from dfs.web import errors, kept
+from dfs.runtime import Env
+from dfs.web import admission, errors, kept
 from dfs.web.api.shapes import text_of
 from dfs.web.call import API, Call
 from dfs.web.errors import WebError
-from dfs.web.jobs import Failed, Job, Order, Record, Result
+from dfs.web.folders import by_meant_name
+from dfs.web.jobs import FAILED_MAX, READING, SILENT_NS, Failed, Job, Order, Record, Result
 from dfs.web.work import Work
 
 log = logging.getLogger(__name__)
+access_log = logging.getLogger("dfs.web.access")
 
 REPORT_S = 0.5
 LAST_REPORTS = 5  # attempts to record the end
+CLASHES = "exists", "folder_exists"  # are all listed, because the client orders these again
+
+
+class Reported(Progress):
+    """Progress that ends if it has not been recorded for half of `SILENT_NS`."""
+
+    def __init__(self, env: Env) -> None:
+        super().__init__()
+        self._clock, self.recorded_ns = env.clock, env.clock.wall_ns()
+
+    async def check(self) -> None:
+        self.is_stopped |= self._clock.wall_ns() - self.recorded_ns > SILENT_NS // 2
+        await super().check()
 
 
 class Run:
@@ -34,18 +53,20 @@ class Run:
     def __init__(self, call: Call, name: str, order: Order) -> None:
         self._call, self._name, self._order = call, name, order
         self._uid, self._env = call.visitor.account.uid, call.parts.env
-        self._records, self._progress = call.parts.jobs.of(self._uid), Progress()
-        self._work = Work(call, order.on_conflict, self._progress)
+        self._records, self._progress = call.parts.jobs.of(self._uid), Reported(self._env)
+        self._digest = order.digest()
         self._progress.of = len(order.files)
         self._job = Job("running", 0, len(order.files), [], [], 0)
         self._file_name = ""  # of the file that is worked on, once it is found
+        self._loans: dict[str, None] = {}  # the shares that count for that file
         self._worked, self.ended = trio.Event(), trio.Event()
 
     def record(self) -> Record:
         """Return the job's record as of now."""
         done, of, size = self._progress.done, self._progress.of, self._progress.bytes
         job = replace(self._job, done=done, of=of, bytes=size)
-        return Record(self._order, self._call.visitor.top, job, self._env.clock.wall_ns())
+        top, now_ns = self._call.visitor.top, self._env.clock.wall_ns()
+        return Record(self._order.do, self._digest, top, job, now_ns)
 
     def start(self) -> None:
         """Begin. The job lasts as long as the gateway's client at most."""
@@ -73,11 +94,28 @@ class Run:
             record = await self._records.change(
                 self._name, lambda old: replace(self.record(), shall_stop=old.shall_stop)
             )
-            account = await self._call.parts.accounts.active(self._uid)
+            is_allowed = await self._is_allowed()
         except Failure as failure:
             log.info("%s: a job's progress is not recorded: %s", self._env.name, failure.message)
             return False
-        self._progress.is_stopped |= record is None or record.shall_stop or account is None
+        self._progress.is_stopped |= record is None or record.shall_stop or not is_allowed
+        if record is not None:
+            self._progress.recorded_ns = record.at_ns
+        return True
+
+    async def _is_allowed(self) -> bool:
+        """Whether the request would be admitted again, with the same rights."""
+        parts, then = self._call.parts, self._call.visitor.account
+        now = await admission.visitor_of(parts, self._call.request)
+        if now is None or now.account.credentials != then.credentials:
+            return False
+        if now.account.role == "guest" != then.role:
+            return False
+        for id in list(self._loans):
+            share = await parts.shares.find(id)
+            maker = None if share is None else await parts.accounts.active(share.maker)
+            if maker is None or maker.role == "guest":
+                return False
         return True
 
     async def _do_all(self) -> None:
@@ -95,35 +133,76 @@ class Run:
         self._worked.set()
 
     async def _try(self, id: str) -> None:
-        self._file_name = ""
+        self._file_name, self._loans = "", {}
         try:
-            if (result := await self._do(id)) is not None:
-                self._job.results.append(result)
+            with Work(self._call, self._order.on_conflict, self._progress) as work:
+                result = await self._do(work, id)
+        except HalfRemovedError:
+            text = "A part of the folder is deleted, and the rest stays."
+            self._fail(id, WebError(409, "incomplete", text))
+            raise
+        except StoppedError:
+            self._note(id, "stopped")
+            raise
         except Refusal as refusal:
+            self._explain(refusal.__cause__)
             self._fail(id, errors.of_refusal(refusal))
         except Failure as failure:
-            if failure.code is not Code.ERRNO:
-                log.warning("%s: job %s: %s", self._env.name, self._order.do, failure.message)
+            self._explain(failure)
             self._fail(id, errors.of_failure(failure))
+        else:
+            if result is not None:
+                self._job.results.append(result)
+                self._note(id, "done", result.new_file_id)
+
+    def _explain(self, cause: BaseException | None) -> None:
+        """Log a failure that the job's record does not explain."""
+        if not isinstance(cause, Failure):
+            return
+        if cause.code is not Code.ERRNO or errors.of_failure(cause).code == "internal":
+            log.warning("%s: job %s: %s", self._env.name, self._order.do, cause.message)
 
     def _fail(self, id: str, error: WebError) -> None:
-        self._job.failed.append(Failed(id, self._file_name, error.code, error.message))
+        if len(self._job.failed) < FAILED_MAX or error.code in CLASHES:
+            self._job.failed.append(Failed(id, self._file_name, error.code, error.message))
+        else:
+            self._job.more_failed += 1
+        self._note(id, error.code)
 
-    async def _do(self, id: str) -> Result | None:
-        call, order, work = self._call, self._order, self._work
+    def _note(self, id: str, end: str, new_id: str | None = None) -> None:
+        """Write the access log's line for a file that was found, and may have changed."""
+        if self._file_name and self._order.do not in READING:
+            who = ",".join((str(self._uid), *(f"share:{loan}" for loan in self._loans)))
+            what = f"{self._order.do} {id} {quote(self._file_name, errors='replace')}"
+            end = end if new_id is None else f"{end} {new_id}"
+            access_log.info("%s: %s job %s %s %s", self._env.name, who, self._name, what, end)
+
+    def _using(self, node: Node) -> Node:
+        self._loans |= dict.fromkeys(right.loan for right in node.rights if right.loan)
+        return node
+
+    async def _do(self, work: Work, id: str) -> Result | None:
+        call, order = self._call, self._order
         if order.do == "restore":
             history, version = await kept.find(call, id)
             self._file_name = text_of(version.name)
-            to = None if order.to is None else await call.node(order.to)
+            self._using(history.folder)
+            to = None if order.to is None else self._using(await call.node(order.to))
             return await work.restore(id, history, version, to)
-        node = await call.node(id)
-        self._file_name = text_of(node.name)
+        node = await self._named(await call.node(id))
         if order.do == "delete":
             return await work.delete(node)
         if order.do in ("copy", "move"):
-            to = await call.node(order.to or "")
+            to = self._using(await call.node(order.to or ""))
             return await (work.copy if order.do == "copy" else work.move)(node, to)
         if order.do == "size":
             await work.size(node)
         node.caller_for(READ)
-        return Result(id, self._file_name)
+        return Result(id)
+
+    async def _named(self, node: Node) -> Node:
+        self._file_name = text_of(node.name)
+        if self._order.do in ("delete", "move"):
+            node = await by_meant_name(self._call, node, self._order.folder)
+            self._file_name = text_of(node.name)
+        return self._using(node)

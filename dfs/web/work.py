@@ -3,7 +3,7 @@
 Whatever is removed or replaced goes to the trash. A folder may have none, so a file is replaced
 only when the new one stands whole beside it. A copy of a tree that fails or is stopped is removed
 again. A move that is no rename removes its source only after the copy is durable and the source is
-found unchanged.
+found unchanged. Of the visitor's rights the first one is used that suffices for a whole tree.
 """
 
 from __future__ import annotations
@@ -11,26 +11,28 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
+from functools import partial
 from typing import NamedTuple
 
+from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
 from dfs.files import trees
-from dfs.files.acting import CHANGE, is_errno, stamp_of
+from dfs.files.acting import CHANGE, Files, is_errno, stamp_of
 from dfs.files.copying import Copier
 from dfs.files.history import History, InTrash, Version
-from dfs.files.rights import Node
+from dfs.files.rights import Node, first_allowed
 from dfs.files.trees import Item, Progress, StoppedError, item_of
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import BringBack, BroughtBack
-from dfs.namespace.permissions import EXECUTE, READ, may
-from dfs.web import kept
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.web import kept, moving
 from dfs.web.api.shapes import text_of
 from dfs.web.call import Call
 from dfs.web.errors import WebError
 from dfs.web.folders import numbered
-from dfs.web.jobs import OnConflict, Result
+from dfs.web.jobs import Claim, OnConflict, Result
 
 NUMBERED_MAX = 1000  # files of one name that `keep_both` tells apart
 
@@ -44,47 +46,62 @@ class Place(NamedTuple):
 
 
 class Work:
-    """The steps of one job or request. They return None for a file that is skipped."""
+    """The work on one file or tree. Its steps return None for a file that is skipped.
+
+    It is a context, in which it holds a part of the gateway's budget of names.
+    """
 
     def __init__(
         self, call: Call, on_conflict: OnConflict = "fail", progress: Progress | None = None
     ) -> None:
         self._call, self._on_conflict, self._progress = call, on_conflict, progress or Progress()
+        self._claim = Claim(call.parts.jobs.budget)
+
+    def __enter__(self) -> Work:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._claim.release()
 
     async def size(self, node: Node) -> None:
         """Add a tree's bytes to the progress."""
-        items = await self._survey(node, _reader(node))
-        files = (one for one in items if stat.S_ISREG(one.attributes.mode) and not one.is_hidden)
-        self._progress.bytes += sum(one.attributes.size_bytes for one in files)
+        names, size_bytes = await first_allowed(_readers(node), partial(self._add_up, node))
+        self._progress.of += names - 1
+        self._progress.bytes += size_bytes
 
     async def delete(self, node: Node, *, unchanged: bool = False) -> Result:
         """Put a file or tree into the trash. `unchanged`: only if it is still as in `node`."""
-        files = self._call.files(node.remover())
-        items = await self._survey(node, files.caller)
-        await trees.must_remove(files, items)
+        files, items = await self._survey(node, removes=True)
+        self._progress.of += len(items) - 1
         await trees.remove(files, items, self._progress, unchanged=unchanged)
         return _result(node, kept_id=await kept.id_of_lost(self._call, node))
 
     async def copy(self, node: Node, to: Node) -> Result | None:
         """Copy a file or tree into a folder."""
-        reader = _reader(node)
+        if not _readers(node):
+            raise os_failure(errno.EACCES)
         place = await self._place(to, node.name, node.is_folder, node)
         if place is None:
             return None
-        await self._copy(await self._survey(node, reader), reader, place)
+        files, items = await self._survey(node, reads=True)
+        if place.old is not None and stat.S_ISREG(node.attributes.mode):
+            await self._copy_file(files, await files.open(node.inode), place)
+        else:
+            await self._copy(items, files, place)
         return await self._arrived(_result(node), place)
 
     async def move(self, node: Node, to: Node) -> Result | None:
         """Move a file or tree into a folder."""
-        remover, source = node.remover(), node.parent
+        node.remover()
+        source = node.parent
         if source is None or source.inode == to.inode:
             return None
         place = await self._place(to, node.name, node.is_folder, node)
         if place is None:
             return None
-        caller = _changer_of_both(source, to)
-        if caller is None or not await self._rename(node, caller, place):
-            await self._copy_and_remove(node, remover, place)
+        callers = _changers_of_both(source, to)
+        if not callers or not await self._rename(node, callers, place):
+            await self._copy_and_remove(node, place)
         return await self._arrived(_result(node), place)
 
     async def restore(
@@ -95,13 +112,12 @@ class Work:
         place = await self._place(to, version.name, bool(lost and stat.S_ISDIR(lost.mode)))
         if place is None:
             return None
-        caller = _changer_of_both(history.folder, to)
-        if isinstance(version, InTrash) and caller is not None:
-            await self._bring_back(version, caller, place)
-        elif lost is not None and not stat.S_ISREG(lost.mode):
-            raise os_failure(errno.EACCES)
-        else:
+        callers = _changers_of_both(history.folder, to)
+        is_file = lost is None or stat.S_ISREG(lost.mode)
+        if not isinstance(version, InTrash) or (is_file and not callers):
             await self._copy_version(history, version, place)
+        elif not (is_file and await self._copy_over(history, version, place)):
+            await self._bring_back(version, callers, place)
         return await self._arrived(Result(id, text_of(version.name)), place)
 
     # -- places
@@ -121,6 +137,8 @@ class Work:
             return None
         if self._on_conflict == "keep_both":
             return Place(to, await self._free_name(to, name))
+        if source is not None and await moving.is_rest_of(self._call.parts, source, old):
+            raise _source_stays()
         is_needed = source is not None and _is_within(source, old)
         if is_needed or not _is_like(old, is_folder):
             raise os_failure(errno.EEXIST)
@@ -135,12 +153,16 @@ class Work:
                 return other
         raise os_failure(errno.EEXIST)
 
+    def _writer(self, place: Place) -> Files:
+        """Return the files as a user who may change the folder; if possible, the old file, too."""
+        caller = None if place.old is None else place.folder.replacer(place.old.attributes)
+        return self._call.files(caller or place.folder.caller_for(CHANGE))
+
     async def _beside(self, place: Place) -> Place:
         """Return a free place from which `_take_over` can go on. Raises EACCES and EPERM."""
         if place.old is None:
             return place
-        files = self._call.files(place.old.remover())
-        await trees.must_remove(files, await trees.survey(files, item_of(place.old), Progress()))
+        await self._survey(place.old, removes=True)  # its room stays claimed for `_take_over`
         return Place(place.folder, await self._free_name(place.folder, place.name))
 
     async def _take_over(self, beside: Place, place: Place) -> None:
@@ -149,9 +171,10 @@ class Work:
         if old is None:
             return
         if old.is_folder:
-            await Work(self._call).delete(old)
+            files, items = await self._survey(old, removes=True, again=True)
+            await trees.remove(files, items, Progress())
         expects = None if old.is_folder else stamp_of(old.attributes)
-        await self._call.files(old.remover()).give_name(
+        await self._writer(place).give_name(
             folder, beside.name, folder, place.name, expects=expects, exclusive=old.is_folder
         )
 
@@ -164,40 +187,86 @@ class Work:
 
     # -- the ways of getting there
 
-    async def _survey(self, node: Node, caller: Credentials) -> list[Item]:
-        items = await trees.survey(self._call.files(caller), item_of(node), self._progress)
-        self._progress.of += len(items) - 1
-        return items
+    async def _add_up(self, node: Node, caller: Credentials) -> tuple[int, int]:
+        """Return the names and the bytes of a tree. Only its folders are held in memory."""
+        self._claim.release()
+        names = size_bytes = 0
+        walk = trees.walk(self._call.files(caller), item_of(node), self._progress)
+        async with aclosing(walk) as items:
+            async for item in items:
+                names += 1
+                if item.is_folder:
+                    self._claim.add()
+                elif stat.S_ISREG(item.attributes.mode) and not item.is_hidden:
+                    size_bytes += item.attributes.size_bytes
+        return names, size_bytes
 
-    async def _rename(self, node: Node, caller: Credentials, place: Place) -> bool:
+    async def _survey(
+        self, node: Node, *, reads: bool = False, removes: bool = False, again: bool = False
+    ) -> tuple[Files, list[Item]]:
+        """Return a user who may do that with a whole tree, and its names. Raises EACCES, EPERM.
+
+        `again`: the tree has its room in the budget already, and the work is not to be stopped.
+        """
+        top, held = item_of(node), self._claim.held
+        how = (Progress(),) if again else (self._progress, self._claim.add)
+
+        async def attempt(caller: Credentials) -> tuple[Files, list[Item]]:
+            files = self._call.files(caller)
+            self._claim.release(but=held)
+            if removes:
+                await trees.must_remove(files, [top])
+            items = await trees.survey(files, top, *how)
+            if removes:
+                await trees.must_remove(files, items)
+            if reads:
+                trees.must_read(files, items)
+            return files, items
+
+        return await first_allowed(_removers(node) if removes else _readers(node), attempt)
+
+    async def _rename(self, node: Node, callers: Sequence[Credentials], place: Place) -> bool:
         """Returns False if the two places have different quotas."""
-        old, files = place.old, self._call.files(caller)
+        old, held = place.old, self._claim.held
         first = await self._beside(place) if node.is_folder else place
         expects = None if old is None or node.is_folder else stamp_of(old.attributes)
         names = item_of(node).directory, node.name, place.folder.inode, first.name
-        try:
+
+        async def attempt(caller: Credentials) -> None:
+            files = self._call.files(caller)
             await files.give_name(*names, expects=expects, exclusive=expects is None)
+
+        try:
+            await first_allowed(callers, attempt)
         except Failure as failure:
             if not is_errno(failure, errno.EXDEV):
                 raise
+            self._claim.release(but=held)
             return False
         if node.is_folder:
             await self._take_over(first, place)
         return True
 
-    async def _copy_and_remove(self, node: Node, remover: Credentials, place: Place) -> None:
-        files, items = self._call.files(remover), await self._survey(node, remover)
-        await trees.must_remove(files, items)
-        await self._copy(items, remover, place, moves=True)
+    async def _copy_and_remove(self, node: Node, place: Place) -> None:
+        files, items = await self._survey(node, reads=True, removes=True)
+        top, made = await self._copy(items, files, place, moves=True)
+        people = self._call.visitor.account.uid, files.caller.uid
         try:
+            if node.is_folder:
+                await moving.mark(files, made[node.inode], node.inode)
+            await moving.follow(self._call.parts, people, items, top, made)
             await trees.remove(files, items, Progress(), unchanged=True)
         except Failure as failure:
             raise _source_stays() from failure
+        if node.is_folder:
+            await moving.unmark(files, made[node.inode])
 
     async def _copy(
-        self, items: Sequence[Item], reader: Credentials, place: Place, *, moves: bool = False
-    ) -> None:
-        source, target = self._call.files(reader), self._call.files(place.folder.caller_for(CHANGE))
+        self, items: Sequence[Item], source: Files, place: Place, *, moves: bool = False
+    ) -> tuple[Item, dict[int, int]]:
+        """Returns the top of the copy, and the copy of each inode."""
+        self._progress.of += len(items) - 1
+        target = self._writer(place)
         copier = Copier(source, target, self._progress, exact=moves)
         first = await self._beside(place)
         try:
@@ -211,11 +280,13 @@ class Work:
                     await trees.remove(target, made, Progress())
             raise
         await self._take_over(first, place)
+        assert copier.top is not None
+        return copier.top._replace(name=place.name), copier.made
 
-    async def _copy_version(self, history: History, version: Version, place: Place) -> None:
-        target = self._call.files(place.folder.caller_for(CHANGE))
-        copier = Copier(self._call.files(history.caller), target, self._progress)
-        source = await history.open(version)
+    async def _copy_file(self, reader: Files, source: OpenFile, place: Place) -> None:
+        """Copy an open file, and close it. The copy takes after a file that it replaces."""
+        target = self._writer(place)
+        copier = Copier(reader, target, self._progress)
         try:
             old = None if place.old is None else place.old.attributes
             await copier.file(source, place.folder.inode, place.name, replaces=old)
@@ -224,13 +295,31 @@ class Work:
             with target.clearing_up():
                 await source.close()
 
-    async def _bring_back(self, version: InTrash, caller: Credentials, place: Place) -> None:
+    async def _copy_version(self, history: History, version: Version, place: Place) -> None:
+        reader, source = await history.open(version)
+        await self._copy_file(self._call.files(reader), source, place)
+
+    async def _copy_over(self, history: History, version: Version, place: Place) -> bool:
+        """Replace the present file by a copy. Returns False without one, or if none can be made."""
+        if place.old is None:
+            return False
+        try:
+            await self._copy_version(history, version, place)
+        except Failure as failure:
+            if not is_errno(failure, errno.EACCES, errno.EOPNOTSUPP):
+                raise
+            return False
+        return True
+
+    async def _bring_back(
+        self, version: InTrash, callers: Sequence[Credentials], place: Place
+    ) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
         first = await self._beside(place) if is_folder else place
         names = version.holder, lost.name, lost.id, place.folder.inode, first.name
-        replaces = place.old is not None and not is_folder
-        asked = BringBack(*names, caller, replaces, lost.inode, lost.lost_ns, int(Keep.ALONE))
-        answer: BroughtBack = await self._call.parts.client.cluster_call(asked)
+        how = place.old is not None and not is_folder, lost.inode, lost.lost_ns, int(Keep.ALONE)
+        asked = [BringBack(*names, caller, *how) for caller in callers]
+        answer: BroughtBack = await first_allowed(asked, self._call.parts.client.cluster_call)
         if answer.failed:
             text = f"The folder is back, but {answer.failed} of its files are still in the trash."
             raise WebError(
@@ -259,8 +348,12 @@ def _id(node: Node | None) -> str | None:
     return None if node is None else str(node.inode)
 
 
-def _reader(node: Node) -> Credentials:
-    return node.caller_for(READ | EXECUTE if node.is_folder else READ)
+def _readers(node: Node) -> list[Credentials]:
+    return node.callers_for(READ | EXECUTE if node.is_folder else READ)
+
+
+def _removers(node: Node) -> list[Credentials]:
+    return [] if node.parent is None else node.parent.callers_for(CHANGE)
 
 
 def _is_like(old: Node, is_folder: bool) -> bool:
@@ -272,11 +365,6 @@ def _is_within(node: Node, top: Node) -> bool:
     return any(step.attributes.inode == top.inode for step in node.way)
 
 
-def _changer_of_both(one: Node, other: Node) -> Credentials | None:
-    """Return a user on whose behalf the visitor may change both folders, or None."""
-    return next((caller for caller in _changers(one) if caller in _changers(other)), None)
-
-
-def _changers(folder: Node) -> list[Credentials]:
-    callers = (right.caller for right in folder.rights if right.may_change)
-    return [caller for caller in callers if may(folder.attributes, caller, CHANGE)]
+def _changers_of_both(one: Node, other: Node) -> list[Credentials]:
+    """Return the users on whose behalf the visitor may change both folders."""
+    return [caller for caller in one.callers_for(CHANGE) if caller in other.callers_for(CHANGE)]

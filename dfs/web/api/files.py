@@ -108,7 +108,8 @@ async def change(call: Call) -> File:
     time_ns = nanoseconds(wanted.modified_at)
     owner = None if time_ns is None else _owner(node)
     if wanted.file_name is not None or wanted.parent_folder_id is not None:
-        await _move(call, node, wanted)
+        named = await folders.by_meant_name(call, node, call.request.query.get("folder"))
+        await _move(call, named, wanted)
     if owner is not None:
         await call.files(owner).change(SetAttributes(node.inode, owner, mtime_ns=time_ns))
     return await by_id(call)
@@ -150,11 +151,12 @@ def _changers(folder: Node) -> list[Credentials]:
     return [caller for caller in callers if may(folder.attributes, caller, CHANGE)]
 
 
+IN = {"folder": str}  # tells the names of a file with hard links apart
 _PAGE = {"after": str, "limit": int}
 ROUTES = (
     Route("GET", f"{API}/files", by_path, "The file at a path", File, query={"path": str}),
     Route("GET", FILE, by_id, "The file with an id", File),
-    Route("PATCH", FILE, change, "Rename or move a file, or set its time", File, FileChange),
+    Route("PATCH", FILE, change, "Rename or move a file, or set its time", File, FileChange, IN),
     Route("GET", f"{FILE}/ancestors", ancestors, "The folders above a file", Ancestors),
     Route("GET", f"{FILE}/children", children, "A page of a folder", Children, query=_PAGE),
     Route("POST", f"{FILE}/children", make_folder, "Make a folder", File, NewFolder, status=201),

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 from dfs.errors import os_failure
 from dfs.files.acting import CHANGE
 from dfs.http.connection import Response
-from dfs.web.call import API, Call, Route
+from dfs.web.call import API, ID_DIGITS, Call, Route
 from dfs.web.errors import RETRY, WebError, invalid
-from dfs.web.jobs import Job, Order, Record
+from dfs.web.jobs import READING, Do, Job, Order, Record
 from dfs.web.running import Run
 from dfs.web.zips import send_zip
 
 RUNNING_MAX, OF_ONE_MAX = 32, 8  # jobs that one gateway does at a time; for one user
 WAIT_S = 1.0  # a short job has ended when it is answered
-READING = "zip", "size"
 
+_ID = re.compile(rf"[0-9]{{1,{ID_DIGITS}}}")
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -39,7 +39,7 @@ async def begin(call: Call) -> Job:
             run.start()
             await call.parts.env.clock.wait(run.ended, WAIT_S)
     record = await _record(call)
-    if record.order != order:
+    if record.digest != order.digest():
         raise WebError(409, "exists", "Another job has that UUID.", "Choose a new one.")
     return jobs.shown(record)
 
@@ -50,7 +50,7 @@ async def look(call: Call) -> Job:
 
 async def stop(call: Call) -> Job:
     record, records = await _record(call), call.parts.jobs.of(call.visitor.account.uid)
-    _must_be_allowed(call, record.order)
+    _must_be_allowed(call, record.do)
     if record.job.state == "running":
         await records.change(_name(call), lambda old: replace(old, shall_stop=True))
     return await look(call)
@@ -80,13 +80,15 @@ async def _record(call: Call) -> Record:
     return record
 
 
-def _must_be_allowed(call: Call, order: Order) -> None:
-    if order.do not in READING and not call.visitor.may_change:
+def _must_be_allowed(call: Call, do: Do) -> None:
+    if do not in READING and not call.visitor.may_change:
         raise os_failure(errno.EACCES)
 
 
 async def _check(call: Call, order: Order) -> None:
-    _must_be_allowed(call, order)
+    _must_be_allowed(call, order.do)
+    if order.do != "restore" and not all(map(_ID.fullmatch, order.files)):
+        raise invalid("One of `files` is no id.", "Use the `file_id` of each file.")
     if order.do in ("copy", "move") and order.to is None:
         raise invalid(f"The job {order.do} needs a folder.", "Name it in `to`.")
     if order.do in ("copy", "move", "restore") and order.to is not None:

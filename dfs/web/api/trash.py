@@ -18,13 +18,13 @@ from dfs.http.connection import Response
 from dfs.messages.trash import FindLosses, GetKeep, How, Losses
 from dfs.web import kept
 from dfs.web.api.content import CONTENT, INLINE
-from dfs.web.api.files import FILE, described
+from dfs.web.api.files import FILE, IN, described
 from dfs.web.api.shapes import File
 from dfs.web.call import API, Call, Route, bytes_of
 from dfs.web.conditions import Conditions
 from dfs.web.download import send_open
 from dfs.web.errors import not_found
-from dfs.web.folders import must_be_folder
+from dfs.web.folders import by_meant_name, must_be_folder
 from dfs.web.kept import Kept
 from dfs.web.work import Work
 
@@ -66,7 +66,8 @@ class Restore(Struct):
 
 
 async def delete(call: Call) -> Deleted:
-    return await _delete(call, await call.node())
+    folder = call.request.query.get("folder")
+    return await _delete(call, await by_meant_name(call, await call.node(), folder))
 
 
 async def delete_at_path(call: Call) -> Deleted:
@@ -77,7 +78,8 @@ async def _delete(call: Call, node: Node) -> Deleted:
     conditions = Conditions.of(call.request.headers)
     conditions.check(node.attributes)
     is_conditional = bool(conditions.match)
-    return Deleted((await Work(call).delete(node, unchanged=is_conditional)).kept_id)
+    with Work(call) as work:
+        return Deleted((await work.delete(node, unchanged=is_conditional)).kept_id)
 
 
 async def keep(call: Call) -> Keeping:
@@ -152,8 +154,8 @@ async def versions(call: Call) -> Versions:
 
 async def download(call: Call) -> Response:
     history, version = await kept.find(call, call.segments["kept_id"])
-    files = call.files(history.caller)
-    return await send_open(call, files, await history.open(version), version.name)
+    caller, file = await history.open(version)
+    return await send_open(call, call.files(caller), file, version.name)
 
 
 async def restore(call: Call) -> File:
@@ -163,7 +165,8 @@ async def restore(call: Call) -> File:
     to = None if asked.to is None else await call.node(asked.to)
     is_deleted = isinstance(version, InTrash) and version.lost.how == How.REMOVED
     on_conflict = asked.on_conflict or ("fail" if is_deleted or to else "replace")
-    result = await Work(call, on_conflict).restore(id, history, version, to)
+    with Work(call, on_conflict) as work:
+        result = await work.restore(id, history, version, to)
     if result is None or result.new_file_id is None:
         raise not_found()
     return await described(call, await call.node(result.new_file_id))
@@ -171,7 +174,7 @@ async def restore(call: Call) -> File:
 
 _KEPT, _WHERE = API + "/kept/{kept_id}", {"under": str, "limit": int}
 ROUTES = (
-    Route("DELETE", FILE, delete, "Put a file or a folder into the trash", Deleted),
+    Route("DELETE", FILE, delete, "Put a file or a folder into the trash", Deleted, query=IN),
     Route("DELETE", CONTENT, delete_at_path, "Delete by path", Deleted),
     Route("GET", f"{FILE}/keep", keep, "For how long a folder keeps what is deleted", Keeping),
     Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
