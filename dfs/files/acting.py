@@ -6,6 +6,7 @@ When a change is answered it is durable: `finish` returns when the data is on al
 
 from __future__ import annotations
 
+import copy
 import errno
 import stat
 from collections.abc import AsyncIterator, Iterator
@@ -81,6 +82,12 @@ class Files:
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
         return Files(self.env, self.client, self.caller, self._umask, keep=self.keep)
+
+    def as_user(self, caller: Credentials) -> Files:
+        """A copy that goes on with the same steps on behalf of another user."""
+        other = copy.copy(self)
+        other.caller = caller
+        return other
 
     async def acting(self, directory: int, want: int) -> Credentials:
         """The user on whose behalf to act in a directory. Raises EACCES."""

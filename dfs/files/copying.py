@@ -19,12 +19,14 @@ from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
-from dfs.namespace.permissions import in_group
+from dfs.namespace.permissions import WRITE, in_group, may
 
 S3_RECORD = b"trusted.s3"  # has the key of an object that S3 has encrypted
 
 
-async def attribute_of(client: Client, inode: int, name: bytes, caller: Credentials) -> bytes | None:
+async def attribute_of(
+    client: Client, inode: int, name: bytes, caller: Credentials
+) -> bytes | None:
     """Return the value of an extended attribute, or None."""
     try:
         return await client.get_xattr(inode, name, caller)
@@ -82,6 +84,8 @@ class Copier:
             if replaces is not None:
                 await files.must_remove(directory, replaces)
                 await take_after(files, copy, replaces)
+                if not may(replaces, files.caller, WRITE) and in_group(files.caller, replaces.gid):
+                    await files.give(copy.inode, copy.uid, replaces.gid)
                 names = directory, hidden, directory, name
                 await files.give_name(*names, expects=stamp_of(replaces))
             else:

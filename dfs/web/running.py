@@ -40,11 +40,19 @@ class Reported(Progress):
 
     def __init__(self, env: Env) -> None:
         super().__init__()
-        self._clock, self.recorded_ns = env.clock, env.clock.wall_ns()
+        self._clock, self._recorded_ns = env.clock, env.clock.wall_ns()
+
+    def recorded(self, at_ns: int) -> None:
+        """Note that a record of that time is stored. One that comes too late does not help."""
+        self._stop_if_silent()
+        self._recorded_ns = at_ns
 
     async def check(self) -> None:
-        self.is_stopped |= self._clock.wall_ns() - self.recorded_ns > SILENT_NS // 2
+        self._stop_if_silent()
         await super().check()
+
+    def _stop_if_silent(self) -> None:
+        self.is_stopped |= self._clock.wall_ns() - self._recorded_ns > SILENT_NS // 2
 
 
 class Run:
@@ -100,7 +108,7 @@ class Run:
             return False
         self._progress.is_stopped |= record is None or record.shall_stop or not is_allowed
         if record is not None:
-            self._progress.recorded_ns = record.at_ns
+            self._progress.recorded(record.at_ns)
         return True
 
     async def _is_allowed(self) -> bool:
@@ -109,7 +117,7 @@ class Run:
         now = await admission.visitor_of(parts, self._call.request)
         if now is None or now.account.credentials != then.credentials:
             return False
-        if now.account.role == "guest" != then.role:
+        if now.account.role != then.role:
             return False
         for id in list(self._loans):
             share = await parts.shares.find(id)

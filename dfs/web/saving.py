@@ -21,7 +21,6 @@ from dfs.files.rights import Node, check_name
 from dfs.http.connection import FIRST_BYTES, Body
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeLink, SetAttributes
-from dfs.namespace.permissions import WRITE, may
 from dfs.web.call import Call
 from dfs.web.conditions import Wish
 from dfs.web.errors import invalid
@@ -114,9 +113,14 @@ class Destination:
     async def _must_replace(self, old: Attributes) -> None:
         if not stat.S_ISREG(old.mode):
             raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)
-        if not may(old, self.files.caller, WRITE):
+        await self._replacing(old).must_remove(self.folder.inode, old)
+
+    def _replacing(self, old: Attributes) -> Files:
+        """Return the files under a right that fits the old file, too. Raises EACCES."""
+        caller = self.folder.replacer(old)
+        if caller is None:
             raise os_failure(errno.EACCES)
-        await self.files.must_remove(self.folder.inode, old)
+        return self.files.as_user(caller)
 
     async def publish(self, hidden: bytes, new: Attributes) -> tuple[Node, bool]:
         """Give a whole hidden file its name. Returns the file, and whether it has replaced one."""
@@ -137,10 +141,11 @@ class Destination:
     ) -> bool:
         """Returns False if the name no longer leads to `old`."""
         folder, expects = self.folder.inode, None if old is None else stamp_of(old)
+        files = self.files if old is None else self._replacing(old)
         try:
             if old is not None:
-                await take_after(self.files, new, old)
-            await self.files.give_name(
+                await take_after(files, new, old)
+            await files.give_name(
                 folder, hidden, folder, name, expects=expects, exclusive=old is None
             )
         except Failure as failure:

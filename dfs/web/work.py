@@ -26,7 +26,7 @@ from dfs.files.trees import Item, Progress, StoppedError, item_of
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import BringBack, BroughtBack
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
 from dfs.web import kept, moving
 from dfs.web.api.shapes import text_of
 from dfs.web.call import Call
@@ -300,8 +300,12 @@ class Work:
         await self._copy_file(self._call.files(reader), source, place)
 
     async def _copy_over(self, history: History, version: Version, place: Place) -> bool:
-        """Replace the present file by a copy. Returns False without one, or if none can be made."""
-        if place.old is None:
+        """Replace the present file by a copy. Returns False without one, or if none can be made.
+
+        A copy would take another person's file away from him, unless it may be written to.
+        """
+        old, caller = place.old, self._writer(place).caller
+        if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):
             return False
         try:
             await self._copy_version(history, version, place)

@@ -11,13 +11,12 @@ import pytest
 import trio
 
 from dfs.errors import os_failure
-from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes
+from dfs.files.trees import StoppedError
 from dfs.messages.trash import ListLost
-from dfs.people.sessions import name_of
 from dfs.people.tokens import digest_of
 from dfs.web import jobs as records
 from dfs.web.gateway import Gateway
+from dfs.web.running import Reported
 from tests.conftest import ExpectedLogs
 from tests.web.site import ANN, BOB, GUEST, Site, User, on_site
 from tests.web.test_job_rights import with_quota
@@ -39,35 +38,57 @@ def slow_down(site: Site, gateway: str = "web-1") -> None:
         site.scene.world.delay_link(gateway, master, 0.04)
 
 
-@pytest.mark.parametrize("what", ["token", "session", "share", "account", "maker"])
-def test_a_job_ends_with_the_right_by_which_it_works(tmp_path: Path, what: str) -> None:
+def test_a_job_ends_with_the_right_by_which_it_works(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
-        ann, bob, parts = await site.user(ANN), await site.user(BOB), site.gateways[1].parts
-        top, to = await wide(site, "/ann/top", 40), await site.folder(BOB, "/bob/to")
-        [share] = (await ann.good("POST", f"files/{top}/share", {"users": ["bob"]}))["shares"]
-        cookie, secret = await parts.sessions.begin(BOB.uid, "", ""), bob.headers["authorization"]
-        browser = {"cookie": f"__Host-dfs={cookie}", "sec-fetch-site": "same-origin"}
-        ends: dict[str, Callable[[], Awaitable[object]]] = {
-            "token": partial(parts.tokens.documents.remove, digest_of(secret.split()[1])),
-            "session": partial(parts.sessions.documents.remove, name_of(cookie)),
-            "share": partial(ann.good, "DELETE", f"shares/{share['share_id']}"),
-            "account": partial(parts.accounts.set, BOB.uid, enabled=False),
-            "maker": partial(parts.accounts.set, ANN.uid, enabled=False),
-        }
-        user, jobs = User(bob.gateway, browser) if what == "session" else bob, Jobs(site)
+        ann, parts, jobs = await site.user(ANN, 1), site.gateways[1].parts, Jobs(site)
+        top, to = await wide(site, "/ann/top", 30), await site.folder(BOB, "/bob/to")
         order = {"do": "copy", "files": [top], "to": to}
         slow_down(site)
-        assert (await user.good("PUT", jobs.new(), order))["state"] == "running"
-        await ends[what]()
-        await site.scene.clock.sleep(30.0)
-        record = await parts.jobs.of(BOB.uid).read(jobs.last.removeprefix("jobs/"))
-        assert record is not None
-        assert record.job.state == "stopped"
+
+        async def is_stopped_by(user: User, end: Callable[[], Awaitable[object]]) -> bool:
+            assert (await user.good("PUT", jobs.new(), order))["state"] == "running"
+            await end()
+            while user.gateway.parts.jobs.running:
+                await site.scene.clock.sleep(0.2)
+            record = await parts.jobs.of(BOB.uid).read(jobs.last.removeprefix("jobs/"))
+            return record is not None and record.job.state == "stopped"
+
+        async def share() -> str:
+            made = await ann.good("POST", f"files/{top}/share", {"users": ["bob"]})
+            return f"shares/{made['shares'][0]['share_id']}"
+
+        bob, first = await site.user(BOB), await share()
+        assert await is_stopped_by(bob, partial(ann.good, "DELETE", first))
+        await share()
+        token = digest_of(bob.headers["authorization"].split()[1])
+        assert await is_stopped_by(bob, partial(parts.tokens.documents.remove, token))
+        cookie = await parts.sessions.begin(BOB.uid, "", "")
+        bob.headers = {"cookie": f"__Host-dfs={cookie}", "sec-fetch-site": "same-origin"}
+        assert await is_stopped_by(bob, partial(parts.sessions.end_all, BOB.uid))
+        for uid in (ANN.uid, BOB.uid):
+            disable = partial(parts.accounts.set, uid, enabled=False)
+            assert await is_stopped_by(await site.user(BOB), disable)
+            await parts.accounts.set(uid, enabled=True)
 
     on_site(tmp_path, work)
 
 
-def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(tmp_path: Path) -> None:
+def test_work_stops_before_other_gateways_take_it_for_stopped(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        clock, progress = site.scene.clock, Reported(site.mount.shared.env)
+        await clock.sleep(records.SILENT_NS / 2e9 + 1)
+        progress.recorded(site.mount.shared.env.clock.wall_ns())
+        with pytest.raises(StoppedError):
+            await progress.check()
+
+    on_site(tmp_path, work)
+
+
+def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("session")  # of the gateway that dies
+
     async def work(site: Site) -> None:
         ann, jobs, clock = await site.user(ANN), Jobs(site), site.scene.clock
         top, to = await wide(site, "/ann/top", 12), await with_quota(site, "/ann/to")

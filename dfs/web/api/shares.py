@@ -206,13 +206,12 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
 async def replace_content(call: Call) -> File:
     """Replace a file by its id. So a file that is lent without its folder can be edited."""
     node = await call.node()
-    right = node.right_to(WRITE)
-    if right is None:
+    if node.right_to(WRITE) is None:
         raise os_failure(errno.EACCES)
     if not stat.S_ISREG(node.attributes.mode):
         raise os_failure(errno.EISDIR if node.is_folder else errno.EINVAL)
     wish = replace(wish_of(call, node.name, "replace"), on_conflict="replace")
-    to = Destination.of(call, Node(node.way[:-1], (right,)), wish)
+    to = Destination.of(call, Node(node.way[:-1], node.rights), wish)
     new, _ = await to.save(call.request.body)
     await call.parts.loans.follow(node, new)
     moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
