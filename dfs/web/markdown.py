@@ -1,17 +1,27 @@
 """Turns Markdown into a tree of harmless elements.
 
 HTML in the text stays text. A picture becomes a link, so that looking at a file tells nobody else.
+
+A short text can swell to gigabytes, by references and by tables. So gateways run this as a process
+of its own (`COMMAND`), with limits on memory, time and output.
 """
 
 from __future__ import annotations
 
 import re
+import resource
+import sys
 from collections.abc import Sequence
 
 from markdown_it import MarkdownIt
 from markdown_it.token import Token
-from msgspec import Struct
+from msgspec import Struct, json
 
+from dfs.web.shrinker import LIMITS, confine
+
+_PROGRAM = "import sys; sys.path += sys.argv[1:]; from dfs.web.markdown import main; main()"
+COMMAND = sys.executable, "-I", "-c", _PROGRAM  # the places of the code follow
+MEMORY_BYTES = 256 << 20
 DEPTH_MAX = 40
 ELEMENTS_MAX = 100_000
 TAGS = frozenset(
@@ -28,6 +38,20 @@ class Element(Struct, omit_defaults=True):
     href: str | None = None
     children: list[Element] | None = None
     text: str | None = None
+
+
+class Document(Struct):
+    """The elements of a text."""
+
+    nodes: list[Element]
+
+
+def main() -> None:
+    """Read a text, and write its document as JSON."""
+    elements_of("[a](http://ü)")  # this loads what cannot be loaded later
+    data = sys.stdin.buffer.read().decode("utf-8-sig", errors="replace")
+    confine(LIMITS | {resource.RLIMIT_AS: MEMORY_BYTES})
+    sys.stdout.buffer.write(json.encode(Document(elements_of(data))))
 
 
 def elements_of(text: str) -> list[Element]:

@@ -12,6 +12,7 @@ import io
 import os
 import resource
 import sys
+from collections.abc import Mapping
 
 FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "HEIF")
 PIXELS_MAX = 120_000_000
@@ -25,9 +26,9 @@ LIMITS = {
 }
 
 
-def confine() -> None:
+def confine(limits: Mapping[int, int] = LIMITS) -> None:
     """Give up what decoding does not need. It cannot be undone."""
-    for kind, most in LIMITS.items():
+    for kind, most in limits.items():
         hard = resource.getrlimit(kind)[1]
         limit = most if hard == resource.RLIM_INFINITY else min(most, hard)
         resource.setrlimit(kind, (limit, limit))

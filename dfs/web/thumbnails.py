@@ -6,6 +6,7 @@ import logging
 import os
 import sys
 from collections import OrderedDict
+from collections.abc import Sequence
 from functools import partial
 
 import trio
@@ -52,13 +53,8 @@ class Thumbnails:
             return self._kept[key]
 
     async def _shrunk(self, data: bytes, size: int) -> bytes:
-        command = sys.executable, "-I", _SHRINKER, str(size), *filter(os.path.isabs, sys.path)
-        work = partial(filtered, command, data, TIMEOUT_S, THUMBNAIL_MAX_BYTES)
-        try:
-            return await self._env.run_blocking(work, "thumbnails")
-        except OSError as error:
-            log.warning("%s: no process for a thumbnail: %s", self._env.name, error)
-            raise errors.internal() from None
+        command = sys.executable, "-I", _SHRINKER, str(size)
+        return await output_of(self._env, command, data, THUMBNAIL_MAX_BYTES)
 
     def _keep(self, key: tuple[Stamp, int], thumbnail: bytes) -> None:
         if key not in self._kept:
@@ -66,6 +62,17 @@ class Thumbnails:
             self._kept_bytes += len(thumbnail) + ENTRY_BYTES
         while self._kept_bytes > KEPT_BYTES:
             self._kept_bytes -= len(self._kept.popitem(last=False)[1]) + ENTRY_BYTES
+
+
+async def output_of(env: Env, command: Sequence[str], data: bytes, most_bytes: int) -> bytes:
+    """Run a preview's program, and tell it where the code is. Returns b"" if it fails."""
+    command = *command, *filter(os.path.isabs, sys.path)
+    work = partial(filtered, command, data, TIMEOUT_S, most_bytes)
+    try:
+        return await env.run_blocking(work, "previews")
+    except OSError as error:
+        log.warning("%s: no process for a preview: %s", env.name, error)
+        raise errors.internal() from None
 
 
 async def start_of(files: Files, inode: int, most_bytes: int) -> bytes:

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 import pillow_heif
+import pytest
 import trio
 from PIL import Image
 
@@ -108,6 +109,24 @@ def test_search_and_previews(tmp_path: Path) -> None:
         assert (await ann.ask("GET", f"files/{text}/thumbnail")).status == 415
         nodes = (await ann.good("GET", f"files/{text}/markdown"))["nodes"]
         assert nodes == [{"tag": "h1", "children": [{"tag": "span", "text": "Hi"}]}]
+        await site.put(ANN, "/ann/cafe.md", "[a](http://bücher.example) &auml;".encode())
+        assert b"//xn--bcher-kva." in (await ann.ask("GET", f"files/{text}/markdown")).data
+        await site.put(
+            ANN, "/ann/cafe.md", b"[a]: http://x/%s\n\n" % (b"y" * 50_000) + b"[a] " * 200
+        )
+        assert (await ann.ask("GET", f"files/{text}/markdown")).status == 415
+
+    on_site(tmp_path, work)
+
+
+@pytest.mark.long
+def test_the_largest_markdown_is_shown_unless_it_swells(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, table = await site.user(ANN), b"|a" * 256 + b"\n" + b"|-" * 256 + b"\n" + b"a\n" * 255
+        prose = b"- Some *words* and [a link](https://example.com), `code` and more words.\n"
+        for part, status in ((prose, 200), (table + b"\n", 415)):
+            id = await site.put(ANN, f"/ann/{status}.md", part * ((256 << 10) // len(part)))
+            assert (await ann.ask("GET", f"files/{id}/markdown")).status == status
 
     on_site(tmp_path, work)
 

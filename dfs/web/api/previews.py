@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import stat
-from functools import partial
-
-from msgspec import Struct
 
 from dfs.files.acting import Files
 from dfs.files.rights import Node
@@ -14,17 +11,12 @@ from dfs.namespace.permissions import READ
 from dfs.web.api.shapes import etag_of
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import WebError
-from dfs.web.markdown import Element, elements_of
-from dfs.web.thumbnails import PICTURE_MAX_BYTES, start_of
+from dfs.web.markdown import COMMAND, Document
+from dfs.web.thumbnails import PICTURE_MAX_BYTES, output_of, start_of
 
 SIZE, SIZE_MAX = 256, 2048
 MARKDOWN_MAX_BYTES = 256 << 10
-
-
-class Document(Struct):
-    """The elements of a text."""
-
-    nodes: list[Element]
+DOCUMENT_MAX_BYTES = 8 << 20
 
 
 async def thumbnail(call: Call) -> Response:
@@ -39,12 +31,15 @@ async def thumbnail(call: Call) -> Response:
     return Response(200, headers | {"Content-Type": "image/webp"}, picture)
 
 
-async def markdown(call: Call) -> Document:
+async def markdown(call: Call) -> Response:
     node = await call.node()
-    data = await start_of(_reading(call, node, MARKDOWN_MAX_BYTES), node.inode, MARKDOWN_MAX_BYTES)
-    work = partial(elements_of, data.decode("utf-8-sig", errors="replace"))
+    files = _reading(call, node, MARKDOWN_MAX_BYTES)
     async with call.parts.parsing:
-        return Document(await call.parts.env.run_blocking(work, "markdown"))
+        data = await start_of(files, node.inode, MARKDOWN_MAX_BYTES)
+        document = await output_of(call.parts.env, COMMAND, data, DOCUMENT_MAX_BYTES)
+    if not document:
+        raise _no_preview("The text makes too large a document.")
+    return Response(200, {"Content-Type": "application/json"}, document)
 
 
 def _reading(call: Call, node: Node, most_bytes: int) -> Files:
