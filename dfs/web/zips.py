@@ -1,8 +1,9 @@
 """Sends files and folders as one zip archive.
 
-The folders are walked first, so the answer has a length. If a file cannot be read to its end
-afterwards, the answer stops short of that length, and the client knows that it is broken. Links,
-special files and what the visitor may not read are left out, and a note in the archive names them.
+The folders are walked first, so the answer has a length. If a file then has another size, or
+changes while it is read, the answer stops short of that length, and the client knows that it is
+broken. Links, special files and what the visitor may not read are left out, and a note in the
+archive names them.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from itertools import count
 import trio
 
 from dfs.errors import Code, Failure, os_failure
-from dfs.files.acting import READ_BYTES
+from dfs.files.acting import READ_BYTES, stamp_of
 from dfs.files.content import Content
 from dfs.files.rights import Node
 from dfs.http.connection import Response
@@ -156,23 +157,27 @@ class _Archive:
     async def _records(self) -> AsyncGenerator[Buffer, None]:
         for entry, source in self._entries:
             yield entry.header()
-            missing = entry.size_bytes
-            async with aclosing(await self._content(source, entry.size_bytes)) as content:
+            async with aclosing(self._content(source, entry)) as content:
                 async for piece in content:
-                    entry.crc, missing = zlib.crc32(piece, entry.crc), missing - len(piece)
+                    entry.crc = zlib.crc32(piece, entry.crc)
                     yield piece
-            if missing:
-                raise os_failure(errno.ESTALE, "a file has become shorter")
             yield entry.descriptor()
         for entry, _ in self._entries:
             yield entry.listed()
         yield self._end()
 
-    async def _content(self, source: Source, size_bytes: int) -> Content:
+    async def _content(self, source: Source, entry: Entry) -> AsyncGenerator[Buffer, None]:
+        """Yield one version of a file. Raises ESTALE if it has none of the planned size."""
         if isinstance(source, bytes):
-            return Content(None, source, 0, size_bytes)
-        inode, files = source[0], self._call.files(source[1])
-        known = await files.contents(inode)
-        return Content(
-            await files.open(inode) if known is None else None, known or b"", 0, size_bytes
-        )
+            yield source
+            return
+        inode, files, missing = source[0], self._call.files(source[1]), entry.size_bytes
+        before, known = await files.attributes(inode), await files.contents(inode)
+        file = await files.open(inode) if known is None else None
+        async with aclosing(Content(file, known or b"", 0, missing)) as content:
+            async for piece in content:
+                missing -= len(piece)
+                yield piece
+            after = await files.attributes(inode)
+        if missing or after.size_bytes != entry.size_bytes or stamp_of(after) != stamp_of(before):
+            raise os_failure(errno.ESTALE, f"file {inode} has changed")
