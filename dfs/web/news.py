@@ -1,6 +1,7 @@
 """Reads the feed of changes for all requests of one gateway. It checks no permissions.
 
-However many requests wait, the masters are asked once in `POLL_S`, and not at all while none waits.
+Requests that wait come to share their pages. So however many they are, the masters are asked for
+one page in `POLL_S` (more only if pages are full), and not at all while none waits.
 Places come from the masters' index and need no lease. So changes outside of the folder that a
 visitor watches do not disturb the mount that makes them.
 """
@@ -32,6 +33,7 @@ class Page:
     """Names that have changed, or whose inodes have, each with that inode. `end` follows them."""
 
     end: Cursor
+    is_full: bool
     changed: dict[Name, int] = field(default_factory=dict)
     above: dict[int, int] = field(default_factory=dict)  # the parents of directories; 0: none
 
@@ -51,16 +53,25 @@ class Feed:
         self._end = Cursor(told.feed, told.number)
         return self._end
 
-    async def wait_past(self, cursor: Cursor) -> None:
-        """Return when there may be changes after the cursor."""
-        while True:
+    async def wait_past(self, cursor: Cursor) -> Cursor:
+        """Wait until there may be changes after the cursor. Returns from where to read them.
+
+        That is an earlier cursor if a page that is at hand has them.
+        """
+        while self._start_around(cursor) is None:
             await self._clock.sleep(POLL_S)
             async with self._polling:
                 if self._clock.monotonic() - self._polled_s >= POLL_S:
                     await self.end()
                     self._polled_s = self._clock.monotonic()
             if self._end.feed != cursor.feed or self._end.number > cursor.number:
-                return
+                break
+        async with self._reading:
+            return self._start_around(cursor) or cursor
+
+    def _start_around(self, cursor: Cursor) -> Cursor | None:
+        pages = reversed(self._pages.items())
+        return next((start for start, page in pages if start <= cursor < page.end), None)
 
     async def after(self, cursor: Cursor) -> Page:
         """Return the next changes. Raises STALE_VERSION for a cursor that is too old."""
@@ -92,7 +103,7 @@ class Feed:
             if not (one.name or one.gone or is_named):
                 changed |= dict.fromkeys(await self._names(one.inode), one.inode)
         shown = {name: inode for name, inode in changed.items() if not name[1].startswith(HIDDEN)}
-        return Page(Cursor(told.feed, told.number), shown)
+        return Page(Cursor(told.feed, told.number), told.has_more, shown)
 
     async def _names(self, inode: int) -> tuple[Name, ...]:
         told: Names = await self._client.cluster_call(GetNames(inode))

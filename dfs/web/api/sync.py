@@ -54,10 +54,12 @@ async def delta(call: Call) -> Delta:
     answer = await _next(call, query["cursor"], top)
     with call.parts.env.clock.move_on_after(call.number("wait", 0, WAIT_MAX_S)):
         while not answer.changes:
-            if not answer.has_more:
-                await feed.wait_past(Cursor.parse(answer.next_cursor))
+            cursor = Cursor.parse(answer.next_cursor)
+            cursor = cursor if answer.has_more else await feed.wait_past(cursor)
             await _confirm(call)
-            answer = await _next(call, answer.next_cursor, top)
+            answer = await _next(call, str(cursor), top)
+    if not answer.has_more and answer.next_cursor != query["cursor"]:  # the page may be an old one
+        answer.has_more = answer.next_cursor != str(await feed.end())
     return answer
 
 
@@ -81,8 +83,7 @@ async def _next(call: Call, text: str, top: int) -> Delta:
     changes = [await _change(call, *one) for one in mine[start : start + limit]]
     if start + limit < len(mine):
         return Delta(changes, f"{cursor}-{start + limit}-{check}", True)
-    has_more = page.end != cursor and page.end != await call.parts.feed.end()
-    return Delta(changes, str(page.end), has_more)
+    return Delta(changes, str(page.end), page.is_full)
 
 
 async def _page(call: Call, cursor: Cursor) -> Page:
