@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import msgspec
 
@@ -20,12 +22,15 @@ from dfs.people.visitor import Visitor
 from dfs.web.errors import WebError, invalid, not_found
 from dfs.web.parts import Parts
 
+access_log = logging.getLogger("dfs.web.access")
+
 T = TypeVar("T")
 
 API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
 ID_DIGITS = 19
 WHO_MAX = 200  # characters that name the visitor and his shares in the access log
+OPERATION_MAX = 2000  # characters up to which files are added to the log's line
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,11 +75,31 @@ class Call:
 
     async def node(self, id: str | None = None) -> Node:
         """Return the file with that id; by default the one of the segment `file_id`."""
-        node = await (self._addressed() if id is None else self.finder.by_id(number_of(id)))
+        finding = self._addressed() if id is None else self.finder.by_id(number_of(id))
+        return self.noted(await finding)
+
+    def noted(self, node: Node) -> Node:
+        """Add a file, and the shares that lend it, to the access log's line. Returns the file."""
+        self.note(str(node.inode), node.name)
         for right in node.rights:
             if right.loan and right.loan not in self.request.who:
                 self.request.who = f"{self.request.who},share:{right.loan}"[:WHO_MAX]
         return node
+
+    def note(self, id: str, name: bytes) -> None:
+        """Add a file to the access log's line."""
+        line, file = self.request.operation, f"{quote(id, safe='')}:{quote(name, safe='')}"
+        if len(line) < OPERATION_MAX and file not in line.split():
+            self.request.operation = f"{line} {file}"
+
+    def begin_line(self, operation: str) -> None:
+        """Begin another line for the access log. The request's own line is left as it is."""
+        self.request = replace(self.request, who=str(self.visitor.account.uid), operation=operation)
+
+    def log_line(self, outcome: str) -> None:
+        """Write the line that `begin_line` has begun."""
+        about = self.parts.env.name, self.request.who, self.request.operation, outcome
+        access_log.info("%s: %s %s %s", *about)
 
     async def _addressed(self) -> Node:
         """Raises 410 with the new id if another file has taken the name."""

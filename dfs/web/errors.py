@@ -75,6 +75,11 @@ def of_failure(failure: Failure) -> WebError:
     return internal()
 
 
+def is_for_the_log(failure: Failure) -> bool:
+    """Whether the operator needs to know more than the error of `of_failure` tells."""
+    return failure.code is not Code.ERRNO or failure.errno not in _OF_ERRNO
+
+
 def of_refusal(refusal: Refusal) -> WebError:
     """Return the error for a request that cannot be read."""
     if isinstance(refusal, WebError):

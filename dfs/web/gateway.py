@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 
 from dfs.client import Client
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.http import server
 from dfs.http.connection import Refusal, Request, Response
 from dfs.http.proxies import Proxies
@@ -18,7 +18,7 @@ from dfs.people.machine import Machine
 from dfs.runtime import Env
 from dfs.web import admission, errors
 from dfs.web.api.shapes import Error
-from dfs.web.call import Call, json_response
+from dfs.web.call import Call, access_log, json_response
 from dfs.web.errors import WebError
 from dfs.web.parts import Parts
 from dfs.web.routes import ROUTES, Router
@@ -54,7 +54,7 @@ class Gateway:
         except Refusal as refusal:
             response = refused(errors.of_refusal(refusal))
         except Failure as failure:
-            if failure.code is not Code.ERRNO:
+            if errors.is_for_the_log(failure):
                 log.warning("%s: %s: %s", self._env.name, request.operation, failure.message)
             response = refused(errors.of_failure(failure))
         except OSError:
@@ -91,7 +91,7 @@ def refused(error: WebError) -> Response:
 class Server(server.Server):
     """Passes the requests of one address to a gateway."""
 
-    access_log = logging.getLogger("dfs.web.access")
+    access_log = access_log
 
     def __init__(
         self,

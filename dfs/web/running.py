@@ -11,7 +11,7 @@ import logging
 import trio
 from msgspec.structs import replace
 
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.files.trees import Progress, StoppedError
 from dfs.http.connection import Refusal
 from dfs.namespace.permissions import READ
@@ -96,17 +96,25 @@ class Run:
 
     async def _try(self, id: str) -> None:
         self._file_name = ""
+        self._call.begin_line(f"job:{self._name} {self._order.do}")
         try:
             if (result := await self._do(id)) is not None:
                 self._job.results.append(result)
+                if result.new_file_id:
+                    self._call.note(result.new_file_id, (result.new_file_name or "").encode())
+                self._call.log_line("done")
+        except StoppedError:
+            self._call.log_line("stopped")
+            raise
         except Refusal as refusal:
             self._fail(id, errors.of_refusal(refusal))
         except Failure as failure:
-            if failure.code is not Code.ERRNO:
+            if errors.is_for_the_log(failure):
                 log.warning("%s: job %s: %s", self._env.name, self._order.do, failure.message)
             self._fail(id, errors.of_failure(failure))
 
     def _fail(self, id: str, error: WebError) -> None:
+        self._call.log_line(error.code)
         self._job.failed.append(Failed(id, self._file_name, error.code, error.message))
 
     async def _do(self, id: str) -> Result | None:

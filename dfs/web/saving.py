@@ -2,7 +2,8 @@
 
 The file has a hidden name until one rename gives it the final one. That rename replaces only the
 file that was checked, so two writers with the same If-Match cannot both succeed. A long body is
-written to a file without any name, which ends with its gateway.
+written to a file without any name, which ends with its gateway. Hidden names that a killed gateway
+leaves are removed later (`dfs.web.leftovers`).
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from dfs.files.names import Step
 from dfs.files.rights import Node, check_name
 from dfs.http.connection import FIRST_BYTES, Body
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import Create, MakeLink, SetAttributes
+from dfs.messages.operations import Create, MakeLink, SetAttributes, SetXattr
+from dfs.namespace import acls
 from dfs.namespace.permissions import WRITE, may
 from dfs.web.call import Call
 from dfs.web.conditions import Wish
 from dfs.web.errors import invalid
 from dfs.web.folders import must_be_folder, numbered
+from dfs.web.leftovers import Leftovers
 
 ATTEMPTS = 20  # while others take or replace the name
 NUMBERS_MAX = 1000  # of files that are kept beside one with the same name
@@ -50,26 +53,27 @@ class Destination:
     folder: Node
     files: Files
     wish: Wish
+    leftovers: Leftovers
 
     @classmethod
     def of(cls, call: Call, folder: Node, wish: Wish) -> Destination:
         """Raises ENOTDIR, EACCES, and EINVAL for the name."""
         caller = must_be_folder(folder).caller_for(CHANGE)
         check_name(wish.name)
-        return cls(folder, call.files(caller), wish)
+        return cls(folder, call.files(caller), wish, call.parts.uploads.leftovers)
 
     async def save(self, body: Body) -> tuple[Node, bool]:
         """Write the body as the file. Returns the file, and whether it has replaced one."""
         mode, first = await self.mode(), await body.read()
         is_short = len(first) == body.length_bytes and len(first) <= FIRST_BYTES
-        hidden, file = await (self.create(mode) if is_short else self._create_nameless(mode))
+        hidden, file = await (self.create(mode) if is_short else self._create(b"", mode))
         try:
             offset, piece = 0, first
             while len(piece):
                 await file.write(offset, piece)
                 offset, piece = offset + len(piece), await body.read()
             if not hidden:
-                hidden = self.files.hidden_name()
+                hidden = await self.leftovers.new_name(self.folder.inode)
                 link = MakeLink(file.inode, self.folder.inode, hidden, self.files.caller, True)
                 await self.files.perform(link)
             return await self.publish(hidden, await self.files.finish(file))
@@ -90,11 +94,12 @@ class Destination:
 
     async def create(self, mode: int) -> tuple[bytes, OpenFile]:
         """Create a file with a hidden name."""
-        return await self.files.create(self.folder.inode, mode)
+        return await self._create(await self.leftovers.new_name(self.folder.inode), mode)
 
-    async def _create_nameless(self, mode: int) -> tuple[bytes, OpenFile]:
-        create = Create(self.folder.inode, b"", mode, True, self.files.caller, UMASK, nameless=True)
-        return b"", await self.files.client.create_file(create)
+    async def _create(self, name: bytes, mode: int) -> tuple[bytes, OpenFile]:
+        caller = self.files.caller
+        create = Create(self.folder.inode, name, mode, True, caller, UMASK, nameless=not name)
+        return name, await self.files.client.create_file(create)
 
     async def place(self) -> tuple[bytes, Attributes | None]:
         """Return the name that the file would get now, and the file that it would replace."""
@@ -140,6 +145,8 @@ class Destination:
         try:
             if old is not None:
                 await take_after(self.files, new, old)
+            elif not new.mode & 0o077:
+                await self._make_as_new(new)
             await self.files.give_name(
                 folder, hidden, folder, name, expects=expects, exclusive=old is None
             )
@@ -148,3 +155,12 @@ class Destination:
                 return False
             raise
         return True
+
+    async def _make_as_new(self, new: Attributes) -> None:
+        """Give a file that was begun as a replacement the permissions of a new one."""
+        files, folder, acl, mode = self.files, self.folder.inode, b"", 0o666 & ~UMASK
+        if acls.DEFAULT in await files.client.list_xattrs(folder, ROOT):
+            default = await files.client.get_xattr(folder, acls.DEFAULT, ROOT)
+            acl, mode = acls.inherited(default, 0o666)
+        await files.perform(SetXattr(new.inode, acls.ACCESS, acl, 0, ROOT))
+        await files.perform(SetAttributes(new.inode, ROOT, mode=mode, uid=new.uid, gid=new.gid))

@@ -29,6 +29,7 @@ from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 from dfs.web.api.shapes import File
 from dfs.web.conditions import Wish
+from dfs.web.leftovers import Leftovers
 
 log = logging.getLogger(__name__)
 
@@ -85,6 +86,7 @@ class Uploads:
         self._files = Files(env, client, ROOT, lasts=True)
         self.open = Documents(env, client, Upload, OPEN, "meta")
         self.completed = Documents(env, client, Completed, COMPLETED)
+        self.leftovers = Leftovers(env, client)
 
     def new_id(self, uid: int) -> str:
         return f"{uid}-{self._env.random.token(ID_BYTES).hex()}"
@@ -185,7 +187,7 @@ class Uploads:
             await self._env.clock.sleep(self._env.clock.about(SWEEP_S))
 
     async def expire(self) -> None:
-        """Remove abandoned uploads and old answers."""
+        """Remove abandoned uploads, old answers and leftovers."""
         for id in await self._older(OPEN, IDLE_S):
             try:
                 await self.forget(id)
@@ -194,6 +196,15 @@ class Uploads:
                     raise
         for id in await self._older(COMPLETED, ANSWER_S):
             await self.completed.remove(id)
+        await self.remove_leftovers(self._env.clock.wall_ns())
+
+    async def remove_leftovers(self, now_ns: int) -> None:
+        """Remove the old hidden files that belong to no upload."""
+        notes = await self.leftovers.due(now_ns)
+        uploads = [await self.open.read(id) for id in await self.open.names()] if notes else []
+        in_use = {upload.hidden for upload in uploads if upload is not None}
+        for note in notes:
+            await self.leftovers.remove(note, in_use)
 
     async def _older(self, folder: str, age_s: float) -> list[str]:
         until_ns = self._env.clock.wall_ns() - age_s * 1e9

@@ -22,9 +22,9 @@ async def status(user: User, target: str, method: str = "GET", body: Any = b"") 
     return (await user.ask(method, target, body)).status
 
 
-async def logged(user: User, target: str) -> str:
+async def logged(user: User, target: str, method: str = "GET") -> str:
     """What the access log gets of a request."""
-    request = Request("GET", target, user.headers, Body(b""))
+    request = Request(method, target, user.headers, Body(b""))
     await user.gateway.answer(request)
     return f"{request.who} {request.operation}"
 

@@ -56,7 +56,7 @@ async def receive(call: Call, folder: Node, wish: Wish, body: Body) -> Response:
     """Save a body as a file. The answer has the status 201, or 200 if a file was replaced."""
     node, has_replaced = await Destination.of(call, folder, wish).save(body)
     call.parts.ways.remember(node.inode, folder.inode, node.name)
-    file = await described(call, node)
+    file = await described(call, call.noted(node))
     return json_response(file, 200 if has_replaced else 201, ETag=file.etag)
 
 

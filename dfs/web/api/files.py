@@ -98,6 +98,7 @@ async def make_folder(call: Call) -> File:
     check_name(bytes_of(name))
     made = await files.make_directory(folder.inode, bytes_of(name))
     await files.commit()
+    call.note(str(made.inode), bytes_of(name))
     call.parts.ways.remember(made.inode, folder.inode, bytes_of(name))
     return await described(call, Node((*folder.way, Step(bytes_of(name), made)), folder.rights))
 
@@ -132,6 +133,7 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
     if (target.inode, name) != (source.inode, node.name):
         files = call.files(_mover(source, target))
         await files.give_name(source.inode, node.name, target.inode, name, exclusive=True)
+        call.note(str(node.inode), name)
         call.parts.ways.remember(node.inode, target.inode, name)
 
 

@@ -110,7 +110,8 @@ def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     expires_ns = min(filter(None, (expires_ns, call.visitor.ends_ns)), default=0)
     model = stored.Share("", call.visitor.account.uid, node.inode, name=node.name.hex())
     if not node.is_folder:
-        model = replace(model, folder=node.way[-2].attributes.inode)
+        folder, now_ns = node.way[-2].attributes.inode, call.parts.env.clock.wall_ns()
+        model = replace(model, folder=folder, owner=node.attributes.uid, seen_ns=now_ns)
     may_change = wanted.permission == "edit"
     return replace(model, may_change=may_change, expires_ns=expires_ns, message=wanted.message)
 
@@ -214,6 +215,7 @@ async def replace_content(call: Call) -> File:
     wish = replace(wish_of(call, node.name, "replace"), on_conflict="replace")
     to = Destination.of(call, Node(node.way[:-1], (right,)), wish)
     new, _ = await to.save(call.request.body)
+    call.note(str(new.inode), new.name)
     await call.parts.loans.follow(node, new)
     moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
     return await described(call, Node(new.way, tuple(moved)))

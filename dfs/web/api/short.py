@@ -26,6 +26,8 @@ async def _node(call: Call) -> Node:
 async def _folder(call: Call, told: Mapping[str, str]) -> Node:
     if "parent_folder_id" in told:
         return await call.node(told["parent_folder_id"])
+    if "folder" not in told and call.visitor.top:
+        return await call.node(str(call.visitor.top))
     path = told.get("folder", call.visitor.account.home)
     if not path:
         raise invalid("No folder is named.", "Add ?parent_folder_id= or ?folder=.")

@@ -146,7 +146,7 @@ async def _find(call: Call) -> tuple[Upload, Destination, File | None]:
     folder = None if upload is None else await reached(call.finder.by_id(upload.folder))
     if upload is None or folder is None:
         raise _unknown()
-    to = Destination.of(call, folder, upload.wish)
+    to = Destination.of(call, call.noted(folder), upload.wish)
     return upload, to, None if done is None else done.file
 
 
@@ -216,6 +216,7 @@ async def complete(call: Call) -> File:
             file = (await _find(call))[2]  # another request may have completed it meanwhile
             if file is None:
                 raise
+    call.note(file.file_id, bytes_of(file.file_name))
     await call.parts.uploads.forget(upload.id)
     return file
 
@@ -226,7 +227,7 @@ def _as_asked(call: Call, to: Destination) -> Destination:
     conditions = Conditions.of(call.request.headers)
     conditions = to.wish.conditions if conditions == Conditions() else conditions
     wish = replace(to.wish, on_conflict=on_conflict, conditions=conditions)
-    return Destination(to.folder, to.files, wish)
+    return Destination(to.folder, to.files, wish, to.leftovers)
 
 
 async def _complete(call: Call, upload: Upload, to: Destination) -> File:
