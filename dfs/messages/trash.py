@@ -46,6 +46,7 @@ class LostName(Message, tag=261):
     lost_ns: int
     ends_ns: int  # it is kept until then
     uid: int  # who has lost it
+    since_ns: int = 0  # the directory had the name since then, with one file or another
 
 
 class LostNames(Message, tag=262):

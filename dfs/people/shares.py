@@ -29,6 +29,8 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
 
     `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
+    It belonged to `owner`, and `has_name` tells whether `inode` had the name at `seen_ns`
+    (`dfs.web.heirs`).
     """
 
     id: str
@@ -43,6 +45,9 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     may_change: bool = False
     expires_ns: int = 0
     message: str = ""
+    owner: int = 0
+    seen_ns: int = 0
+    has_name: bool = True
 
     @property
     def lists(self) -> list[str]:
@@ -83,7 +88,17 @@ class Shares:
     async def move(self, id: str, inode: int, folder: int, name: bytes) -> None:
         """Note where a lent file is now."""
         place = {"inode": inode, "folder": folder, "name": name.hex()}
+        place |= {"seen_ns": self._env.clock.wall_ns(), "has_name": True}
         await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
+
+    async def update(self, share: Share, **fields: int) -> None:
+        """Change a share, unless it has changed since it was read."""
+        new = msgspec.structs.replace(share, **fields)
+        await self._shares.change(share.id, lambda old: new if old == share else old)
+
+    async def all(self) -> list[Share]:
+        found = [await self.find(id) for id in await self._shares.names()]
+        return [share for share in found if share is not None]
 
     async def find(self, id: str) -> Share | None:
         share = await self._shares.read(id) if id.isalnum() else None

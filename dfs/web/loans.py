@@ -7,7 +7,6 @@ and it rests while he is disabled. A token's limits hold for what is lent to its
 from __future__ import annotations
 
 import errno
-import stat
 from collections.abc import Awaitable
 
 from dfs.client import Client
@@ -18,13 +17,18 @@ from dfs.files.rights import Finder, Node, Right
 from dfs.people.accounts import Accounts
 from dfs.people.shares import Share, Shares
 from dfs.people.visitor import Visitor
+from dfs.runtime import Env
+from dfs.web.heirs import Heirs
 
 
 class Loans:
     """The rights that shares give."""
 
-    def __init__(self, client: Client, ways: Ways, accounts: Accounts, shares: Shares) -> None:
+    def __init__(
+        self, env: Env, client: Client, ways: Ways, accounts: Accounts, shares: Shares
+    ) -> None:
         self._client, self._ways, self._accounts, self._shares = client, ways, accounts, shares
+        self.heirs = Heirs(env, client, accounts, shares)
 
     async def rights_on(self, visitor: Visitor, way: Way) -> list[Right]:
         """Return the rights that the visitor has borrowed on that way."""
@@ -62,19 +66,7 @@ class Loans:
 
     async def top_of(self, share: Share) -> int:
         """Return the inode that is lent now. A file is looked for by its name first."""
-        if not share.folder:
-            return share.inode
-        try:
-            found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
-            folder = await self._client.attributes(share.folder)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
-                return share.inode
-            raise
-        # Others may rename a file that they may not read. That must not lend it to them.
-        is_common = folder.mode & 0o022 or folder.uid not in (0, share.maker)
-        is_exposed = is_common and not found.mode & 0o044
-        return found.inode if stat.S_ISREG(found.mode) and not is_exposed else share.inode
+        return (share.folder and await self.heirs.lent_at_name(share)) or share.inode
 
     async def _right(self, share: Share) -> Right | None:
         maker = await self._accounts.active(share.maker)

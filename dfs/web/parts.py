@@ -45,10 +45,10 @@ class Parts:
         self.proofs = Proofs(env, self.accounts, self.passwords, self.factors)
 
         self.shares = Shares(env, client)
-        self.loans = Loans(client, self.ways, self.accounts, self.shares)
+        self.loans = Loans(env, client, self.ways, self.accounts, self.shares)
         self.guesses = Guesses(env.clock, free=5)  # at the passwords of links
         self.thumbnails = Thumbnails(env)
-        self.parsing = trio.Lock()  # of Markdown: several busy threads would starve the event loop
+        self.parsing = trio.Lock()  # of Markdown: one process at a time
         self.feed = Feed(env, client)
 
         self.uploads = Uploads(env, client)

@@ -46,6 +46,7 @@ async def run(
             address = await nursery.start(server.run, wanted.listen)
             log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
             nursery.start_soon(gateway.parts.uploads.run)
+            nursery.start_soon(gateway.parts.loans.heirs.run)
             task_status.started(address)
             await stop.wait()
             nursery.cancel_scope.cancel()

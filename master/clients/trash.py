@@ -137,7 +137,8 @@ class Trash:
         if inode is None:
             return None
         about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
-        return LostName(name, id, How(lost.how), *about, lost.lost_ns, lost.ends_ns, lost.uid)
+        loss = lost.lost_ns, lost.ends_ns, lost.uid, lost.since_ns
+        return LostName(name, id, How(lost.how), *about, *loss)
 
     def _inode(self, number: int) -> Inode | None:
         row = self._tables.get(INODES, key(number)) if 0 < number < NUMBER_END else None
