@@ -8,12 +8,11 @@ cannot record its progress, before other gateways say that it has.
 from __future__ import annotations
 
 import logging
-from urllib.parse import quote
 
 import trio
 from msgspec.structs import replace
 
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.files.rights import Node
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
 from dfs.http.connection import Refusal
@@ -24,11 +23,10 @@ from dfs.web.api.shapes import text_of
 from dfs.web.call import API, Call
 from dfs.web.errors import WebError
 from dfs.web.folders import by_meant_name
-from dfs.web.jobs import FAILED_MAX, READING, SILENT_NS, Failed, Job, Order, Record, Result
+from dfs.web.jobs import FAILED_MAX, SILENT_NS, Failed, Job, Order, Record, Result
 from dfs.web.work import Work
 
 log = logging.getLogger(__name__)
-access_log = logging.getLogger("dfs.web.access")
 
 REPORT_S = 0.5
 LAST_REPORTS = 5  # attempts to record the end
@@ -142,6 +140,7 @@ class Run:
 
     async def _try(self, id: str) -> None:
         self._file_name, self._loans = "", {}
+        self._call.begin_line(f"job:{self._name} {self._order.do}")
         try:
             with Work(self._call, self._order.on_conflict, self._progress) as work:
                 result = await self._do(work, id)
@@ -150,7 +149,7 @@ class Run:
             self._fail(id, WebError(409, "incomplete", text))
             raise
         except StoppedError:
-            self._note(id, "stopped")
+            self._call.log_line("stopped")
             raise
         except Refusal as refusal:
             self._explain(refusal.__cause__)
@@ -161,13 +160,13 @@ class Run:
         else:
             if result is not None:
                 self._job.results.append(result)
-                self._note(id, "done", result.new_file_id)
+                if result.new_file_id:
+                    self._call.note(result.new_file_id, (result.new_file_name or "").encode())
+                self._call.log_line("done")
 
     def _explain(self, cause: BaseException | None) -> None:
         """Log a failure that the job's record does not explain."""
-        if not isinstance(cause, Failure):
-            return
-        if cause.code is not Code.ERRNO or errors.of_failure(cause).code == "internal":
+        if isinstance(cause, Failure) and errors.is_for_the_log(cause):
             log.warning("%s: job %s: %s", self._env.name, self._order.do, cause.message)
 
     def _fail(self, id: str, error: WebError) -> None:
@@ -175,15 +174,7 @@ class Run:
             self._job.failed.append(Failed(id, self._file_name, error.code, error.message))
         else:
             self._job.more_failed += 1
-        self._note(id, error.code)
-
-    def _note(self, id: str, end: str, new_id: str | None = None) -> None:
-        """Write the access log's line for a file that was found, and may have changed."""
-        if self._file_name and self._order.do not in READING:
-            who = ",".join((str(self._uid), *(f"share:{loan}" for loan in self._loans)))
-            what = f"{self._order.do} {id} {quote(self._file_name, errors='replace')}"
-            end = end if new_id is None else f"{end} {new_id}"
-            access_log.info("%s: %s job %s %s %s", self._env.name, who, self._name, what, end)
+        self._call.log_line(error.code)
 
     def _using(self, node: Node) -> Node:
         self._loans |= dict.fromkeys(right.loan for right in node.rights if right.loan)
@@ -211,6 +202,6 @@ class Run:
     async def _named(self, node: Node) -> Node:
         self._file_name = text_of(node.name)
         if self._order.do in ("delete", "move"):
-            node = await by_meant_name(self._call, node, self._order.folder)
+            node = self._call.noted(await by_meant_name(self._call, node, self._order.folder))
             self._file_name = text_of(node.name)
         return self._using(node)

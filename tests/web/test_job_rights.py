@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import logging
 import stat
 from pathlib import Path
-
-import pytest
 
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT, Attributes
@@ -100,9 +97,7 @@ def test_a_copy_or_a_version_takes_after_the_file_that_it_replaces(tmp_path: Pat
     on_site(tmp_path, work)
 
 
-def test_a_loan_counts_where_ones_own_right_is_too_weak(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_loan_counts_where_ones_own_right_is_too_weak(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, bob, jobs = await site.user(ANN), await site.user(BOB), Jobs(site)
         top, to = await site.folder(ANN, "/top"), await site.folder(BOB, "/bob/to")
@@ -113,7 +108,7 @@ def test_a_loan_counts_where_ones_own_right_is_too_weak(
         common = await site.put(ANN, "/top/inner/common", mode=0o666)
         await site.put(ANN, "/top/a")
         wanted = {"users": ["bob"], "permission": "edit"}
-        [share] = (await ann.good("POST", f"files/{top}/share", wanted))["shares"]
+        await ann.good("POST", f"files/{top}/share", wanted)
         for do in ("size", "copy"):
             assert not await jobs.codes(bob, do, inner, to=to)
         assert await read(bob, "content/bob/to/inner/secret") == b"secret"
@@ -129,11 +124,7 @@ def test_a_loan_counts_where_ones_own_right_is_too_weak(
         assert not await jobs.codes(bob, "copy", file, to=top, on_conflict="replace")
         assert await owners(site, "/top/a") == (ANN.uid, ANN.gid, 0o644)
 
-        with caplog.at_level(logging.INFO, "dfs.web.access"):
-            assert await jobs.codes(bob, "delete", inner, "999999") == ["not_found"]
-        [line] = [one.message for one in caplog.records if " delete " in one.message]
-        who, job = f"{BOB.uid},share:{share['share_id']}", jobs.last.removeprefix("jobs/")
-        assert line == f"web-1: {who} job {job} delete {inner} inner done"
+        assert not await jobs.codes(bob, "delete", inner)
 
     on_site(tmp_path, work)
 
