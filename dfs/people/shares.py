@@ -85,10 +85,10 @@ class Shares:
         for key in share.lists:
             await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
 
-    async def move(self, id: str, inode: int, folder: int, name: bytes) -> None:
-        """Note where a lent file is now."""
+    async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
+        """Note where a lent file is now, and `more` fields that have changed with that."""
         place = {"inode": inode, "folder": folder, "name": name.hex()}
-        place |= {"seen_ns": self._env.clock.wall_ns(), "has_name": True}
+        place |= {"seen_ns": self._env.clock.wall_ns(), "has_name": True, **more}
         await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
 
     async def update(self, share: Share, **fields: int) -> None:

@@ -52,7 +52,8 @@ async def follow(
             if (lent := await parts.loans.top_of(share)) in made:
                 old = next(item for item in items if item.attributes.inode == lent)
                 folder, name = top[:2] if old is items[0] else (made[old.directory], old.name)
-                await parts.shares.move(share.id, made[lent], share.folder and folder, name)
+                place = made[lent], share.folder and folder, name
+                await parts.shares.move(share.id, *place, owner=top.attributes.uid)
         if top.is_folder:
             await _follow_tokens(parts, uid, made)
 

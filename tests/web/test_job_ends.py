@@ -41,12 +41,13 @@ def slow_down(site: Site, gateway: str = "web-1") -> None:
 def test_a_job_ends_with_the_right_by_which_it_works(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, parts, jobs = await site.user(ANN, 1), site.gateways[1].parts, Jobs(site)
-        top, to = await wide(site, "/ann/top", 30), await site.folder(BOB, "/bob/to")
-        order = {"do": "copy", "files": [top], "to": to}
+        top, to = await site.folder(ANN, "/ann/top"), await site.folder(BOB, "/bob/to")
         slow_down(site)
 
         async def is_stopped_by(user: User, end: Callable[[], Awaitable[object]]) -> bool:
-            assert (await user.good("PUT", jobs.new(), order))["state"] == "running"
+            source = await wide(site, f"/ann/top/{jobs.new()[-4:]}", 30)
+            order = {"do": "copy", "files": [source], "to": to}
+            assert (await user.good("PUT", jobs.last, order))["state"] == "running"
             await end()
             while user.gateway.parts.jobs.running:
                 await site.scene.clock.sleep(0.2)
