@@ -13,8 +13,11 @@ from dfs.local import processes, readiness
 from dfs.local.launcher import Launcher
 from dfs.local.layout import GATEWAY, Member, Root
 from dfs.local.state import State, write_file
+from dfs.people.accounts import Accounts
+from dfs.people.machine import Machine
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
+from dfs.s3.accounts import follow
 from dfs.s3.keys import Key, Keys, User
 
 Tell = Callable[[str], None]
@@ -65,7 +68,9 @@ async def _make_key(env: Env, root: Root, settings: config.Client) -> None:
     """Create a key for the present user, and store it in a file that only this user can read."""
     async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
         key = Key("", os.getuid(), os.getgid(), created_ns=env.clock.wall_ns())
-        name = await Keys(env, client).create(key, User(os.environ.get("USER", "first user")))
+        keys, machine = Keys(env, client), Machine(env, rules=settings.people == "system")
+        name = await keys.create(key, User(os.environ.get("USER", "first user")))
+        await follow(keys, Accounts(env, client, machine), key.uid)
     told = {"access_key": name, "secret_key": key.secret}
     write_file(root.s3_key, json.dumps(told, indent=2) + "\n", mode=0o600)
 

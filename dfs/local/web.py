@@ -20,6 +20,8 @@ from dfs.people.passwords import Passwords
 from dfs.people.registry import Registry
 from dfs.people.tokens import Token
 from dfs.runtime import Env
+from dfs.s3.accounts import follow
+from dfs.s3.keys import Keys
 
 MEMBER = Member(WEB, 1)
 ADMINISTRATOR = "admin"
@@ -75,6 +77,7 @@ async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
         account = await _draft(registry, machine, uid, gid)
         owns_all = (await client.attributes(client.root_inode)).uid == account.uid
         await registry.add(replace(account, home="/" if owns_all else f"/home/{account.name}"))
+    await follow(Keys(env, client), accounts, account.uid)
     password = "" if account.password else env.random.token(PASSWORD_BYTES).hex()
     if password:
         await accounts.set(account.uid, password=await Passwords(env).hash(password))

@@ -28,10 +28,11 @@ class Key(msgspec.Struct, omit_defaults=True):
     groups: tuple[int, ...] = ()
     created_ns: int = 0
     enabled: bool = True
+    suspended: bool = False  # it is disabled only as long as its holder's account is
 
 
 class User(msgspec.Struct, omit_defaults=True):
-    """The name and address that are shown for a user."""
+    """The name and address that are shown for a user: a copy, if he has an account."""
 
     name: str
     email: str = ""
@@ -93,10 +94,16 @@ class Keys:
         key.secret = key.secret or self._env.random.token(SECRET_BYTES).hex()
         if not await self.documents.add(access_key, key):
             return None
-        if not await self.users.add(str(key.uid), user or User(f"uid-{key.uid}")) and user:
-            renamed = user
-            await self.users.change(str(key.uid), lambda _: renamed)
+        if user is None:
+            await self.users.add(str(key.uid), User(f"uid-{key.uid}"))
+        else:
+            await self.name(key.uid, user)
         return access_key
+
+    async def name(self, uid: int, user: User) -> None:
+        """Set the name and the address of a user."""
+        if await self.users.read(str(uid)) != user and not await self.users.add(str(uid), user):
+            await self.users.change(str(uid), lambda _: user)
 
     async def find(self, access_key: str) -> Key | None:
         """The key, or None. A disabled key counts as missing."""

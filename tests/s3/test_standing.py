@@ -15,8 +15,10 @@ from msgspec.structs import replace
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
+from dfs.people.accounts import Account, Accounts
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
+from dfs.s3.accounts import follow
 from dfs.s3.gateway import Gateway
 from dfs.s3.http import Request, head_of
 from dfs.s3.server import Server
@@ -262,6 +264,12 @@ async def _disabled(program: Program) -> None:
     await program.gateway.parts.keys.documents.change(KEY, lambda key: replace(key, enabled=False))
 
 
+async def _account_disabled(program: Program) -> None:
+    accounts = Accounts(program.env, program.client)
+    await accounts.add(Account(7, "program", 7, enabled=False))
+    await follow(program.gateway.parts.keys, accounts, 7)
+
+
 @pytest.mark.parametrize("is_own", [True, False])
 @pytest.mark.parametrize(
     ("change", "status"),
@@ -274,6 +282,7 @@ async def _disabled(program: Program) -> None:
         (_forbidden, b"403"),
         (_versioned, b"200"),
         (_disabled, b"403"),
+        (_account_disabled, b"403"),
     ],
 )
 def test_an_answer_falls_with_what_it_rests_on(

@@ -13,10 +13,13 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators.user import registry_of
 from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.http.proxies import Network
+    from dfs.people.accounts import Account
+    from dfs.s3.keys import Key
 
 LISTEN = "127.0.0.1:9000"
 
@@ -131,7 +134,7 @@ def key_group() -> None:
 @cluster_options
 @click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="Whose key; yours.")
 @click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="His group; yours, or the uid.")
-@click.option("--name", help="How the user is shown to others.")
+@click.option("--name", help="How the user is shown to others, unless he has an account.")
 @click.option("--email", default="", help="By which others may name him in access control lists.")
 @click.option("--access-key", default="", help="Instead of a random one.")
 @click.option("--secret-key", default="", help="Instead of a random one.")
@@ -153,8 +156,6 @@ def create_command(
     """
 
     async def work(session: Session) -> int:
-        from dfs.people.accounts import Accounts
-        from dfs.s3.accounts import groups_for
         from dfs.s3.keys import Key, Keys, User, is_key_name
 
         _must_be_root(session)
@@ -163,12 +164,12 @@ def create_command(
         owner = session.caller.uid if uid is None else uid
         group = gid if gid is not None else session.caller.gid if uid is None else owner
         key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
-        user = User(name or f"uid-{owner}", email) if name or email else None
-        if account := await Accounts(session.env, session.client).find(owner):
+        if account := await _enabled_account(session, owner):
             key.gid = account.gid if gid is None else gid
-            key.groups = groups_for(account, key.gid)
-            user = User(name or account.name, email or account.email)
-        made = await Keys(session.env, session.client).create(key, user, access_key)
+            made = await _create_for(session, account, key, access_key, name, email)
+        else:
+            user = User(name or f"uid-{owner}", email) if name or email else None
+            made = await Keys(session.env, session.client).create(key, user, access_key)
         if made is None:
             output.complain(f"there is a key {access_key} already")
             return Exit.FAILURE
@@ -179,6 +180,33 @@ def create_command(
         return Exit.OK
 
     return target.run(work)
+
+
+async def _enabled_account(session: Session, uid: int) -> Account | None:
+    """Return the uid's account, if there is one. One that is disabled is refused."""
+    from dfs.people.registry import refusal
+
+    account = await registry_of(session).accounts.find(uid)
+    if account is not None and not account.enabled:
+        raise refusal(f"{account.name} is disabled: first `dfs user set {account.name} --enable`")
+    return account
+
+
+async def _create_for(
+    session: Session, account: Account, key: Key, access_key: str, name: str | None, email: str
+) -> str | None:
+    """Like `Keys.create`. The name stays the account's, and an address goes to the account."""
+    from dfs.s3.accounts import follow
+    from dfs.s3.keys import Keys
+
+    keys, accounts = Keys(session.env, session.client), registry_of(session).accounts
+    made = await keys.create(key, None, access_key)
+    if made and email:
+        await accounts.set(account.uid, email=email)
+    if made and name not in (None, account.name):
+        output.remark(f"his name stays {account.name}, as in his account: see `dfs user set`")
+    await follow(keys, accounts, account.uid)
+    return made
 
 
 @key_group.command("list")
@@ -222,15 +250,20 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
     @click.argument("access_key")
     def switch(target: Target, access_key: str) -> int:
         async def work(session: Session) -> int:
-            import msgspec
+            from msgspec.structs import replace
 
+            from dfs.s3.accounts import follow
             from dfs.s3.keys import Keys
 
             _must_be_root(session)
-            keys = Keys(session.env, session.client).documents
-            changed = await keys.change(
-                access_key, lambda key: msgspec.structs.replace(key, enabled=enabled)
+            keys = Keys(session.env, session.client)
+            key = await keys.documents.read(access_key)
+            account = await _enabled_account(session, key.uid) if key and enabled else None
+            changed = await keys.documents.change(
+                access_key, lambda old: replace(old, enabled=enabled, suspended=False)
             )
+            if account is not None:
+                await follow(keys, registry_of(session).accounts, account.uid)
             return _known(changed is not None, access_key)
 
         return target.run(work)

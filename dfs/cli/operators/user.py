@@ -33,16 +33,39 @@ def command() -> None:
 
 def _run(target: Target, work: Callable[[Session, Registry], Awaitable[None]]) -> int:
     async def managed(session: Session) -> int:
-        from dfs.people.machine import Machine
-        from dfs.people.registry import Registry
-
         if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
             raise click.UsageError("Only root and the owner of / manage accounts: use sudo.")
-        machine = Machine(session.env, rules=session.settings.people == "system")
-        await work(session, Registry(session.env, session.client, machine))
+        await work(session, registry_of(session))
         return Exit.OK
 
     return target.run(managed)
+
+
+def registry_of(session: Session) -> Registry:
+    """Return the accounts as the session's configuration has them."""
+    from dfs.people.machine import Machine
+    from dfs.people.registry import Registry
+
+    machine = Machine(session.env, rules=session.settings.people == "system")
+    return Registry(session.env, session.client, machine)
+
+
+async def _tell_s3(session: Session, registry: Registry, uid: int) -> None:
+    """Have the uid's access keys follow its account."""
+    from dfs.s3.accounts import follow
+    from dfs.s3.keys import Keys
+
+    keys = Keys(session.env, session.client)
+    old = await keys.name_of(uid)
+    await follow(keys, registry.accounts, uid)
+    if old not in (new := await keys.name_of(uid), f"uid-{uid}"):
+        output.remark(f"S3 calls him {new} now: change the bucket policies that name {old}")
+
+
+async def _disable(session: Session, registry: Registry, uid: int) -> None:
+    await registry.accounts.set(uid, enabled=False, invitation="")
+    await _tell_s3(session, registry, uid)
+    await registry.sessions.end_all(uid)
 
 
 def _details(function: F) -> F:
@@ -149,7 +172,6 @@ def create_command(
     async def work(session: Session, registry: Registry) -> None:
         from msgspec.structs import replace
 
-        from dfs.s3.accounts import follow
         from dfs.s3.keys import Keys
 
         await registry.check_name(name)
@@ -159,7 +181,7 @@ def create_command(
         home, email = "" if role == "guest" else f"/home/{name}", in_s3.email if in_s3 else ""
         account = replace(draft, **{"home": home, "email": email} | values)
         await registry.add(account)
-        await follow(keys, account)
+        await _tell_s3(session, registry, account.uid)
         invitation = {} if password else await _invite(session, registry, account.uid, url)
         if as_json:
             output.emit_json(await _told(registry, account) | invitation)
@@ -225,9 +247,6 @@ def set_command(
     async def work(session: Session, registry: Registry) -> None:
         from msgspec.structs import replace
 
-        from dfs.s3.accounts import follow
-        from dfs.s3.keys import Keys
-
         old = await registry.named(who)
         if details["name"] not in (None, who):
             await registry.check_name(details["name"])
@@ -238,7 +257,7 @@ def set_command(
         await registry.accounts.set(account.uid, **values)
         if password:
             await registry.sessions.end_all(account.uid)
-        await follow(Keys(session.env, session.client), account)
+        await _tell_s3(session, registry, account.uid)
         if as_json:
             output.emit_json(await _told(registry, account))
 
@@ -250,12 +269,11 @@ def set_command(
 @click.argument("name")
 @_json_option
 def disable_command(target: Target, name: str, as_json: bool) -> int:
-    """Log him out, and have his password and tokens open nothing for now."""
+    """Log him out, and have his password, tokens and S3 keys open nothing for now."""
 
-    async def work(_session: Session, registry: Registry) -> None:
+    async def work(session: Session, registry: Registry) -> None:
         account = await registry.named(name)
-        await registry.accounts.set(account.uid, enabled=False, invitation="")
-        await registry.sessions.end_all(account.uid)
+        await _disable(session, registry, account.uid)
         if as_json:
             output.emit_json(await _told(registry, account) | {"enabled": False})
 
@@ -267,10 +285,15 @@ def disable_command(target: Target, name: str, as_json: bool) -> int:
 @click.argument("name")
 @_json_option
 def delete_command(target: Target, name: str, as_json: bool) -> int:
-    """Forget an account, with its sessions and tokens. Its files and S3 keys stay."""
+    """Forget an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
 
-    async def work(_session: Session, registry: Registry) -> None:
+    async def work(session: Session, registry: Registry) -> None:
+        from dfs.s3.accounts import release
+        from dfs.s3.keys import Keys
+
         account = await registry.named(name)
+        await _disable(session, registry, account.uid)
+        await release(Keys(session.env, session.client), account.uid)
         await registry.remove(account.uid)
         if as_json:
             output.emit_json(await _told(registry, account) | {"enabled": False})

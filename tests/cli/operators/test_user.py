@@ -84,6 +84,48 @@ def test_access_keys_follow_the_account(dfs: Dfs) -> None:
     assert dfs.inside(check) == 0
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="keys are root's to manage")
+def test_access_keys_stop_with_their_account(dfs: Dfs) -> None:
+    def enabled() -> list[bool]:
+        listed = {one["access_key"]: one["enabled"] for one in dfs.json("s3", "key", "list")}
+        return [listed[name] for name in names]
+
+    names = [dfs.json("s3", "key", "create", "--uid", u)["access_key"] for u in [4721] * 3 + [4722]]
+    dfs.json("user", "create", "kay", "--uid", 4721, "--home", ":")
+    dfs.ok("s3", "key", "disable", names[1])
+    dfs.ok("user", "disable", "kay")
+    dfs.ok("user", "set", "kay", "--groups", "8")
+    for bad in (("enable", names[0]), ("create", "--uid", 4721)):
+        assert dfs("s3", "key", *bad) == Exit.USAGE
+        assert "dfs user set kay --enable" in dfs.err
+    assert enabled() == [False, False, False, True]
+    dfs.ok("s3", "key", "disable", names[2])
+    dfs.ok("user", "set", "kay", "--enable")
+    assert enabled() == [True, False, False, True]
+    dfs.ok("user", "delete", "kay")
+    dfs.json("user", "create", "kay", "--uid", 4721, "--home", ":")
+    assert enabled() == [False, False, False, True]
+    dfs.ok("s3", "key", "enable", names[0])
+    assert enabled()[0]
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="keys are root's to manage")
+def test_name_and_address_are_the_accounts_and_go_with_it(dfs: Dfs) -> None:
+    async def in_s3(session: Session) -> int:
+        keys = Keys(session.env, session.client)
+        assert await keys.uids_of("nora") == [await keys.uid_by_email("n@a.test")]
+        return (await keys.uids_of("nora"))[0]
+
+    dfs.json("user", "create", "nora", "--uid", 4731, "--home", ":")
+    assert dfs("s3", "key", "create", "--uid", 4731, "--name", "N", "--email", "n@a.test") == 0
+    assert "his name stays nora" in dfs.err
+    assert dfs.json("user", "set", "nora")["email"] == "n@a.test"
+    assert dfs.inside(in_s3) == 4731
+    dfs.ok("user", "delete", "nora")
+    dfs.json("user", "create", "nora", "--uid", 4732, "--home", ":", "--email", "n@a.test")
+    assert dfs.inside(in_s3) == 4732
+
+
 def test_with_people_of_the_system_the_machine_has_the_last_word(
     dfs: Dfs, cluster: Path, tmp_path: Path
 ) -> None:
