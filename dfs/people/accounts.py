@@ -39,6 +39,7 @@ class Account(msgspec.Struct, frozen=True, omit_defaults=True):
     recovery: tuple[str, ...] = ()  # digests of the recovery codes that are left
     invitation: str = ""  # the digest of a secret with which he may choose a password
     invitation_ends_ns: int = 0
+    networks: tuple[str, ...] = ()  # from which he has logged in, the latest first
 
     @property
     def credentials(self) -> Credentials:

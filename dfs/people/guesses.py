@@ -3,12 +3,17 @@
 An attempt counts as wrong until it is forgiven, so many at once gain nothing. After the free ones
 each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts are
 forgotten one by one, so the typing errors of a whole office behind one address do not add up.
+
+Guesses at one secret count for the client's network, and also together with those of other
+networks. A guesser can take every free moment of a count that he shares. So networks that the
+owner is known to use share none, and a network's first attempts share none with later attempts.
 """
 
 from __future__ import annotations
 
 import math
 from collections import OrderedDict
+from ipaddress import ip_network
 
 from dfs.runtime import Clock
 
@@ -16,21 +21,35 @@ KEPT = 100_000
 PAUSE_MAX_S = 60.0
 DOUBLINGS = 10  # more wrong attempts than these beyond the free ones are not remembered
 FORGOTTEN_S = 300.0  # for each wrong attempt
+FREE, FREE_TOGETHER = 5, 10  # attempts at a secret: of one network, and of all
+TOGETHER_PAUSE_MAX_S = 15.0  # shorter than a network's own, so that one alone leaves free moments
+FIRST_FORGOTTEN_S = 86_400.0
 
 
 class Guesses:
     """The wrong attempts for each key, of which `free` need no pause."""
 
-    def __init__(self, clock: Clock, free: int) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        free: int,
+        pause_max_s: float = PAUSE_MAX_S,
+        forgotten_s: float = FORGOTTEN_S,
+    ) -> None:
         self._clock, self._free = clock, free
+        self._pause_max_s, self._forgotten_s = pause_max_s, forgotten_s
         self._wrong: OrderedDict[str, tuple[float, float]] = OrderedDict()  # how many, and when
+
+    def is_free(self, key: str) -> bool:
+        """Whether a free attempt is left."""
+        return math.ceil(self._left(key)) < self._free
 
     def pause_s(self, key: str) -> float:
         """Return how long the next attempt has to wait."""
         beyond = math.ceil(self._left(key)) - self._free
         if beyond < 0 or key not in self._wrong:
             return 0.0
-        pause_s = min(2.0**beyond, PAUSE_MAX_S)
+        pause_s = min(2.0**beyond, self._pause_max_s)
         return max(self._wrong[key][1] + pause_s - self._clock.monotonic(), 0.0)
 
     def count(self, key: str) -> None:
@@ -50,4 +69,51 @@ class Guesses:
 
     def _left(self, key: str) -> float:
         count, last_s = self._wrong.get(key, (0, 0.0))
-        return max(count - (self._clock.monotonic() - last_s) / FORGOTTEN_S, 0.0)
+        return max(count - (self._clock.monotonic() - last_s) / self._forgotten_s, 0.0)
+
+
+class Attempt:
+    """One attempt, and the keys for which it counts."""
+
+    def __init__(self, *counts: tuple[Guesses, str]) -> None:
+        self.counts = counts
+
+    def pause_s(self) -> int:
+        """Return how long it has to wait."""
+        return math.ceil(max(guesses.pause_s(key) for guesses, key in self.counts))
+
+    def count(self) -> None:
+        """Note it as wrong."""
+        for guesses, key in self.counts:
+            guesses.count(key)
+
+    def forgive(self) -> None:
+        """Take it back: it was right."""
+        for guesses, key in self.counts:
+            guesses.forgive(key)
+
+
+class Attempts:
+    """The attempts at secrets of one kind. `free` and `pause_max_s` are for networks together."""
+
+    def __init__(
+        self, clock: Clock, free: int = FREE_TOGETHER, pause_max_s: float = TOGETHER_PAUSE_MAX_S
+    ) -> None:
+        self._each, self._together = Guesses(clock, FREE), Guesses(clock, free, pause_max_s)
+        self._first = Guesses(clock, FREE, 0.0, FIRST_FORGOTTEN_S)
+
+    def at(self, name: str, network: str, *, is_known: bool = False) -> Attempt:
+        """Return a network's next attempt at the secret of that name. It is not counted yet."""
+        key = f"{network} {name}"
+        if is_known:
+            return Attempt((self._each, key))
+        shared = f"{'first' if self._first.is_free(key) else 'later'} {name}"
+        return Attempt((self._each, key), (self._first, key), (self._together, shared))
+
+
+def network_of(address: str) -> str:
+    """Return what counts as one client. With IPv6 it has a whole /64 to choose from."""
+    try:
+        return str(ip_network((address, 64), strict=False)) if ":" in address else address
+    except ValueError:
+        return address

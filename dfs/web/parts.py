@@ -12,7 +12,7 @@ from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
 from dfs.people.accounts import Accounts
 from dfs.people.factors import Factors
-from dfs.people.guesses import Guesses
+from dfs.people.guesses import Attempts
 from dfs.people.invitations import Invitations
 from dfs.people.machine import Machine
 from dfs.people.passwords import Passwords
@@ -46,7 +46,7 @@ class Parts:
 
         self.shares = Shares(env, client)
         self.loans = Loans(client, self.ways, self.accounts, self.shares)
-        self.guesses = Guesses(env.clock, free=5)  # at the passwords of links
+        self.guesses = Attempts(env.clock)  # at the passwords of links
         self.thumbnails = Thumbnails(env)
         self.parsing = trio.Lock()  # of Markdown: several busy threads would starve the event loop
         self.feed = Feed(env, client)

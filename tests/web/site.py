@@ -56,6 +56,7 @@ class User:
 
     gateway: Gateway
     headers: dict[str, str]
+    address: str = "127.0.0.1"
 
     async def ask(self, method: str, target: str, body: Any = b"", **headers: str) -> Answer:
         """`body` is bytes, or goes as JSON. Names of headers have _ for -."""
@@ -63,7 +64,7 @@ class User:
         told = {"host": "localhost", **self.headers}
         told |= {name.replace("_", "-"): value for name, value in headers.items()}
         target = target if target.startswith("/") else f"{API}/{target}"
-        request = Request(method, target, told, Body(data), "127.0.0.1:50000")
+        request = Request(method, target, told, Body(data), f"{self.address}:50000")
         response = await self.gateway.answer(request)
         if response.pieces is None:
             return Answer(response.status, response.headers, response.body)

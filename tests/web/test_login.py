@@ -21,8 +21,8 @@ PASSWORD, OTHER = "correct horse", "battery stäple"
 class Browser(User):
     """Keeps the cookie, and asks as our own pages do."""
 
-    def __init__(self, site: Site, gateway: int = 0) -> None:
-        super().__init__(site.gateways[gateway], {"sec-fetch-site": "same-origin"})
+    def __init__(self, site: Site, gateway: int = 0, address: str = "127.0.0.1") -> None:
+        super().__init__(site.gateways[gateway], {"sec-fetch-site": "same-origin"}, address)
 
     async def post(self, target: str, **fields: str) -> Answer:
         answer = await self.ask("POST", target, urlencode(fields).encode())

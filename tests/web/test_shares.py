@@ -135,9 +135,6 @@ def test_a_link_shows_its_folder_and_nothing_else(tmp_path: Path) -> None:
         ):
             answer = await site.stranger().ask("GET", f"{target}?download", cookie=told)
             assert (answer.data == b"<script>") == opens
-        for _ in range(10):
-            browser.gateway.parts.guesses.count(one["share_id"])
-        assert await status(browser, locked, "POST", b"password=open+sesame") == 429
         await ann.good("DELETE", f"shares/{one['share_id']}")
         await site.scene.clock.sleep(61)
         assert await anybody.ask("GET", locked, cookie=cookie) == nothing

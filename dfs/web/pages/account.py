@@ -88,9 +88,8 @@ async def _posted(action: Action, call: Call) -> Response:
 
 
 async def _proven(call: Call, form: Form) -> Account:
-    name, address = call.visitor.account.name, call.request.address
-    account = await call.parts.proofs.by_password(name, form["password"], address)
-    if account is None or account.uid != call.visitor.account.uid:
+    account = await call.parts.proofs.again(call.visitor.account, form["password"])
+    if account is None:
         raise WebError(403, "wrong", "Your present password is wrong.", "Try again.")
     return account
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import hmac
-import math
 import stat
 from typing import NamedTuple
 from urllib.parse import quote
@@ -18,6 +17,7 @@ from dfs.files.acting import is_errno
 from dfs.files.rights import Node
 from dfs.http.connection import Response, number_in
 from dfs.namespace.permissions import READ
+from dfs.people.guesses import network_of
 from dfs.people.shares import Share
 from dfs.web import folders
 from dfs.web.api.content import send
@@ -119,19 +119,20 @@ def _size(size_bytes: int) -> str:
 
 
 async def _unlock(call: Call, share: Share) -> Response:
-    password, guesses, url = (await form_of(call))["password"], call.parts.guesses, _top_url(call)
+    password, url = (await form_of(call))["password"], _top_url(call)
     if not share.password:
         return redirect(url)
-    if pause_s := math.ceil(guesses.pause_s(share.id)):
+    attempt = call.parts.guesses.at(share.id, network_of(call.request.address))
+    if pause_s := attempt.pause_s():
         problem = f"There were too many attempts. Try again in {pause_s} s."
         page = render("link_password.html", 429, action=url, problem=problem)
         page.headers["Retry-After"] = str(pause_s)
         return page
-    guesses.count(share.id)
+    attempt.count()
     if not await call.parts.passwords.matches(share.password, password):
         problem = "The password is wrong. Try again."
         return render("link_password.html", 403, action=url, problem=problem)
-    guesses.forgive(share.id)
+    attempt.forgive()
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
     terms = f"Secure; HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
     return redirect(url, {"Set-Cookie": f"{COOKIE}={cookie}; {terms}"})

@@ -67,6 +67,8 @@ async def _begin(call: Call, account: Account, *, is_half: bool) -> Response:
     request = call.request
     request.who, device = str(account.uid), _device(request.headers.get("user-agent", ""))
     cookie = await call.parts.sessions.begin(account.uid, device, request.address, is_half=is_half)
+    if not is_half:
+        await call.parts.proofs.remember(account, request.address)
     to = f"/login/code{_query(call)}" if is_half else _next(call)
     return redirect(to, admission.cookie_header(cookie))
 
@@ -97,7 +99,7 @@ async def take_code(call: Call) -> Response:
     if account is None:
         return redirect(f"/login{_query(call)}")
     try:
-        if not await call.parts.proofs.by_code(account.uid, form["code"]):
+        if not await call.parts.proofs.by_code(account, form["code"], call.request.address):
             raise WebError(403, "wrong", "That code is wrong or used.", "Wait for the next one.")
     except WebError as error:
         return _page(call, "code.html", error)

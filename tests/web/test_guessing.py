@@ -1,0 +1,110 @@
+"""Guessing from many addresses is slowed down, and those who know the secret still get in."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import cast
+
+from dfs.people import factors
+from dfs.people.guesses import Attempts
+from dfs.runtime import Clock
+from tests.web.site import ANN, BOB, Answer, Site, on_site
+from tests.web.test_login import OTHER, PASSWORD, Browser, with_passwords
+
+Guess = Callable[[Browser], Awaitable[Answer]]
+HOME, HOTEL = "127.0.1.1", "127.0.1.2"
+
+
+def crowd(site: Site, count: int) -> list[Browser]:
+    return [Browser(site, address=f"127.0.2.{number}") for number in range(count)]
+
+
+async def checked(browsers: list[Browser], guess: Guess) -> int:
+    """Let each guess once. Returns how many guesses were looked at."""
+    statuses = [(await guess(browser)).status for browser in browsers]
+    assert set(statuses) <= {403, 429}
+    return statuses.count(403)
+
+
+def test_a_password_is_not_guessed_faster_from_many_addresses(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        ann = Browser(site, 1, HOME)
+        await ann.log_in(ANN)
+        for name in ("nobody", "ann"):  # the answers do not tell which of them exists
+            tries = [
+                await one.post("/login", name=name.title() if at % 2 else name, password="no")
+                for at, one in enumerate(crowd(site, 40))
+            ]
+            assert [answer.status for answer in tries] == [403] * 10 + [429] * 30
+        assert (await Browser(site, 0, HOME).log_in(ANN)).status == 303
+        assert (await Browser(site, 0, HOTEL).log_in(BOB)).status == 303
+        travelling = Browser(site, 0, HOTEL)
+        assert (await travelling.log_in(ANN)).status == 429
+        travelling.headers = ann.headers
+        changed = await travelling.post(
+            "/account/password", password=PASSWORD, new=OTHER, again=OTHER
+        )
+        assert changed.status == 303
+
+    on_site(tmp_path, work)
+
+
+def test_who_has_the_password_cannot_guess_codes_or_keep_the_owner_out(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        parts, ann, thieves = site.gateways[0].parts, Browser(site, 0, HOME), crowd(site, 8)
+        await ann.log_in(ANN)
+        await parts.accounts.set(ANN.uid, factor="A" * 32)
+        for browser in (*thieves, ann):
+            assert (await browser.log_in(ANN)).headers["Location"] == "/login/code"
+        assert await checked(thieves, lambda one: one.post("/login/code", code="no")) == 5
+        step = parts.env.clock.wall_ns() // factors.STEP_NS
+        await ann.post("/login/code", code=factors.code_at("A" * 32, step))
+        assert await ann.is_in()
+
+    on_site(tmp_path, work)
+
+
+def test_one_who_guesses_keeps_nobody_else_out_of_a_link_or_an_account(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        file, ann = await site.put(ANN, "/ann/a"), await site.user(ANN)
+        made = await ann.good("POST", f"files/{file}/share", {"link": {"password": PASSWORD}})
+        link = made["shares"][0]["url"].removeprefix("http://localhost")
+        for target in (link, "/login"):
+
+            async def guess(one: Browser, password: str = "no", to: str = target) -> Answer:
+                return await one.post(to, name="ann", password=password)
+
+            assert await checked(crowd(site, 1) * 8, guess) == 5
+            assert (await guess(Browser(site, 0, HOTEL), PASSWORD)).status == 303
+            assert await checked(crowd(site, 30), guess) <= 10
+
+    on_site(tmp_path, work)
+
+
+class Hand:
+    """A clock that is set by hand."""
+
+    now_s = 0.0
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+
+def test_those_who_guess_all_the_time_get_few_attempts_and_delay_no_newcomer() -> None:
+    clock = Hand()
+    attempts, times = Attempts(cast(Clock, clock)), []
+    for second in range(3600):
+        clock.now_s = second
+        for network in range(10):
+            attempt = attempts.at("ann", str(network))
+            if not attempt.pause_s():
+                attempt.count()
+                times.append(second)
+    assert sum(second >= 1800 for second in times) == 30 * 4
+    assert len(times) <= 60 * 8
+    assert attempts.at("ann", "0").pause_s() > 0
+    assert attempts.at("ann", HOTEL).pause_s() == 0
