@@ -124,9 +124,9 @@ def _chunkserver(root: Root, state: State, member: Member) -> dict[str, TomlValu
 
 def metrics_listen(root: Root, state: State, member: Member) -> str:
     """Return a process's address for metrics from its own file, or "" if there is none."""
-    if member.role in (GATEWAY, WEB):
+    if member.role == GATEWAY:
         return ""
-    if member.role == MOUNT:
+    if member.role in (MOUNT, WEB):
         return state.metrics_address(member)
     try:
         if member.role == MASTER:

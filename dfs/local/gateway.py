@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dfs import config
 from dfs.client import open_client
 from dfs.errors import Code, Failure
-from dfs.local import processes, readiness
+from dfs.local import configure, processes, readiness
 from dfs.local.launcher import Launcher
 from dfs.local.layout import GATEWAY, Member, Root
 from dfs.local.state import State, write_file
@@ -33,17 +33,18 @@ async def start(
         await _make_key(env, root, settings)
     if processes.running(root, MEMBER) is not None:
         return
-    address = wanted.address(MEMBER)
-    tell(f"serving S3 at http://{address}")
-    await launch(env, root, MEMBER, address, launcher, timeout_s)
+    tell(f"serving S3 at http://{wanted.address(MEMBER)}")
+    await launch(env, root, MEMBER, wanted, launcher, timeout_s)
 
 
 async def launch(
-    env: Env, root: Root, member: Member, address: str, launcher: Launcher, timeout_s: float
+    env: Env, root: Root, member: Member, wanted: State, launcher: Launcher, timeout_s: float
 ) -> None:
     """Start a gateway of either kind, and wait until it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
+    address, metrics = wanted.address(member), configure.metrics_listen(root, wanted, member)
     arguments = [member.role, "run", "--config", root.client_config, "--listen", address]
+    arguments += ["--metrics-listen", metrics] if metrics else []
     children = {member: launcher.start(root, member, arguments)}
 
     async def ready() -> None:

@@ -39,7 +39,8 @@ class State:
 
     Ports: masters begin at `base_port`, and chunkservers at +10. The servers' metrics begin at
     `metrics_port`, in the same order, and those of mounts at +50. The S3 gateway has the last port.
-    The web gateway has the one after the masters' metrics.
+    The web gateway has the one after the masters' metrics. Its own metrics take the port of the
+    last mount's.
     """
 
     name: str
@@ -65,15 +66,18 @@ class State:
 
     def metrics_address(self, member: Member) -> str:
         """Return the address of a process's metrics, or ""."""
-        if not self.metrics_port or (member.role == MOUNT and member.id > MOUNTS_MAX):
+        if member.role == WEB:
+            member = Member(MOUNT, MOUNTS_MAX)
+        elif member.role == MOUNT and member.id > MOUNTS_MAX - self.web:
             return ""
-        return f"{HOST}:{self.metrics_port + _offset(member)}"
+        return f"{HOST}:{self.metrics_port + _offset(member)}" if self.metrics_port else ""
 
     def ports(self) -> list[int]:
         """Return all ports of the servers and their metrics."""
         gateways = Member(GATEWAY, 1), Member(WEB, 1)
         addresses = [self.address(member) for member in (*self.members(), *gateways)]
         addresses += [self.metrics_address(member) for member in self.members()]
+        addresses += [self.metrics_address(Member(WEB, 1))] if self.web else []
         return [int(address.rpartition(":")[2]) for address in addresses if address]
 
     def guard_port(self) -> int:

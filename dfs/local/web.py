@@ -48,7 +48,7 @@ async def start(
         write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
     if processes.running(root, MEMBER) is None:
         tell(f"serving browsers at http://{wanted.address(MEMBER)}")
-        await gateway.launch(env, root, MEMBER, wanted.address(MEMBER), launcher, timeout_s)
+        await gateway.launch(env, root, MEMBER, wanted, launcher, timeout_s)
 
 
 def _has_login(root: Root) -> bool:

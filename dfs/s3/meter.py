@@ -1,38 +1,12 @@
-"""The metrics of a gateway."""
+"""The metrics of an S3 gateway."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable
-
-from prometheus_client.core import CounterMetricFamily, Metric
+from dfs.http.meter import Meter
 
 
-class GatewayMeter:
-    """Counts requests and their time by operation, and collects this for Prometheus."""
+class GatewayMeter(Meter):
+    """Counts under the names `dfs_s3_*`."""
 
     def __init__(self) -> None:
-        self._answers: Counter[tuple[str, int]] = Counter()
-        self._seconds: Counter[str] = Counter()
-        self.received_bytes = self.sent_bytes = 0
-
-    def answered(self, operation: str, status: int, took_s: float) -> None:
-        """Count one answer."""
-        self._answers[operation, status] += 1
-        self._seconds[operation] += took_s  # type: ignore[assignment]
-
-    def collect(self) -> Iterable[Metric]:
-        """The metrics in Prometheus's form."""
-        answers = CounterMetricFamily(
-            "dfs_s3_requests", "Requests answered.", labels=("operation", "status")
-        )
-        for (operation, status), count in self._answers.items():
-            answers.add_metric((operation, str(status)), count)
-        yield answers
-        seconds = CounterMetricFamily(
-            "dfs_s3_request_seconds", "Time until their answers began.", labels=("operation",)
-        )
-        for operation, total in self._seconds.items():
-            seconds.add_metric((operation,), total)
-        yield seconds
-        yield CounterMetricFamily("dfs_s3_sent_bytes", "Of answers.", value=self.sent_bytes)
+        super().__init__("dfs_s3")

@@ -12,6 +12,7 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.http import server
 from dfs.http.connection import Refusal, Request, Response
+from dfs.http.meter import Meter
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
 from dfs.people.machine import Machine
@@ -25,6 +26,7 @@ from dfs.web.routes import ROUTES, Router
 
 log = logging.getLogger(__name__)
 
+METRICS = "dfs_web"
 ALWAYS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
     "X-Content-Type-Options": "nosniff",
@@ -46,6 +48,7 @@ class Gateway:
 
     def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
         self._env, self.parts, self._router = env, Parts(env, client, machine), Router(ROUTES)
+        self.meter = Meter(METRICS)
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
@@ -104,7 +107,15 @@ class Server(server.Server):
         self._gateway = gateway
 
     async def _answer(self, request: Request) -> Response:
-        return await self._gateway.answer(request)
+        began_s = self._env.clock.monotonic()
+        response = await self._gateway.answer(request)
+        took_s = self._env.clock.monotonic() - began_s
+        self._gateway.meter.answered(request.operation, response.status, took_s)
+        return response
+
+    def _note(self, about: str, sent_bytes: int, id_: str) -> None:
+        self._gateway.meter.sent_bytes += sent_bytes
+        super()._note(about, sent_bytes, id_)
 
     def _refused(self, error: Refusal) -> Response:
         response = refused(errors.of_refusal(error))

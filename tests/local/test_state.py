@@ -60,6 +60,9 @@ def test_metrics_have_ports_of_their_own() -> None:
     assert len(set(ports)) == 2 * (MASTERS_MAX + CHUNKSERVERS_MAX) + MOUNTS_MAX + 2
     assert max(ports) < 20_000 + PORTS
     assert made.guard_port() not in ports
+    made.web = True  # whose metrics take the last mount's port
+    assert made.metrics_address(Member("web", 1)) == mounts[-1]
+    assert made.metrics_address(Member(MOUNT, MOUNTS_MAX)) == ""
 
 
 def test_a_cluster_of_an_older_program_shows_no_metrics(tmp_path: Path) -> None:

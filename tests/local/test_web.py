@@ -1,4 +1,4 @@
-"""`dfs local up --web` prints a login and a token that work."""
+"""`dfs local up --web` prints a login and a token that work, and the gateway has metrics."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.local.driver import Local
+from tests.local.test_cluster import asked
+from tests.metrics.scraping import Scrape
 
 pytestmark = pytest.mark.mount
 
@@ -29,6 +31,13 @@ def test_the_first_login_and_token_work_and_stay_out_of_the_log(tmp_path: Path) 
                 "POST", "/login", f"name={name}&password={password}", {"Origin": url}
             )
             assert connection.getresponse().status == 303
+        rows = json.loads(local.ok("status", "--json"))["processes"]
+        (metrics,) = [row["metrics"] for row in rows if row["role"] == "web"]
+        assert [asked(metrics, path)[0] for path in ("/health", "/ready")] == [200, 200]
+        scrape = Scrape(asked(metrics, "/metrics")[1])
+        assert scrape.value("dfs_web_requests_total", operation="POST /login", status="303") == 1
+        assert scrape.value("dfs_web_request_seconds_total", operation="POST /login") > 0
+        assert scrape.value("dfs_web_sent_bytes_total") > 0
         pid = local.pids()["web", 1]
     finally:
         local.ok("down")

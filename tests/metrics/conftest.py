@@ -5,7 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from prometheus_client import generate_latest
 
+from dfs.http.meter import Meter
+from dfs.s3.meter import GatewayMeter
+from dfs.web.gateway import METRICS
 from tests.metrics.cluster import WatchedCluster, watch
 from tests.metrics.scraping import Scrape
 from tests.rpc.stage import Stage, real_stage, simulated_stage
@@ -33,5 +37,7 @@ def scrapes(tmp_path_factory: pytest.TempPathFactory) -> list[Scrape]:
 
 @pytest.fixture(scope="package")
 def exposed(scrapes: list[Scrape]) -> list[str]:
-    """The names that the processes of a cluster tell."""
-    return sorted(dict.fromkeys(name for scrape in scrapes for name in scrape.names()))
+    """The names that the processes of a cluster tell, and its gateways."""
+    meters = GatewayMeter(), Meter(METRICS)
+    told = [*scrapes, *(Scrape(generate_latest(meter).decode()) for meter in meters)]
+    return sorted(dict.fromkeys(name for scrape in told for name in scrape.names()))

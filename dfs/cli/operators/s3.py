@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-import sys
-from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -13,6 +11,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.operators.user import registry_of
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -39,24 +38,10 @@ def command() -> None:
     """
 
 
-def networks(
-    _context: click.Context, _parameter: click.Parameter, told: tuple[str, ...]
-) -> tuple[Network, ...]:
-    """Read the addresses or networks of an option."""
-    from ipaddress import ip_network
-
-    try:
-        return tuple(ip_network(one) for one in told)
-    except ValueError as error:
-        raise click.BadParameter(f"{error}. Say 10.0.0.7 or 10.0.0.0/24.") from None
-
-
 @command.command("run")
 @cluster_options
-@click.option("--listen", default=LISTEN, show_default=True, metavar="HOST:PORT")
+@gateway_options(LISTEN)
 @click.option("--domain", "domains", multiple=True, help="Hosts below it are buckets, too.")
-@click.option("--tls-cert", type=click.Path(dir_okay=False), help="A certificate chain, for HTTPS.")
-@click.option("--tls-key", type=click.Path(dir_okay=False), help="Its key.")
 @click.option(
     "--trusted-proxy",
     "trusted_proxies",
@@ -66,9 +51,7 @@ def networks(
     help="Where your balancers are, such as 10.0.0.0/24: their X-Forwarded-For counts.",
 )
 @click.option("--proxy-protocol", is_flag=True, help="Trusted proxies speak it first (v1 or v2).")
-@click.option("--metrics-listen", default="", metavar="HOST:PORT", help="Where to show /metrics.")
 @click.option("--day", "day_s", type=Seconds(min=0), default=86_400.0, hidden=True)
-@click.option("--verbose", is_flag=True, help="Log debug lines too.")
 def run_command(
     target: Target,
     listen: str,
@@ -86,40 +69,21 @@ def run_command(
     SIGHUP has it read its configuration and its certificate again.
     """
     from dfs.http.proxies import Proxies
-    from dfs.http.tls import Certificate
-    from dfs.process import log_as, run_process
-    from dfs.reloading import Reloading
-    from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.manager import Ready
     from dfs.s3 import process
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(
             "--proxy-protocol needs --trusted-proxy, which says who may speak it."
         )
-    if (tls_cert is None) != (tls_key is None):
-        raise click.UsageError("--tls-cert and --tls-key belong together.")
-    reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
-    settings = reloading.config
-    log_as("s3", settings)
     wanted = process.Wanted(
         listen,
         tuple(domain.lower() for domain in domains),
-        (tls_cert, tls_key) if tls_cert and tls_key else None,
+        certificate_of(tls_cert, tls_key),
         metrics_listen,
         day_s,
         Proxies(trusted_proxies, speaks_first=proxy_protocol),
     )
-    # New connections use new files automatically, but mistakes must be reported.
-    if wanted.certificate:
-        reloading.also.append(partial(Certificate, *wanted.certificate))
-    env = RealEnv("s3")
-    reload, ready = partial(reloading.again, env), Ready()
-    sys.exit(
-        run_process(
-            lambda stop: process.run(env, settings, wanted, stop, task_status=ready), reload=reload
-        )
-    )
+    run_gateway(target, "s3", process.run, wanted, verbose=verbose)
 
 
 # -- keys

@@ -1,0 +1,83 @@
+"""What `dfs s3 run` and `dfs web run` share: options, and the way from them to a process."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+import click
+
+from dfs.cli.target import Target
+
+if TYPE_CHECKING:
+    from dfs.http.process import Listening
+    from dfs.http.proxies import Network
+    from dfs.s3.process import Wanted
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def gateway_options(listen: str) -> Callable[[F], F]:
+    """Decorator: the options of both gateways. `listen` is the default address."""
+    file, address = click.Path(dir_okay=False), "HOST:PORT"
+    options = (
+        click.option("--listen", default=listen, show_default=True, metavar=address),
+        click.option("--tls-cert", type=file, help="A certificate chain, for HTTPS."),
+        click.option("--tls-key", type=file, help="Its key."),
+        click.option(
+            "--metrics-listen", default="", metavar=address, help="Where to show /metrics."
+        ),
+        click.option("--verbose", is_flag=True, help="Log debug lines too."),
+    )
+
+    def decorate(function: F) -> F:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    return decorate
+
+
+def networks(
+    _context: click.Context, _parameter: click.Parameter, told: tuple[str, ...]
+) -> tuple[Network, ...]:
+    """Read the addresses or networks of an option."""
+    from ipaddress import ip_network
+
+    try:
+        return tuple(ip_network(one) for one in told)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}. Say 10.0.0.7 or 10.0.0.0/24.") from None
+
+
+def certificate_of(tls_cert: str | None, tls_key: str | None) -> tuple[str, str] | None:
+    """Return the paths of chain and key, if they were given."""
+    if (tls_cert is None) != (tls_key is None):
+        raise click.UsageError("--tls-cert and --tls-key belong together.")
+    return (tls_cert, tls_key) if tls_cert and tls_key else None
+
+
+def run_gateway(
+    target: Target,
+    name: str,
+    run: Callable[..., Awaitable[None]],
+    wanted: Listening | Wanted,
+    *,
+    verbose: bool,
+) -> NoReturn:
+    """Be the process of a gateway until SIGTERM. `run` is that of its module `process`."""
+    from dfs.http.tls import Certificate
+    from dfs.process import log_as, run_process
+    from dfs.reloading import Reloading
+    from dfs.runtime.real import RealEnv
+    from dfs.runtime.real.manager import Ready
+
+    reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
+    log_as(name, reloading.config)
+    if wanted.certificate:  # new connections use new files anyway, but mistakes must be reported
+        reloading.also.append(partial(Certificate, *wanted.certificate))
+    env = RealEnv(name)
+    serve = partial(run, env, reloading.config, wanted, task_status=Ready())
+    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
