@@ -26,6 +26,7 @@ async def run(
     def make(client: Client, certificate: Certificate | None) -> Service:
         gateway = Gateway(env, client, Machine(env, rules=settings.people == "system"))
         server = Server(env, gateway, certificate, wanted.proxies)
-        return Service(server, gateway.meter, (gateway.parts.uploads.run,))
+        chores = gateway.parts.uploads.run, gateway.parts.loans.heirs.run
+        return Service(server, gateway.meter, chores)
 
     await serve(env, settings, "web", wanted, make, stop, task_status)
