@@ -9,12 +9,15 @@ from collections.abc import Callable
 from dfs import config
 from dfs.client import open_client
 from dfs.errors import Code, Failure
-from dfs.local import processes, readiness
+from dfs.local import configure, processes, readiness
 from dfs.local.launcher import Launcher
 from dfs.local.layout import GATEWAY, Member, Root
 from dfs.local.state import State, write_file
+from dfs.people.accounts import Accounts
+from dfs.people.machine import Machine
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
+from dfs.s3.accounts import follow
 from dfs.s3.keys import Key, Keys, User
 
 Tell = Callable[[str], None]
@@ -30,17 +33,18 @@ async def start(
         await _make_key(env, root, settings)
     if processes.running(root, MEMBER) is not None:
         return
-    address = wanted.address(MEMBER)
-    tell(f"serving S3 at http://{address}")
-    await launch(env, root, MEMBER, address, launcher, timeout_s)
+    tell(f"serving S3 at http://{wanted.address(MEMBER)}")
+    await launch(env, root, MEMBER, wanted, launcher, timeout_s)
 
 
 async def launch(
-    env: Env, root: Root, member: Member, address: str, launcher: Launcher, timeout_s: float
+    env: Env, root: Root, member: Member, wanted: State, launcher: Launcher, timeout_s: float
 ) -> None:
     """Start a gateway of either kind, and wait until it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
+    address, metrics = wanted.address(member), configure.metrics_listen(root, wanted, member)
     arguments = [member.role, "run", "--config", root.client_config, "--listen", address]
+    arguments += ["--metrics-listen", metrics] if metrics else []
     children = {member: launcher.start(root, member, arguments)}
 
     async def ready() -> None:
@@ -65,7 +69,9 @@ async def _make_key(env: Env, root: Root, settings: config.Client) -> None:
     """Create a key for the present user, and store it in a file that only this user can read."""
     async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
         key = Key("", os.getuid(), os.getgid(), created_ns=env.clock.wall_ns())
-        name = await Keys(env, client).create(key, User(os.environ.get("USER", "first user")))
+        keys, machine = Keys(env, client), Machine(env, rules=settings.people == "system")
+        name = await keys.create(key, User(os.environ.get("USER", "first user")))
+        await follow(keys, Accounts(env, client, machine), key.uid)
     told = {"access_key": name, "secret_key": key.secret}
     write_file(root.s3_key, json.dumps(told, indent=2) + "\n", mode=0o600)
 

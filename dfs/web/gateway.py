@@ -9,22 +9,24 @@ from __future__ import annotations
 import logging
 
 from dfs.client import Client
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.http import server
 from dfs.http.connection import Refusal, Request, Response
+from dfs.http.meter import Meter
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
 from dfs.people.machine import Machine
 from dfs.runtime import Env
 from dfs.web import admission, errors
 from dfs.web.api.shapes import Error
-from dfs.web.call import Call, json_response
+from dfs.web.call import Call, access_log, json_response
 from dfs.web.errors import WebError
 from dfs.web.parts import Parts
 from dfs.web.routes import ROUTES, Router
 
 log = logging.getLogger(__name__)
 
+METRICS = "dfs_web"
 ALWAYS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
     "X-Content-Type-Options": "nosniff",
@@ -46,6 +48,7 @@ class Gateway:
 
     def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
         self._env, self.parts, self._router = env, Parts(env, client, machine), Router(ROUTES)
+        self.meter = Meter(METRICS)
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
@@ -54,7 +57,7 @@ class Gateway:
         except Refusal as refusal:
             response = refused(errors.of_refusal(refusal))
         except Failure as failure:
-            if failure.code is not Code.ERRNO:
+            if errors.is_for_the_log(failure):
                 log.warning("%s: %s: %s", self._env.name, request.operation, failure.message)
             response = refused(errors.of_failure(failure))
         except OSError:
@@ -91,7 +94,7 @@ def refused(error: WebError) -> Response:
 class Server(server.Server):
     """Passes the requests of one address to a gateway."""
 
-    access_log = logging.getLogger("dfs.web.access")
+    access_log = access_log
 
     def __init__(
         self,
@@ -104,7 +107,15 @@ class Server(server.Server):
         self._gateway = gateway
 
     async def _answer(self, request: Request) -> Response:
-        return await self._gateway.answer(request)
+        began_s = self._env.clock.monotonic()
+        response = await self._gateway.answer(request)
+        took_s = self._env.clock.monotonic() - began_s
+        self._gateway.meter.answered(request.operation, response.status, took_s)
+        return response
+
+    def _note(self, about: str, sent_bytes: int, id_: str) -> None:
+        self._gateway.meter.sent_bytes += sent_bytes
+        super()._note(about, sent_bytes, id_)
 
     def _refused(self, error: Refusal) -> Response:
         response = refused(errors.of_refusal(error))

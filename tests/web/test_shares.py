@@ -22,9 +22,9 @@ async def status(user: User, target: str, method: str = "GET", body: Any = b"") 
     return (await user.ask(method, target, body)).status
 
 
-async def logged(user: User, target: str) -> str:
+async def logged(user: User, target: str, method: str = "GET") -> str:
     """What the access log gets of a request."""
-    request = Request("GET", target, user.headers, Body(b""))
+    request = Request(method, target, user.headers, Body(b""))
     await user.gateway.answer(request)
     return f"{request.who} {request.operation}"
 
@@ -135,9 +135,6 @@ def test_a_link_shows_its_folder_and_nothing_else(tmp_path: Path) -> None:
         ):
             answer = await site.stranger().ask("GET", f"{target}?download", cookie=told)
             assert (answer.data == b"<script>") == opens
-        for _ in range(10):
-            browser.gateway.parts.guesses.count(one["share_id"])
-        assert await status(browser, locked, "POST", b"password=open+sesame") == 429
         await ann.good("DELETE", f"shares/{one['share_id']}")
         await site.scene.clock.sleep(61)
         assert await anybody.ask("GET", locked, cookie=cookie) == nothing

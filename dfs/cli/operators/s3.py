@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-import sys
-from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -13,10 +11,14 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
+from dfs.cli.operators.user import registry_of
 from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.http.proxies import Network
+    from dfs.people.accounts import Account
+    from dfs.s3.keys import Key
 
 LISTEN = "127.0.0.1:9000"
 
@@ -36,24 +38,10 @@ def command() -> None:
     """
 
 
-def networks(
-    _context: click.Context, _parameter: click.Parameter, told: tuple[str, ...]
-) -> tuple[Network, ...]:
-    """Read the addresses or networks of an option."""
-    from ipaddress import ip_network
-
-    try:
-        return tuple(ip_network(one) for one in told)
-    except ValueError as error:
-        raise click.BadParameter(f"{error}. Say 10.0.0.7 or 10.0.0.0/24.") from None
-
-
 @command.command("run")
 @cluster_options
-@click.option("--listen", default=LISTEN, show_default=True, metavar="HOST:PORT")
+@gateway_options(LISTEN)
 @click.option("--domain", "domains", multiple=True, help="Hosts below it are buckets, too.")
-@click.option("--tls-cert", type=click.Path(dir_okay=False), help="A certificate chain, for HTTPS.")
-@click.option("--tls-key", type=click.Path(dir_okay=False), help="Its key.")
 @click.option(
     "--trusted-proxy",
     "trusted_proxies",
@@ -63,9 +51,7 @@ def networks(
     help="Where your balancers are, such as 10.0.0.0/24: their X-Forwarded-For counts.",
 )
 @click.option("--proxy-protocol", is_flag=True, help="Trusted proxies speak it first (v1 or v2).")
-@click.option("--metrics-listen", default="", metavar="HOST:PORT", help="Where to show /metrics.")
 @click.option("--day", "day_s", type=Seconds(min=0), default=86_400.0, hidden=True)
-@click.option("--verbose", is_flag=True, help="Log debug lines too.")
 def run_command(
     target: Target,
     listen: str,
@@ -83,40 +69,21 @@ def run_command(
     SIGHUP has it read its configuration and its certificate again.
     """
     from dfs.http.proxies import Proxies
-    from dfs.http.tls import Certificate
-    from dfs.process import log_as, run_process
-    from dfs.reloading import Reloading
-    from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.manager import Ready
     from dfs.s3 import process
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(
             "--proxy-protocol needs --trusted-proxy, which says who may speak it."
         )
-    if (tls_cert is None) != (tls_key is None):
-        raise click.UsageError("--tls-cert and --tls-key belong together.")
-    reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
-    settings = reloading.config
-    log_as("s3", settings)
     wanted = process.Wanted(
         listen,
         tuple(domain.lower() for domain in domains),
-        (tls_cert, tls_key) if tls_cert and tls_key else None,
+        certificate_of(tls_cert, tls_key),
         metrics_listen,
         day_s,
         Proxies(trusted_proxies, speaks_first=proxy_protocol),
     )
-    # New connections use new files automatically, but mistakes must be reported.
-    if wanted.certificate:
-        reloading.also.append(partial(Certificate, *wanted.certificate))
-    env = RealEnv("s3")
-    reload, ready = partial(reloading.again, env), Ready()
-    sys.exit(
-        run_process(
-            lambda stop: process.run(env, settings, wanted, stop, task_status=ready), reload=reload
-        )
-    )
+    run_gateway(target, "s3", process.run, wanted, verbose=verbose)
 
 
 # -- keys
@@ -131,7 +98,7 @@ def key_group() -> None:
 @cluster_options
 @click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="Whose key; yours.")
 @click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="His group; yours, or the uid.")
-@click.option("--name", help="How the user is shown to others.")
+@click.option("--name", help="How the user is shown to others, unless he has an account.")
 @click.option("--email", default="", help="By which others may name him in access control lists.")
 @click.option("--access-key", default="", help="Instead of a random one.")
 @click.option("--secret-key", default="", help="Instead of a random one.")
@@ -153,8 +120,6 @@ def create_command(
     """
 
     async def work(session: Session) -> int:
-        from dfs.people.accounts import Accounts
-        from dfs.s3.accounts import groups_for
         from dfs.s3.keys import Key, Keys, User, is_key_name
 
         _must_be_root(session)
@@ -163,12 +128,12 @@ def create_command(
         owner = session.caller.uid if uid is None else uid
         group = gid if gid is not None else session.caller.gid if uid is None else owner
         key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
-        user = User(name or f"uid-{owner}", email) if name or email else None
-        if account := await Accounts(session.env, session.client).find(owner):
+        if account := await _enabled_account(session, owner):
             key.gid = account.gid if gid is None else gid
-            key.groups = groups_for(account, key.gid)
-            user = User(name or account.name, email or account.email)
-        made = await Keys(session.env, session.client).create(key, user, access_key)
+            made = await _create_for(session, account, key, access_key, name, email)
+        else:
+            user = User(name or f"uid-{owner}", email) if name or email else None
+            made = await Keys(session.env, session.client).create(key, user, access_key)
         if made is None:
             output.complain(f"there is a key {access_key} already")
             return Exit.FAILURE
@@ -179,6 +144,33 @@ def create_command(
         return Exit.OK
 
     return target.run(work)
+
+
+async def _enabled_account(session: Session, uid: int) -> Account | None:
+    """Return the uid's account, if there is one. One that is disabled is refused."""
+    from dfs.people.registry import refusal
+
+    account = await registry_of(session).accounts.find(uid)
+    if account is not None and not account.enabled:
+        raise refusal(f"{account.name} is disabled: first `dfs user set {account.name} --enable`")
+    return account
+
+
+async def _create_for(
+    session: Session, account: Account, key: Key, access_key: str, name: str | None, email: str
+) -> str | None:
+    """Like `Keys.create`. The name stays the account's, and an address goes to the account."""
+    from dfs.s3.accounts import follow
+    from dfs.s3.keys import Keys
+
+    keys, accounts = Keys(session.env, session.client), registry_of(session).accounts
+    made = await keys.create(key, None, access_key)
+    if made and email:
+        await accounts.set(account.uid, email=email)
+    if made and name not in (None, account.name):
+        output.remark(f"his name stays {account.name}, as in his account: see `dfs user set`")
+    await follow(keys, accounts, account.uid)
+    return made
 
 
 @key_group.command("list")
@@ -222,15 +214,20 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
     @click.argument("access_key")
     def switch(target: Target, access_key: str) -> int:
         async def work(session: Session) -> int:
-            import msgspec
+            from msgspec.structs import replace
 
+            from dfs.s3.accounts import follow
             from dfs.s3.keys import Keys
 
             _must_be_root(session)
-            keys = Keys(session.env, session.client).documents
-            changed = await keys.change(
-                access_key, lambda key: msgspec.structs.replace(key, enabled=enabled)
+            keys = Keys(session.env, session.client)
+            key = await keys.documents.read(access_key)
+            account = await _enabled_account(session, key.uid) if key and enabled else None
+            changed = await keys.documents.change(
+                access_key, lambda old: replace(old, enabled=enabled, suspended=False)
             )
+            if account is not None:
+                await follow(keys, registry_of(session).accounts, account.uid)
             return _known(changed is not None, access_key)
 
         return target.run(work)
