@@ -231,6 +231,7 @@ def test_a_move_is_undone_and_nothing_is_destroyed_unasked(office: Office) -> No
         folder.mkdir()
         (folder / "a.txt").write_text(folder.name)
     (home / "a.txt").write_text("mine")
+    os.link(home / "a.txt", home / "art/link")  # this name has the same id, and stays
     give(home, *home.rglob("*"))
     tab = office.tab("jo")
     move_into_box(tab, "a.txt")

@@ -74,7 +74,7 @@ function makeFolder(folder) {
 function rename(file) {
   askName("Rename", "Rename", file.file_name, async (file_name) => {
     if (file_name === file.file_name) return;
-    const row = rowOf(await call("PATCH", `/files/${file.file_id}`, { file_name }));
+    const row = rowOf(await call("PATCH", `/files/${file.file_id}?folder=${file.parent_folder_id}`, { file_name }));
     if (!here.folder) return list.view.reload?.();
     list.rows.delete(rowOf(file).key);
     list.put([row]);

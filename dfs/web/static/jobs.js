@@ -5,7 +5,7 @@ import { Note, ask, askConflict, button, closer, counted, dialog, failures, fill
 import { list } from "./list.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
-/** @typedef {{do: string, files: string[], to?: string, on_conflict?: string}} Order */
+/** @typedef {{do: string, files: string[], to?: string, folder?: string, on_conflict?: string}} Order */
 /** @typedef {{undoing?: (results: any[]) => (() => Promise<void>)[], what?: string, names?: Map<string, string>}} Extras
  *   The steps that undo a job, what its note calls the files, and the names that these get afterwards. */
 
@@ -34,6 +34,7 @@ async function finished(order, note) {
     }
     if (!job || job.state === "running") await sleep(Math.min(100 * round, 1000));
   }
+  if (job.more_failed) job.failed.push({ file_name: counted(job.more_failed), message: "These have failed, too." });
   return job;
 }
 
@@ -70,10 +71,10 @@ async function settled(order, note) {
   return job;
 }
 
-/** Give a job's files these names. @param {any} job @param {Map<string, string>} names by the ids in the order */
-async function rename(job, names) {
+/** Give a job's files these names. @param {any} job @param {Map<string, string>} names by the ids in the order @param {string} [folder] */
+async function rename(job, names, folder) {
   for (const result of job.results) {
-    await call("PATCH", `/files/${result.new_file_id}`, { file_name: names.get(result.file_id) }).then(
+    await call("PATCH", `/files/${result.new_file_id}?folder=${folder}`, { file_name: names.get(result.file_id) }).then(
       (file) => (result.file_name = file.file_name),
       (error) => job.failed.push({ file_name: result.new_file_name, message: `It cannot get its old name. ${error.message}` }));
   }
@@ -86,7 +87,7 @@ const failureText = ({ file_name, code, message }) => `${file_name}: ${message}$
 async function run(order, { undoing, what, names } = {}) {
   const note = new Note();
   const job = await settled(order, note).catch((error) => (note.close(), Promise.reject(error)));
-  if (names) await rename(job, names);
+  if (names) await rename(job, names, order.to);
   const back = undoing && !job.hasReplaced ? undoing(job.results) : [];
   const undo = async () => {
     note.close();
@@ -102,6 +103,9 @@ async function run(order, { undoing, what, names } = {}) {
 
 /** @type {(items: any[], field?: string) => string[]} */
 const ids = (items, field = "file_id") => items.map((item) => item[field]).filter(Boolean);
+
+/** Return the folder that has all these files, if one does. It tells the names of hard links apart. @param {Entry[]} files */
+const folderOf = (files) => (files.every((file) => file.parent_folder_id === files[0].parent_folder_id) && files[0]?.parent_folder_id) || undefined;
 
 /** Return the step of an undoing that runs this job; none if it has no files.
  * @type {(order: Order, extras?: Extras) => (() => Promise<void>)[]} */
@@ -124,7 +128,7 @@ async function areKept(files) {
 export async function remove(files) {
   const text = `There is no trash here. If you delete ${named(files)}, that cannot be undone.`;
   if (!(await areKept(files)) && (await ask("Delete for good?", text, { cancel: "Cancel", delete: "Delete for good" })) === "cancel") return;
-  await run({ do: "delete", files: ids(files) }, { undoing: (results) => steps({ do: "restore", files: ids(results, "kept_id") }) });
+  await run({ do: "delete", files: ids(files), folder: folderOf(files) }, { undoing: (results) => steps({ do: "restore", files: ids(results, "kept_id") }) });
 }
 
 /** @param {import("./api.js").Kept[]} kept */
@@ -143,15 +147,15 @@ export const copy = (files) => pickFolder("Copy", files, (to) => {
 });
 
 /** @param {Entry[]} files */
-export const move = (files) => pickFolder("Move", files, (to) => run({ do: "move", files: ids(files), to }, { undoing: movingBack }));
+export const move = (files) => pickFolder("Move", files, (to) => run({ do: "move", files: ids(files), to, folder: folderOf(files) }, { undoing: (results) => movingBack(results, to) }));
 
-/** A file that "Keep both" has numbered gets its old name again. @param {any[]} results */
-function movingBack(results) {
+/** A file that "Keep both" has numbered gets its old name again. @param {any[]} results @param {string} folder has them now */
+function movingBack(results, folder) {
   return [...new Set(ids(results, "from_folder_id"))].flatMap((to) => {
     const moved = results.filter((each) => each.from_folder_id === to && each.new_file_id);
     const names = new Map(moved.filter((each) => each.new_file_name !== each.file_name).map((each) => [each.new_file_id, each.file_name]));
     const others = ids(moved, "new_file_id").filter((id) => !names.has(id));
-    return [...steps({ do: "move", to, files: others }), ...steps({ do: "move", to, files: [...names.keys()], on_conflict: "keep_both" }, { names })];
+    return [...steps({ do: "move", to, folder, files: others }), ...steps({ do: "move", to, folder, files: [...names.keys()], on_conflict: "keep_both" }, { names })];
   });
 }
 
