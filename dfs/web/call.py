@@ -53,6 +53,7 @@ class Route:
     query: Mapping[str, Any] = field(default_factory=dict)
     status: int = 200
     is_open: bool = False
+    needs_body: bool = True  # False: the JSON may be left out
 
 
 @dataclass(slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from urllib.parse import unquote
+from urllib.parse import unquote, unquote_plus
 
 from dfs.http.connection import Request
 from dfs.web import assets
@@ -24,7 +24,7 @@ from dfs.web.api import (
     uploads,
 )
 from dfs.web.call import Route
-from dfs.web.errors import WebError
+from dfs.web.errors import WebError, invalid
 from dfs.web.pages import account, links, login
 
 # The first route that fits is taken.
@@ -62,21 +62,29 @@ class Router:
         self._routes = [(_pattern(route.path), route) for route in routes]
 
     def find(self, request: Request) -> tuple[Route, dict[str, str]]:
-        """Return the request's route, and the segments that it names. Raises 404 or 405."""
-        path, allowed = request.raw_path, dict[str, None]()
+        """Return the request's route, and the segments that it names. Raises 400, 404, 405."""
+        path, allowed = request.raw_path, dict[str, list[str]]()
         method = "GET" if request.method == "HEAD" else request.method
         for pattern, route in self._routes:
             found = pattern.fullmatch(path)
             if found is not None and route.method == method:
+                _refuse_repeated(route, request)
                 segments = found.groupdict().items()
                 return route, {name: unquote(at, errors="surrogateescape") for name, at in segments}
             if found is not None:
-                allowed[route.method] = None
+                allowed.setdefault(route.path, []).append(route.method)
         if not allowed:
             raise WebError(404, "not_found", "There is no such page.", "Check the address.")
-        allow = ", ".join(allowed)
+        allow = ", ".join(next(iter(allowed.values())))  # of the first path that fits
         text = f"This address does not take {request.method}."
         raise WebError(405, "method", text, f"Use {allow}.", headers={"Allow": allow})
+
+
+def _refuse_repeated(route: Route, request: Request) -> None:
+    names = [unquote_plus(pair.partition("=")[0]) for pair in request.raw_query.split("&")]
+    for name in route.query:
+        if names.count(name) > 1:
+            raise invalid(f"The parameter {name} is given more than once.", "Give it once.")
 
 
 def _pattern(path: str) -> re.Pattern[str]:

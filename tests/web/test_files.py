@@ -76,6 +76,11 @@ def test_folders_are_made_listed_in_pages_and_changed(tmp_path: Path) -> None:
         document = await site.stranger().good("GET", "openapi.json")
         validate(document)
         assert "put" in document["paths"]["/api/v1/content/{path}"]
+        restore = document["paths"]["/api/v1/kept/{kept_id}/restore"]["post"]
+        assert not restore["requestBody"]["required"]
+        assert (await limited.ask("OPTIONS", "files/upload/initiate")).headers["Allow"] == "POST"
+        for query in ("wait=x", "wait=x&wait=1"):
+            assert await refusal(limited, "GET", f"sync/delta?{query}") == "400 invalid"
 
     on_site(tmp_path, work)
 

@@ -61,7 +61,7 @@ def _operation(route: Route, schemas: dict[Any, Json]) -> Json:
         "security": [] if route.is_open else [{name: []} for name in _SCHEMES],
     }
     if route.body is not None:
-        required = route.body is not bytes
+        required = route.needs_body and route.body is not bytes
         found["requestBody"] = {"required": required, "content": _content(route.body, schemas)}
     return found
 

@@ -48,16 +48,18 @@ class Delta(Struct):
 
 async def delta(call: Call) -> Delta:
     query, feed = call.request.query, call.parts.feed
+    wait_s = call.number("wait", 0, WAIT_MAX_S)
+    limit = call.number("limit", CHANGES_MAX, CHANGES_MAX) or 1
     top = (await call.node(query["under"])).inode if query.get("under") else 0
     if not query.get("cursor"):
         return Delta([], str(await feed.end()), False)
-    answer = await _next(call, query["cursor"], top)
-    with call.parts.env.clock.move_on_after(call.number("wait", 0, WAIT_MAX_S)):
+    answer = await _next(call, query["cursor"], top, limit)
+    with call.parts.env.clock.move_on_after(wait_s):
         while not answer.changes:
             cursor = Cursor.parse(answer.next_cursor)
             cursor = cursor if answer.has_more else await feed.wait_past(cursor)
             await _confirm(call)
-            answer = await _next(call, str(cursor), top)
+            answer = await _next(call, str(cursor), top, limit)
     if not answer.has_more and answer.next_cursor != query["cursor"]:  # the page may be an old one
         answer.has_more = answer.next_cursor != str(await feed.end())
     return answer
@@ -70,13 +72,13 @@ async def _confirm(call: Call) -> None:
         raise admission.unknown()
 
 
-async def _next(call: Call, text: str, top: int) -> Delta:
+async def _next(call: Call, text: str, top: int, limit: int) -> Delta:
     """Return the changes of one page of the feed, as many as the limit allows."""
     found = _CURSOR.fullmatch(text)
     if found is None:
         raise invalid("That is no cursor.", "Use a `next_cursor`, or begin without one.")
     cursor = Cursor(int(found[1], 16), int(found[2]))
-    page, limit = await _page(call, cursor), call.number("limit", CHANGES_MAX, CHANGES_MAX) or 1
+    page = await _page(call, cursor)
     mine = await _visible(call, page, top)
     check = zlib.crc32(repr([(folder.inode, name) for folder, name, _ in mine]).encode())
     start = int(found[3]) if found[4] == str(check) else 0

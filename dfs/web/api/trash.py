@@ -180,5 +180,7 @@ ROUTES = (
     Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
     Route("GET", f"{FILE}/versions", versions, "The earlier versions of a file", Versions),
     Route("GET", f"{_KEPT}/download", download, "An earlier file's bytes", bytes, query=INLINE),
-    Route("POST", f"{_KEPT}/restore", restore, "Bring an earlier file back", File, Restore),
+    Route(
+        "POST", f"{_KEPT}/restore", restore, "Bring a file back", File, Restore, needs_body=False
+    ),
 )
