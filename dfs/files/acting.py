@@ -174,9 +174,11 @@ class Files:
             raise
         return True
 
-    async def create(self, directory: int, mode: int = 0o644) -> tuple[bytes, OpenFile]:
-        """Create a file with a hidden name. `give_name` gives it the final one."""
-        name = self.hidden_name()
+    async def create(
+        self, directory: int, mode: int = 0o644, name: bytes = b""
+    ) -> tuple[bytes, OpenFile]:
+        """Create a file with that hidden name, or a new one. `give_name` gives it the final one."""
+        name = name or self.hidden_name()
         caller = await self.acting(directory, CHANGE)
         file = await self.client.create_file(
             Create(directory, name, mode, True, caller, self._umask)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from dfs.client import Client, OpenFile
 from dfs.errors import Failure, os_failure
@@ -39,15 +39,22 @@ async def attribute_of(
 class Copier:
     """Reads as one user and writes as another, or the same.
 
+    `hide` returns a hidden name in a directory, which a file has until it is whole.
     `exact`: groups, modes and ACLs stay. If the writer is not in a file's group, the copy's group
     may do only what both the old group and all others may.
     """
 
     def __init__(
-        self, reader: Files, writer: Files, progress: Progress, *, exact: bool = False
+        self,
+        reader: Files,
+        writer: Files,
+        progress: Progress,
+        hide: Callable[[int], Awaitable[bytes]],
+        *,
+        exact: bool = False,
     ) -> None:
         self._reader, self._writer, self._client = reader, writer, writer.client
-        self._progress, self._exact = progress, exact
+        self._progress, self._hide, self._exact = progress, hide, exact
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
         self.made: dict[int, int] = {}  # the copy of each inode of the tree
 
@@ -76,7 +83,8 @@ class Copier:
         files, like = self._writer, source.attributes
         await self._must_be_plain(like.inode)
         is_private = self._exact or replaces is not None  # until it has its permissions
-        hidden, target = await files.create(directory, 0o600 if is_private else like.mode & 0o777)
+        mode = 0o600 if is_private else like.mode & 0o777
+        hidden, target = await files.create(directory, mode, await self._hide(directory))
         try:
             await self._pour(source, target)
             copy = await files.finish(target)

@@ -56,6 +56,7 @@ class Work:
     ) -> None:
         self._call, self._on_conflict, self._progress = call, on_conflict, progress or Progress()
         self._claim = Claim(call.parts.jobs.budget)
+        self._hide = call.parts.uploads.leftovers.new_name
 
     def __enter__(self) -> Work:
         return self
@@ -267,7 +268,7 @@ class Work:
         """Returns the top of the copy, and the copy of each inode."""
         self._progress.of += len(items) - 1
         target = self._writer(place)
-        copier = Copier(source, target, self._progress, exact=moves)
+        copier = Copier(source, target, self._progress, self._hide, exact=moves)
         first = await self._beside(place)
         try:
             await copier.tree(items, place.folder.inode, first.name)
@@ -286,7 +287,7 @@ class Work:
     async def _copy_file(self, reader: Files, source: OpenFile, place: Place) -> None:
         """Copy an open file, and close it. The copy takes after a file that it replaces."""
         target = self._writer(place)
-        copier = Copier(reader, target, self._progress)
+        copier = Copier(reader, target, self._progress, self._hide)
         try:
             old = None if place.old is None else place.old.attributes
             await copier.file(source, place.folder.inode, place.name, replaces=old)
@@ -323,7 +324,8 @@ class Work:
         names = version.holder, lost.name, lost.id, place.folder.inode, first.name
         how = place.old is not None and not is_folder, lost.inode, lost.lost_ns, int(Keep.ALONE)
         asked = [BringBack(*names, caller, *how) for caller in callers]
-        answer: BroughtBack = await first_allowed(asked, self._call.parts.client.cluster_call)
+        bring_back = partial(self._call.parts.client.cluster_call, may_last=True)
+        answer: BroughtBack = await first_allowed(asked, bring_back)
         if answer.failed:
             text = f"The folder is back, but {answer.failed} of its files are still in the trash."
             raise WebError(

@@ -138,6 +138,35 @@ def test_the_hidden_file_of_a_killed_gateway_is_removed(
     on_site(tmp_path, work)
 
 
+def test_the_hidden_file_of_a_killed_copy_is_removed(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("is silent, and may have uncommitted changes|web-3: ")
+
+    async def work(site: Site) -> None:
+        ann, clock = await site.user(ANN), site.scene.clock
+        home = await id_at(ann, "/ann")
+        file = (await ann.good("PUT", "content/ann/large", bytes(200_000)))["file_id"]
+        folder = (await ann.good("POST", f"files/{home}/children", {"file_name": "to"}))["file_id"]
+
+        async def third_gateway(env: Env, *, task_status: trio.TaskStatus[None]) -> None:
+            task_status.started()
+            async with site.scene.mount("web-3") as client:
+                gateway = Gateway(client.shared.env, client)
+                await Jobs(site).do(User(gateway, ann.headers), "copy", file, to=folder)
+
+        await site.scene.world.start("web-3", third_gateway)
+        tables = site.scene.cluster.leading().tables
+        while not list(tables.scan(DENTRIES, *range_of(int(folder)))):
+            await clock.sleep(0.0001)
+        site.scene.kill(["web-3"])
+        assert [name.startswith(HIDDEN) for name in await names_in(site, folder)] == [True]
+        await site.gateways[1].parts.uploads.remove_leftovers(clock.wall_ns() + 3 * 3600 * 10**9)
+        assert await names_in(site, folder) == []
+
+    on_site(tmp_path, work)
+
+
 def test_the_logs_tell_who_has_changed_which_file_and_why_an_answer_is_500(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, expected_logs: ExpectedLogs
 ) -> None:
