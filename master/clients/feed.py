@@ -22,6 +22,7 @@ from master.state.commands import PruneFeed, SetFeed
 from master.state.feed import Change
 from master.state.level import level_at_least
 from master.state.recovery import recovering
+from master.tables import SETTINGS
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +92,7 @@ class FeedReader:
     async def run(self) -> None:
         """Prune the feed until cancelled."""
         while True:
-            is_on = feed.find(self._tables) is not None
+            is_on = self._tables.get(SETTINGS, feed.ON) is not None  # it may be unreadable
             await self._env.clock.sleep(PRUNE_EVERY_S if is_on else PRUNE_OFF_EVERY_S)
             try:
                 while self._raft.may_read() and recovering(self._tables) is None:

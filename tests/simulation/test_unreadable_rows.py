@@ -12,6 +12,7 @@ from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.scrub.walk import verify
 from dfs.client import Client
 from dfs.client.snapshots import create as create_snapshot
+from dfs.client.snapshots import schedule
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
 from dfs.messages.common import ROOT, Attributes, Credentials
@@ -21,14 +22,17 @@ from dfs.messages.operations import (
     Keep,
     MakeDirectory,
     RemoveDirectory,
+    Rename,
     SetAttributes,
     Unlink,
 )
+from dfs.messages.trash import SetKeep
 from dfs.namespace.records import key
 from master import tables as names
 from master.state import feed, past, snapshots, trash
 from tests.conftest import ExpectedLogs
 from tests.leases.test_late_answers import let_leader_decide
+from tests.marks import always
 from tests.simulation.cluster import PORT, SimCluster
 from tests.simulation.test_trash import until_kept
 from tests.simulation.test_whole_cluster import simulate, write_file
@@ -313,6 +317,47 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
                     await client.perform(operation)
             await cluster.world.clock.sleep(10)
             assert sum(alive(cluster)) >= 2
+
+    simulate(tmp_path, scenario)
+
+
+async def make_history(cluster: SimCluster, client: Client) -> None:
+    """Let the masters have every kind of record of the trash, the feed and snapshots."""
+    root = client.root_inode
+    await until_kept(cluster, client)
+    await client.cluster_call(GetChanges())
+    await client.cluster_call(SetKeep(root, 1, ROOT))
+    await write_files(client, 2)
+    await write_file(client, b"small", b"x", sync=True)
+    await schedule(client, 60, 1)
+    await create_snapshot(client, b"s")
+    await cluster.world.clock.sleep(30)
+    await client.perform(Rename(root, b"1", root, b"moved", 0, ROOT))
+    for name in (b"0", b"small"):
+        await client.perform(Unlink(root, name, ROOT))
+
+
+HISTORY = [f"lost {c}" for c in "cdimnotw"] + [f"feed {c}" for c in "gkno"]
+HISTORY += [f"snap {c}" for c in "ceilnps"]
+
+
+@pytest.mark.parametrize("prefix", always(HISTORY, "feed o"))
+def test_a_leader_goes_on_beside_damaged_records_of_history(
+    tmp_path: Path, expected_logs: ExpectedLogs, prefix: str
+) -> None:
+    """It prunes the trash and the feed, and takes and removes snapshots, all by itself."""
+    expected_logs(".")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await make_history(cluster, client)
+        tables = cluster.running[cluster.leader()].tables
+        assert any(at.startswith(prefix.encode()) for at, _ in tables.scan(names.SETTINGS))
+        await spoil_all(cluster, names.SETTINGS, prefix.encode())
+        cluster.world.crash(leader := cluster.leader())
+        cluster.world.restart(leader)
+        await cluster.world.clock.sleep(800 if prefix.startswith("lost") else 150)  # names end
+        assert sum(alive(cluster)) >= 2
 
     simulate(tmp_path, scenario)
 
