@@ -110,7 +110,8 @@ class Server(server.Server):
         began_s = self._env.clock.monotonic()
         response = await self._gateway.answer(request)
         took_s = self._env.clock.monotonic() - began_s
-        self._gateway.meter.answered(request.operation, response.status, took_s)
+        route = " ".join(request.operation.split(" ", 2)[:2])  # names of files follow, for the log
+        self._gateway.meter.answered(route, response.status, took_s)
         return response
 
     def _note(self, about: str, sent_bytes: int, id_: str) -> None:

@@ -31,10 +31,16 @@ def test_the_first_login_and_token_work_and_stay_out_of_the_log(tmp_path: Path) 
                 "POST", "/login", f"name={name}&password={password}", {"Origin": url}
             )
             assert connection.getresponse().status == 303
+        with closing(http.client.HTTPConnection(url.removeprefix("http://"))) as connection:
+            target = f"/api/v1/files/{me['home_folder_id']}/children/salaries"
+            connection.request("PUT", target, b"x", {"Authorization": f"Bearer {token}"})
+            assert connection.getresponse().status in (200, 201)
         rows = json.loads(local.ok("status", "--json"))["processes"]
         (metrics,) = [row["metrics"] for row in rows if row["role"] == "web"]
         assert [asked(metrics, path)[0] for path in ("/health", "/ready")] == [200, 200]
-        scrape = Scrape(asked(metrics, "/metrics")[1])
+        text = asked(metrics, "/metrics")[1]
+        assert ("PUT /api/v1/files/" in text, "salaries" in text) == (True, False)
+        scrape = Scrape(text)
         assert scrape.value("dfs_web_requests_total", operation="POST /login", status="303") == 1
         assert scrape.value("dfs_web_request_seconds_total", operation="POST /login") > 0
         assert scrape.value("dfs_web_sent_bytes_total") > 0
