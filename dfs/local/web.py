@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 
 from msgspec.structs import replace
 
 from dfs import config
 from dfs.client import Client, open_client
+from dfs.errors import Failure
 from dfs.local import gateway, processes
 from dfs.local.launcher import Launcher
 from dfs.local.layout import WEB, Member, Root
@@ -21,7 +23,7 @@ from dfs.people.registry import Registry
 from dfs.people.tokens import Token
 from dfs.runtime import Env
 from dfs.s3.accounts import follow
-from dfs.s3.keys import Keys
+from dfs.s3.keys import Keys, User
 
 MEMBER = Member(WEB, 1)
 ADMINISTRATOR = "admin"
@@ -71,18 +73,28 @@ def _caller() -> tuple[int, int]:
 
 async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
     registry, (uid, gid) = Registry(env, client, machine), _caller()
-    accounts = registry.accounts
+    accounts, keys = registry.accounts, Keys(env, client)
     account = await (accounts.find(uid) if uid else accounts.by_name(ADMINISTRATOR))
     if account is None:
         account = await _draft(registry, machine, uid, gid)
+        if in_s3 := await keys.users.read(str(account.uid)):
+            account = await _as_in_s3(registry, account, in_s3)
         owns_all = (await client.attributes(client.root_inode)).uid == account.uid
         await registry.add(replace(account, home="/" if owns_all else f"/home/{account.name}"))
-    await follow(Keys(env, client), accounts, account.uid)
+    await follow(keys, accounts, account.uid)
     password = "" if account.password else env.random.token(PASSWORD_BYTES).hex()
     if password:
         await accounts.set(account.uid, password=await Passwords(env).hash(password))
     token = Token(account.uid, "dfs local up", created_ns=env.clock.wall_ns())
     return Login(account.name, password, await registry.tokens.create(token))
+
+
+async def _as_in_s3(registry: Registry, account: Account, user: User) -> Account:
+    """Keep the address and, if an account can have it, the name that policies know him by."""
+    with suppress(Failure):
+        await registry.check_name(user.name)
+        account = replace(account, name=user.name)
+    return replace(account, email=user.email)
 
 
 async def _draft(registry: Registry, machine: Machine, uid: int, gid: int) -> Account:

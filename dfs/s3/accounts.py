@@ -39,12 +39,21 @@ async def follow(keys: Keys, accounts: Accounts, uid: int) -> None:
 async def release(keys: Keys, uid: int) -> None:
     """Disable the keys of an account that is deleted, and free its name and address."""
     await _change_keys(keys, uid, lambda key: replace(key, enabled=False, suspended=False))
-    await keys.name(uid, User(f"uid-{uid}"))
+    await _name(keys, uid, User(f"uid-{uid}"))
 
 
 async def _copy(keys: Keys, account: Account) -> None:
     await _change_keys(keys, account.uid, partial(_following, account))
-    await keys.name(account.uid, User(account.name, account.email))
+    await _name(keys, account.uid, User(account.name, account.email))
+
+
+async def _name(keys: Keys, uid: int, user: User) -> None:
+    """Copy name and address for a uid that has had a key.
+
+    Policies and grants find users by these. They must not reach somebody who only has an account.
+    """
+    if await keys.users.read(str(uid)) is not None:
+        await keys.name(uid, user)
 
 
 def _following(account: Account, key: Key) -> Key:

@@ -116,6 +116,9 @@ def test_name_and_address_are_the_accounts_and_go_with_it(dfs: Dfs) -> None:
         assert await keys.uids_of("nora") == [await keys.uid_by_email("n@a.test")]
         return (await keys.uids_of("nora"))[0]
 
+    async def count_in_s3(session: Session) -> int:
+        return len(await Keys(session.env, session.client).uids_of("nora"))
+
     dfs.json("user", "create", "nora", "--uid", 4731, "--home", ":")
     assert dfs("s3", "key", "create", "--uid", 4731, "--name", "N", "--email", "n@a.test") == 0
     assert "his name stays nora" in dfs.err
@@ -123,6 +126,8 @@ def test_name_and_address_are_the_accounts_and_go_with_it(dfs: Dfs) -> None:
     assert dfs.inside(in_s3) == 4731
     dfs.ok("user", "delete", "nora")
     dfs.json("user", "create", "nora", "--uid", 4732, "--home", ":", "--email", "n@a.test")
+    assert dfs.inside(count_in_s3) == 0  # policies do not reach somebody without a key
+    assert dfs("s3", "key", "create", "--uid", 4732) == 0
     assert dfs.inside(in_s3) == 4732
 
 
