@@ -60,6 +60,15 @@ def check_format(value: bytes, table: str) -> None:
         raise Failure(Code.DISK, text)
 
 
+def fields_of(layout: struct.Struct, value: bytes, table: str) -> tuple[Any, ...]:
+    """Return the fields after the format of a record with a fixed layout. Raises Failure(DISK)."""
+    if value:
+        check_format(value, table)
+    if len(value) != layout.size:
+        raise Failure(Code.DISK, f"table {table}: record of {len(value)} bytes, not {layout.size}")
+    return layout.unpack(value)[1:]
+
+
 def key_number(key_bytes: bytes, at: int = 0) -> int:
     """The number at byte `at` of a key."""
     number: int = _u64.unpack_from(key_bytes, at)[0]

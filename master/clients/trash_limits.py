@@ -17,7 +17,7 @@ import logging
 import math
 import struct
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import NamedTuple
 
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 NAMES_MAX = 1_000_000
 CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
 FREE_LEAST = 0.1  # share of the cluster's room; below it the trash gives way
-FREED_LEAST = 0.01  # share of it that is freed for a writer who waits, however much is free
+FREED_LEAST = 0.01  # share of it that is freed at least for a writer who waits
 AT_ONCE = 256  # names that are forgotten together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
@@ -86,7 +86,12 @@ class TrashLimits:
         return not self._room.has_for_names() or free < FREE_LEAST * total
 
     def makes_room(self) -> bool:
-        """Whether full chunkservers get room soon. It is asked for a writer who has found none."""
+        """Whether full chunkservers get room soon. It is asked for a writer who has found none.
+
+        Nothing goes for a few full disks in a cluster with room: the trash may be on other disks.
+        """
+        if not self.lacks_room():
+            return self._now() < self._room_until
         self._asked_at = self._now()
         if self.snapshots_give_way():
             self._room_until = self._shown_at()
@@ -116,19 +121,26 @@ class TrashLimits:
         """Look at the trash again and again, until cancelled."""
         while True:
             await self._env.clock.sleep(LOOK_S)
-            try:
-                if self._raft.may_read() and recovering(self._tables) is None:
-                    await self._forget_due()
-                    await self._keep_limits()
-                    await self._relieve_masters()
-                    await self._relieve_chunkservers()
-            except Failure as failure:
-                log.info("%s: the trash is not emptied yet: %s", self._env.name, failure.message)
+            await self._try(self._forget_due)
+            await self._try(self._keep_limits)
+            await self._try(self._relieve_masters)
+            await self._try(self._relieve_chunkservers)
+
+    async def _try(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Do one step. An unreadable record ends neither the other steps nor this master."""
+        try:
+            if self._raft.may_read() and recovering(self._tables) is None:
+                await step()
+        except (Failure, struct.error) as error:
+            log.info("%s: the trash is not emptied yet: %s", self._env.name, error)
 
     async def _forget_due(self) -> None:
-        now_ns = self._raft.clock.now_ns()
+        now_ns, before = self._raft.clock.now_ns(), tuple[bytes, ...]()
         while True:
             due = trash.ending(self._tables, now_ns, AT_ONCE)
+            if due and due == before:  # a damaged entry leads to no record, and stays
+                return
+            before = due
             if not due and not name_ages.due(self._tables, now_ns, 1):
                 return
             if isinstance(await self._leases.propose(ForgetLost(due)), Refused):

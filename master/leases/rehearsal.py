@@ -7,6 +7,11 @@ the leader finds out first, and keeps the command out of the log.
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterator
+
+from sortedcontainers import SortedDict
+
 from dfs.errors import Code, Failure
 from dfs.messages.operations import (
     AllocateChunks,
@@ -22,26 +27,44 @@ from dfs.messages.operations import (
     Unlink,
     named,
 )
+from dfs.namespace.records import key
 from dfs.rpc.codec import encode
-from master.leases.forecast import Forecast
-from master.state import feed, snapshots
+from dfs.runtime.ahead import merged
+from master.state import feed, snapshots, trash
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
 from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk)
-LOSING_NAMES = (RemoveDirectory, Rename, Unlink)
+LOSING_NAMES = (RemoveDirectory, Rename)
 
 
-class _Scratch(Forecast):
+class _Scratch:
     """A copy of the state. Changes of it are seen by nobody else."""
 
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+        self._changed: dict[str, SortedDict] = defaultdict(SortedDict)
+
+    def get(self, table: str, key: bytes) -> bytes | None:
+        if table in self._changed and key in self._changed[table]:
+            value: bytes | None = self._changed[table][key]
+            return value
+        return self._tables.get(table, key)
+
+    def scan(
+        self, table: str, start: bytes = b"", end: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        changed = self._changed[table]
+        over = [(key, changed[key]) for key in changed.irange(start, end, (True, False))]
+        return merged(self._tables.scan(table, start, end), over)
+
     def put(self, table: str, key: bytes, value: bytes) -> None:
-        self.expect({table: {key: value}})
+        self._changed[table][key] = value
 
     def delete(self, table: str, key: bytes) -> None:
-        self.expect({table: {key: None}})
+        self._changed[table][key] = None
 
 
 def rehearse(tables: Tables, command: object, now_ns: int) -> None:
@@ -51,7 +74,7 @@ def rehearse(tables: Tables, command: object, now_ns: int) -> None:
     by their client. For these only the other tables of the masters are read.
     """
     try:
-        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command)):
+        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command, now_ns)):
             batch = encode(CommandBatch(now_ns, (encode(command),)))
             StateMachine(_Scratch(tables)).apply(batch)
     except Failure:
@@ -61,19 +84,24 @@ def rehearse(tables: Tables, command: object, now_ns: int) -> None:
         raise Failure(Code.DISK, text) from error
 
 
-def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
+def _is_plain(tables: Tables, command: ApplyOperations, now_ns: int) -> bool:
     """Whether the operations concern neither chunks, quotas, trash, feed nor snapshots.
 
     Raises if the tables needed for that cannot be read.
     """
     operations = [numbered.operation for numbered in command.operations]
-    if any(map(_concerns_chunks_or_trash, operations)) or feed.find(tables) is not None:
+    if feed.find(tables) is not None:
+        return False
+    if any(_concerns_chunks_or_trash(tables, one, now_ns) for one in operations):
         return False
     Transaction(_Scratch(tables), 0).find_session(command.session)
     return next(tables.scan(QUOTAS), None) is None and not _concern_snapshots(tables, operations)
 
 
-def _concerns_chunks_or_trash(operation: Operation) -> bool:
+def _concerns_chunks_or_trash(tables: Tables, operation: Operation, now_ns: int) -> bool:
+    if isinstance(operation, Unlink):
+        at = key(operation.parent) + operation.name
+        return bool(operation.keep) or not trash.passes_over(tables, at, now_ns)
     if isinstance(operation, SetAttributes):
         return operation.size_bytes is not None
     if isinstance(operation, SetContents):

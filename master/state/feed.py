@@ -29,7 +29,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs.messages.common import Done
-from dfs.namespace.records import FORMAT, check_format, decode_entry, key, key_number
+from dfs.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
 from master.state.commands import PruneFeed, SetFeed
@@ -72,8 +72,7 @@ def _read(tables: Tables, at: bytes) -> Feed | None:
     stored = tables.get(SETTINGS, at)
     if stored is None:
         return None
-    check_format(stored, "settings")
-    return Feed(*_STATE.unpack(stored)[1:])
+    return Feed(*fields_of(_STATE, stored, "settings"))
 
 
 def since(tables: Tables, number: int, limit: int) -> list[Change]:

@@ -16,7 +16,7 @@ import struct
 from itertools import islice
 from typing import NamedTuple
 
-from dfs.namespace.records import FORMAT, check_format, key
+from dfs.namespace.records import FORMAT, fields_of, key
 from dfs.namespace.tables import DENTRIES
 from master.tables import SETTINGS, Tables
 
@@ -41,8 +41,7 @@ def find(tables: Tables, at: bytes) -> Age | None:
     stored = tables.get(SETTINGS, MOVED + at)
     if stored is None:
         return None
-    check_format(stored, "settings")
-    return Age(*_AGE.unpack(stored)[1:])
+    return Age(*fields_of(_AGE, stored, "settings"))
 
 
 def note(tables: Tables, at: bytes, age: Age) -> None:

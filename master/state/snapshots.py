@@ -28,7 +28,14 @@ from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule, Snapshot
 from dfs.namespace import history, queries
-from dfs.namespace.records import FORMAT, NUMBER_END, TIME_MAX_NS, check_format, key, key_number
+from dfs.namespace.records import (
+    FORMAT,
+    NUMBER_END,
+    TIME_MAX_NS,
+    fields_of,
+    key,
+    key_number,
+)
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
@@ -89,8 +96,8 @@ class Record(NamedTuple):
 
     @staticmethod
     def decode(value: bytes) -> Record:
-        check_format(value, "settings")
-        return Record._make((*_RECORD.unpack_from(value)[1:], value[_RECORD.size :]))
+        fields = fields_of(_RECORD, value[: _RECORD.size], "settings")
+        return Record._make((*fields, value[_RECORD.size :]))
 
 
 def slot_for(number: int) -> int:
@@ -106,8 +113,7 @@ def catalog(tables: Readable) -> Catalog:
     stored = tables.get(SETTINGS, CATALOG)
     if stored is None:
         return _EMPTY
-    check_format(stored, "settings")
-    return Catalog(*_CATALOG.unpack(stored)[1:])
+    return Catalog(*fields_of(_CATALOG, stored, "settings"))
 
 
 _EMPTY = Catalog()
@@ -154,7 +160,7 @@ def schedules(tables: Readable) -> tuple[Schedule, ...]:
     """Return the schedules, the most frequent one first."""
     found = tables.scan(SETTINGS, SCHEDULES, SCHEDULES + b"\xff")
     return tuple(
-        Schedule(key_number(at, len(SCHEDULES)), *_SCHEDULE.unpack(value)[1:])
+        Schedule(key_number(at, len(SCHEDULES)), *fields_of(_SCHEDULE, value, "settings"))
         for at, value in found
     )
 

@@ -47,12 +47,13 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.operations import Keep
 from dfs.messages.trash import How
+from dfs.namespace.queries import find_inode
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
     Inode,
-    check_format,
     decode_entry,
+    fields_of,
     key,
     key2,
     key_number,
@@ -107,8 +108,7 @@ class Lost(NamedTuple):
 
     @staticmethod
     def decode(value: bytes) -> Lost:
-        check_format(value, "settings")
-        return Lost(*_LOST.unpack(value)[1:])
+        return Lost(*fields_of(_LOST, value, "settings"))
 
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
@@ -208,8 +208,7 @@ def _records_of(tables: Tables, inode: int) -> Iterator[bytes]:
 def _number(stored: bytes | None) -> int:
     if stored is None:
         return 0
-    check_format(stored, "settings")
-    number: int = _NUMBER.unpack(stored)[1]
+    number: int = fields_of(_NUMBER, stored, "settings")[0]
     return number
 
 
@@ -229,6 +228,18 @@ def follow(transaction: Transaction, changes: Changes) -> None:
             _note_move(transaction, at, inode)
     for before in emptied:
         _lose_contents(transaction, changes, before)
+
+
+def passes_over(tables: Tables, at: bytes, now_ns: int) -> bool:
+    """Whether the removal of a file's name would neither read nor write a record.
+
+    That holds for a new file under a name that has lost nothing. `at` is a key of `dentries`.
+    """
+    if at.endswith(BACKUP) or name_ages.find(tables, at) or of_name(tables, key_number(at), at[8:]):
+        return False
+    entry = tables.get(DENTRIES, at)  # none: its creation is not applied yet
+    inode = None if entry is None else find_inode(tables, decode_entry(entry)[0])
+    return inode is None or 2 * TIMES_AS_LONG * (now_ns - inode.btime_ns) < LEAST_REMOVED_NS
 
 
 def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:

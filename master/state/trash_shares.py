@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from dfs.layout import BLOCK_BYTES
-from dfs.namespace.records import FORMAT, Inode, check_format, key, key_number
+from dfs.namespace.records import FORMAT, Inode, fields_of, key, key_number
 from dfs.namespace.tables import CONTENTS
 from master.tables import SETTINGS, Tables
 
@@ -94,5 +94,4 @@ def _owner(load: int, uid: int) -> bytes:
 
 
 def _decode(value: bytes) -> Share:
-    check_format(value, "settings")
-    return Share(*_SHARE.unpack(value)[1:])
+    return Share(*fields_of(_SHARE, value, "settings"))

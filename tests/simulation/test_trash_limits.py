@@ -175,3 +175,19 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
             assert lost(s) == [b"alice", b"n8", b"n9", b"s1", b"s2"]
 
     play(tmp_path, main, knobs=replace(SLOW, small_files=True))
+
+
+def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) -> None:
+    """The disks of its chunk are full, and others are not."""
+
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            await until_possible(s, client)
+            await make(client, {b"old": MIB})
+            await s.clock.sleep(AGE_S)
+            await remove(client, b"old")
+            assert not s.cluster.leadership().trash.limits.makes_room()
+            await s.clock.sleep(3 * LOOK_S)
+            assert lost(s) == [b"old"]
+
+    play(tmp_path, main, knobs=SLOW)

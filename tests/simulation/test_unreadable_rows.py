@@ -48,13 +48,15 @@ async def spoil(cluster: SimCluster, inode: int, *masters: str) -> None:
         await server.raft.flush_applied()
 
 
-async def spoil_all(cluster: SimCluster, table: str, prefix: bytes = b"") -> None:
+async def spoil_all(
+    cluster: SimCluster, table: str, prefix: bytes = b"", *, cuts: bool = False
+) -> None:
     """No master can read any record of the table whose key begins like that."""
     await cluster.until_agreed()
     for server in cluster.running.values():
         for row_key, row in list(server.tables.scan(table)):
             if row_key.startswith(prefix):
-                server.tables.put(table, row_key, b"\x63" + row[1:])
+                server.tables.put(table, row_key, row[:-1] if cuts else b"\x63" + row[1:])
         await server.raft.flush_applied()
 
 
@@ -303,6 +305,8 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
             inode = await make_directory(client, b"d")
             for name in (b"e", b"f"):
                 await make_directory(client, name)
+            await write_file(client, b"old", b"x", sync=True)
+            await cluster.world.clock.sleep(30)
             await client.perform(RemoveDirectory(root, b"e", ROOT, keep=Keep.ALONE))
             if record == feed.ON:
                 await client.cluster_call(GetChanges())
@@ -312,7 +316,8 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
             await spoil_all(cluster, names.SETTINGS, record)
             chmod = SetAttributes(inode, ROOT, mode=0o700)
             removal = RemoveDirectory(root, b"f", ROOT, keep=Keep.ALONE)
-            for operation in (chmod, MakeDirectory(inode, b"g", 0o755, ROOT), removal):
+            creation = MakeDirectory(inode, b"g", 0o755, ROOT)
+            for operation in (chmod, creation, Unlink(root, b"old", ROOT), removal):
                 with suppress(Failure):
                     await client.perform(operation)
             await cluster.world.clock.sleep(10)
@@ -341,9 +346,10 @@ HISTORY = [f"lost {c}" for c in "cdimnotw"] + [f"feed {c}" for c in "gkno"]
 HISTORY += [f"snap {c}" for c in "ceilnps"]
 
 
+@pytest.mark.parametrize("damage", always(("format", "length"), "length"))
 @pytest.mark.parametrize("prefix", always(HISTORY, "feed o"))
 def test_a_leader_goes_on_beside_damaged_records_of_history(
-    tmp_path: Path, expected_logs: ExpectedLogs, prefix: str
+    tmp_path: Path, expected_logs: ExpectedLogs, prefix: str, damage: str
 ) -> None:
     """It prunes the trash and the feed, and takes and removes snapshots, all by itself."""
     expected_logs(".")
@@ -353,7 +359,7 @@ def test_a_leader_goes_on_beside_damaged_records_of_history(
             await make_history(cluster, client)
         tables = cluster.running[cluster.leader()].tables
         assert any(at.startswith(prefix.encode()) for at, _ in tables.scan(names.SETTINGS))
-        await spoil_all(cluster, names.SETTINGS, prefix.encode())
+        await spoil_all(cluster, names.SETTINGS, prefix.encode(), cuts=damage == "length")
         cluster.world.crash(leader := cluster.leader())
         cluster.world.restart(leader)
         await cluster.world.clock.sleep(800 if prefix.startswith("lost") else 150)  # names end
