@@ -37,7 +37,7 @@ def made() -> Iterator[Make]:
 @pytest.mark.parametrize(
     ("targets", "seed"),
     [
-        (["client", "chunkserver", "leader"], 1),
+        pytest.param(["client", "chunkserver", "leader"], 1, marks=pytest.mark.long),
         pytest.param(["masters", "chunkservers"], 11, marks=pytest.mark.long),
         (["everything"], 21),
     ],

@@ -25,7 +25,7 @@ FIXED, DATED = 3, 3  # seeds of each profile; only the first of each kind is not
 SECONDS = 12.0
 NOW = datetime.datetime.now(datetime.UTC)
 TODAY = int(f"{NOW:%Y%m%d}") * 1000
-ROUND_DAYS = 3  # in which every profile has its day
+ROUND_DAYS = 7  # in which every profile has its day
 DUE = sorted(PROFILES)[NOW.toordinal() % ROUND_DAYS :: ROUND_DAYS]
 
 

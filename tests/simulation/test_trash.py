@@ -85,11 +85,15 @@ def same(one: Attributes, other: Attributes) -> bool:
     return all(getattr(one, name) == getattr(other, name) for name in kept)
 
 
-def test_a_removed_tree_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_a_removed_tree_comes_back_as_it_was(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("master.clients.trash.AT_ONCE", 16)  # so a directory needs several batches
+
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
             await until_kept(cluster, one)
-            before = await make_tree(one, 300)
+            before = await make_tree(one, 40)
             await cluster.world.clock.sleep(AGE_S)
             await remove_tree(one)
             await cluster.world.clock.sleep(10)
