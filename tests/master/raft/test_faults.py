@@ -64,7 +64,9 @@ class Storm:
             overlay_bytes=chance.choice([4 << 10, 32 << 20]),
             apply_flush_s=chance.choice([0.0, 0.25, 5.0]),
             max_batches_in_flight=chance.choice([1, 2, 8]),
-            inline_flush_below_s=chance.choice([0.0, 1.0]),
+            # Less than the slowest disk. Syncs in the event loop put a simulated clock ahead, and
+            # it then stands still until the world has caught up.
+            inline_flush_below_s=chance.choice([0.0, 0.1]),
         )
 
     async def client(self, id: int) -> None:
