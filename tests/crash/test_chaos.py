@@ -10,7 +10,7 @@ import pytest
 from tests.crash.chaos import all_work, chaos, prepare
 from tests.crash.cluster import Cluster
 
-pytestmark = [pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
 
 MINUTES = 0.5  # four kills
 EVERY_S = 9.0
