@@ -5,4 +5,4 @@ the configuration, checksums, the client library (`client`) and the command line
 `chunkserver` and `fuse` import this package. Nothing here imports them.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
