@@ -13,7 +13,10 @@ memory channels, nurseries and cancel scopes without a deadline are the same in 
 from dfs.runtime.clock import Clock
 from dfs.runtime.disk import Disk, DiskSpace, File, KeyValue, WriteBatch
 from dfs.runtime.env import Env, Random, Usage
+from dfs.runtime.linux import add_missing_calls
 from dfs.runtime.network import Buffer, Listener, Network, Stream
+
+add_missing_calls()
 
 __all__ = [
     "Buffer",

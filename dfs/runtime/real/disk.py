@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 import xxhash
 
 from dfs.runtime.disk import DiskSpace, Encryption
+from dfs.runtime.linux import pread_nowait
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, verify_file
@@ -58,7 +59,7 @@ class RealFile:
         filled = 0
         while self._may_read_cached and filled < len(buffer):
             try:
-                got = os.preadv(self._fd, [buffer[filled:]], offset + filled, os.RWF_NOWAIT)
+                got = pread_nowait(self._fd, buffer[filled:], offset + filled)
             except BlockingIOError:
                 return None
             except OSError as error:
@@ -66,8 +67,8 @@ class RealFile:
                     raise
                 self._may_read_cached = False
                 return None
-            if got == 0:
-                return filled
+            if got == 0:  # Linux 5.9 and 5.10 may say so before the end, in place of EAGAIN
+                return filled if offset + filled >= self.size() else None
             filled += got
         return filled if self._may_read_cached else None
 

@@ -1,0 +1,66 @@
+"""Linux system calls that some builds of Python leave out.
+
+Python has a call only if the C library and the kernel headers on the machine that built it had the
+call. conda-forge builds against old ones, so its Python lacks `os.memfd_create`, `os.pidfd_open`,
+`signal.pidfd_send_signal` and the flags of `os.preadv`, whatever the running kernel can do. This
+module calls the running machine's C library instead.
+
+Invariant: nothing that Python has is replaced.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import signal
+
+RWF_NOWAIT = 0x08
+_MFD_CLOEXEC = 0x01
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on all architectures but Alpha and MIPS
+
+
+def add_missing_calls() -> None:
+    """Give `os` and `signal` the calls that they lack. Importing `dfs.runtime` does this."""
+    for module, call in ((os, memfd_create), (os, pidfd_open), (signal, pidfd_send_signal)):
+        if not hasattr(module, call.__name__):
+            setattr(module, call.__name__, call)
+
+
+def memfd_create(name: str, flags: int = _MFD_CLOEXEC) -> int:
+    """As `os.memfd_create`."""
+    return _call("memfd_create", os.fsencode(name), ctypes.c_uint(flags))
+
+
+def pidfd_open(pid: int, flags: int = 0) -> int:
+    """As `os.pidfd_open`."""
+    return _call("syscall", *map(ctypes.c_long, (_PIDFD_OPEN, pid, flags)))
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """As `signal.pidfd_send_signal`."""
+    _call("syscall", *map(ctypes.c_long, (_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)))
+
+
+def pread_nowait(descriptor: int, buffer: memoryview, offset: int) -> int:
+    """Call preadv2(2) with RWF_NOWAIT. The buffer must not be empty. Raises OSError."""
+    if hasattr(os, "RWF_NOWAIT"):
+        return os.preadv(descriptor, [buffer], offset, RWF_NOWAIT)
+    first = ctypes.c_char.from_buffer(buffer)
+    vector = (ctypes.c_size_t * 2)(ctypes.addressof(first), buffer.nbytes)  # a struct iovec
+    return _call("preadv64v2", descriptor, vector, 1, ctypes.c_int64(offset), RWF_NOWAIT)
+
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def _call(name: str, *arguments: object) -> int:
+    """Call a function of the C library. Raises OSError, with EOPNOTSUPP if there is none."""
+    function = getattr(_libc, name, None)
+    if function is None:
+        raise OSError(errno.EOPNOTSUPP, f"the C library has no {name}")
+    result: int = function(*arguments)
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    return result

@@ -1,0 +1,89 @@
+"""dfs works on a Python that was built without newer system calls, and on Linux 5.10."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dfs.rpc.encryption import Encryption
+from dfs.runtime import linux
+from dfs.runtime.real import RealDisk
+
+LEFT_OUT = (
+    (os, "memfd_create"),
+    (os, "pidfd_open"),
+    (os, "RWF_NOWAIT"),
+    (signal, "pidfd_send_signal"),
+)
+
+
+@pytest.fixture
+def lean_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module, name in LEFT_OUT:
+        monkeypatch.delattr(module, name, raising=False)
+    linux.add_missing_calls()
+
+
+@pytest.mark.usefixtures("lean_python")
+def test_a_server_makes_its_certificate() -> None:
+    assert len(Encryption().offer()) == 32
+    descriptor = os.memfd_create("test")
+    assert not os.get_inheritable(descriptor)
+    os.close(descriptor)
+
+
+@pytest.mark.usefixtures("lean_python")
+def test_a_process_is_signalled_through_its_pidfd() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        descriptor = os.pidfd_open(child.pid)
+        signal.pidfd_send_signal(descriptor, signal.SIGTERM)
+        assert child.wait() == -signal.SIGTERM
+    with pytest.raises(ProcessLookupError):
+        signal.pidfd_send_signal(descriptor, signal.SIGTERM)
+    os.close(descriptor)
+
+
+def read_cached(path: Path, offset: int) -> bytes | None:
+    file, buffer = RealDisk().open(str(path)), bytearray(100)
+    got = file.pread_cached(memoryview(buffer), offset)
+    file.close()
+    return None if got is None else bytes(buffer[:got])
+
+
+def test_cached_reads_give_the_same_without_the_flags_of_preadv(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    (path := tmp_path / "file").write_bytes(b"0123456789")
+    usual = read_cached(path, 4)
+    request.getfixturevalue("lean_python")
+    assert read_cached(path, 4) == usual
+    assert usual in (b"456789", None)  # some file systems have no such reads
+
+
+def test_a_cached_read_that_ends_early_is_not_taken_for_the_end_of_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """readv(2), BUGS: Linux 5.9 and 5.10 may return 0 with RWF_NOWAIT before the end."""
+    preadv = os.preadv
+
+    def as_linux_5_10(descriptor: int, buffers: list[memoryview], offset: int, flags: int) -> int:
+        return preadv(descriptor, [buffers[0][:4]], offset) if offset in (0, 8) else 0
+
+    monkeypatch.setattr(os, "RWF_NOWAIT", linux.RWF_NOWAIT, raising=False)
+    monkeypatch.setattr(os, "preadv", as_linux_5_10)
+    (path := tmp_path / "file").write_bytes(b"0123456789")
+    assert read_cached(path, 0) is None
+    assert read_cached(path, 8) == b"89"
+
+
+def test_importing_the_runtime_adds_the_calls() -> None:
+    program = (
+        "import os; vars(os).pop('pidfd_open', None); import dfs.runtime; "
+        "os.close(os.pidfd_open(os.getpid()))"
+    )
+    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
