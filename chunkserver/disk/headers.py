@@ -22,7 +22,7 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.format import DATA_OFFSET, Header
 from dfs import unknown_format
-from dfs.layout import BLOCKS_PER_CHUNK
+from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.runtime import File
 
 # Overwrites mark so many blocks at a time as touched. So there is one header for 4 MiB.
@@ -47,10 +47,25 @@ def headers_after_stop(file: File, about: str) -> list[tuple[Header, int]]:
     stays.
     """
     found = read_headers(file, about)
-    if not found or not found[0][0].intent:
-        return found
-    file.forget(0, file.size())
-    return read_headers(file, about)
+    if found and found[0][0].intent:
+        file.forget(0, file.size())
+        found = read_headers(file, about)
+    if 0 < len(found) < layout.SLOTS:
+        found[0] = _with_lost_intent(found[0][0], file.size()), found[0][1]
+    return found
+
+
+def _with_lost_intent(header: Header, file_bytes: int) -> Header:
+    """Return the newest valid header of a file that has an invalid slot, too.
+
+    If it says that the replica is at rest, but the file is longer, the invalid slot was a newer
+    one. The data behind the header's length must not be cut off, and the replica must be compared
+    with the others before it serves.
+    """
+    if header.intent or header.cutting or file_bytes <= DATA_OFFSET + header.length_bytes:
+        return header
+    appended = layout.block_bits(header.length_bytes // BLOCK_BYTES, BLOCKS_PER_CHUNK)
+    return replace(header, intent=appended, touched=appended)
 
 
 @dataclass(slots=True)

@@ -15,9 +15,17 @@ takes longer. It is a sequence of records; integers are big-endian:
     20       8  xxh3_64 of the bytes before and of the body
     28          the body: a msgpack map, table -> key -> value, or nil for a deleted key
 
+Once a record is synced, an *end mark* is written behind it: a record without a body, with the magic
+"dfsE" and the next number. It is not synced, and the next record overwrites it. Releases before
+0.4.0 write none, and take one for the end of the log.
+
 The file names the epoch of its last checkpoint in one of its tables, under "ahead" (#). After a
-stop, the records of the next epoch are applied, up to the first that does not match: it was never
-acknowledged, or is from before.
+stop, the records of the next epoch are applied, up to the first that does not match. That one may
+be an interrupted write, which was never acknowledged. But nothing is written before the previous
+record is synced. So a record or end mark of this epoch with a higher number proves damage, and so
+does a log that was cut short, or is of a later epoch than the file. Then the store is not opened.
+Only damage to the very last record, together with a power loss that takes its end mark, looks like
+an interrupted write.
 
 Programs that do not know the log would miss what is in it. So the owner of the file says from when
 on they refuse it (`may_log`).
@@ -39,11 +47,12 @@ from dfs.runtime.disk import Disk, File, KeyValue, WriteBatch
 
 SUFFIX = "-ahead"
 LOG_BYTES = 2 << 20
-MAGIC = b"dfsA"
+MAGIC, END_MAGIC = b"dfsA", b"dfsE"
 EPOCH_KEY = b"ahead"
 
 _HEADER, _CHECKSUM, _EPOCH = struct.Struct(">4sQII"), struct.Struct(">Q"), struct.Struct(">Q")
 _OVERHEAD = _HEADER.size + _CHECKSUM.size
+_EPOCHS_OF_A_FILE = 1 << 32  # the first epochs of different files are further apart
 
 Overlay = dict[str, dict[bytes, bytes | None]]  # a table's changes are sorted once it was scanned
 Pair = tuple[bytes, bytes]
@@ -63,7 +72,8 @@ class LoggedKeyValue:
     ) -> None:
         """`table` gets the number of the epoch. `may_log` tells whether the file as it is on the
         disk is refused by all programs that do not know the log. `first_epoch` is a number that no
-        other file at this path has had, such as the time.
+        other file at this path has had, such as the time. Raises Failure DISK if the log is
+        damaged, and then closes the file unchanged.
         """
         self._disk, self._path, self._file = disk, path + SUFFIX, file
         self._table, self._first_epoch = table, first_epoch
@@ -75,7 +85,11 @@ class LoggedKeyValue:
         self._at = self._number = 0  # where the next record goes, and its number
         self._may_log = False
         self._epoch = self._stored_epoch() + 1
-        self._replay()
+        try:
+            self._replay()
+        except Failure:
+            file.close()
+            raise
 
     def _stored_epoch(self) -> int:
         stored = self._file.get(self._table, EPOCH_KEY)
@@ -107,8 +121,8 @@ class LoggedKeyValue:
             if not self._logs():
                 self._file.write(batch)
                 return
-            record = self._record(batch)
-            if self._at + len(record) > LOG_BYTES:
+            record = self._record(MAGIC, msgpack.packb(batch.tables))
+            if self._at + len(record) + _OVERHEAD > LOG_BYTES:
                 self._checkpoint(batch)
                 return
             assert self._log is not None
@@ -116,6 +130,7 @@ class LoggedKeyValue:
             self._log.datasync()
             self._at, self._number = self._at + len(record), self._number + 1
             self._take(batch)
+            self._log.pwrite([self._record(END_MAGIC, b"")], self._at)
 
     def _logs(self) -> bool:
         if not self._may_log and self._is_refused(self._file):
@@ -124,7 +139,7 @@ class LoggedKeyValue:
 
     def _begin_log(self) -> None:
         is_new = not self._disk.exists(self._path)
-        self._log = self._disk.open(self._path, write=True, create=True)
+        self._log = self._log or self._disk.open(self._path, write=True, create=True)
         if is_new or self._log.size() < LOG_BYTES:
             self._log.pwrite([bytes(LOG_BYTES)], 0)
             self._log.datasync()
@@ -134,9 +149,8 @@ class LoggedKeyValue:
             self._epoch = self._first_epoch + 1
         self._may_log = True
 
-    def _record(self, batch: WriteBatch) -> bytes:
-        body: bytes = msgpack.packb(batch.tables)
-        header = _HEADER.pack(MAGIC, self._epoch, self._number, len(body))
+    def _record(self, magic: bytes, body: bytes) -> bytes:
+        header = _HEADER.pack(magic, self._epoch, self._number, len(body))
         return header + _CHECKSUM.pack(_digest(header, body)) + body
 
     def _take(self, batch: WriteBatch) -> None:
@@ -169,6 +183,8 @@ class LoggedKeyValue:
         for tables, after in records(lambda at, length: log[at : at + length], self._epoch):
             self._take(WriteBatch(tables))
             self._at, self._number = after, self._number + 1
+        if damage := _damage(log, self._epoch, self._at, self._number):
+            raise Failure(Code.DISK, f"the log {self._path} is damaged: {damage}")
         if self._number:  # the last record may have been written and not synced
             self._begin_log()
             assert self._log is not None
@@ -197,8 +213,9 @@ class LoggedKeyValue:
     def replace_with(self, path: str) -> None:
         with self._writing:
             self._checkpoint()
-            if self._log is not None:  # the other file may name any epoch
-                self._log.pwrite([bytes(_OVERHEAD)], 0)
+            if self._disk.exists(self._path):  # the other file may name any epoch
+                self._log = self._log or self._disk.open(self._path, write=True)
+                self._log.pwrite([bytes(LOG_BYTES)], 0)
                 self._log.datasync()
             self._file.replace_with(path)
             self._epoch, self._at, self._number = self._stored_epoch() + 1, 0, 0
@@ -238,6 +255,37 @@ def records(
             return
         at, number = at + _OVERHEAD + length, number + 1
         yield msgpack.unpackb(body), at
+
+
+def _damage(log: bytes, epoch: int, at: int, count: int) -> str:
+    """Return what proves that the log has had more than these `count` records, or ""."""
+    if epoch == 1:  # the file has never had a log: this one is another file's
+        return ""
+    first = _intact(log, 0)
+    if first is not None and 0 < first[0] - epoch < _EPOCHS_OF_A_FILE:
+        return "the file beside it lacks earlier commits: it is damaged, or an older copy"
+    if len(log) < LOG_BYTES and any(log):
+        return f"it is truncated to {len(log)} bytes"
+    wanted = _EPOCH.pack(epoch)
+    found = log.find(wanted, at + len(MAGIC))
+    while found >= 0:
+        later = _intact(log, found - len(MAGIC))
+        if later is not None and later[1] > count:
+            return f"commit {count} at byte {at} was synced, and does not match its checksum"
+        found = log.find(wanted, found + 1)
+    return ""
+
+
+def _intact(log: bytes, at: int) -> tuple[int, int] | None:
+    """Return epoch and number of the record or end mark at that offset, if there is a valid one."""
+    if at + _OVERHEAD > len(log):
+        return None
+    magic, epoch, number, length = _HEADER.unpack_from(log, at)
+    if magic not in (MAGIC, END_MAGIC):
+        return None
+    (due,) = _CHECKSUM.unpack_from(log, at + _HEADER.size)
+    body = log[at + _OVERHEAD : at + _OVERHEAD + length]
+    return (epoch, number) if due == _digest(log[at : at + _HEADER.size], body) else None
 
 
 def _digest(header: bytes, body: bytes) -> int:

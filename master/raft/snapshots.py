@@ -32,7 +32,7 @@ from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import FetchSnapshot, SnapshotPiece
 from dfs.rpc import Connection, Reply
-from dfs.runtime import Env, WriteBatch
+from dfs.runtime import Env, WriteBatch, ahead
 from dfs.runtime.disk import Disk, File
 from master.raft import formats
 from master.raft.membership import applied_index
@@ -299,8 +299,8 @@ def check_room(disk: Disk, directory: str, length_bytes: int, reserve_bytes: int
 
 
 def remove_store(disk: Disk, path: str) -> None:
-    """Delete a store's file and its lock file, if they exist. Blocks."""
-    for name in (path, path + LOCK_SUFFIX):
+    """Delete a store's file, its log and its lock file, if they exist. Blocks."""
+    for name in (path + ahead.SUFFIX, path, path + LOCK_SUFFIX):
         if disk.exists(name):
             disk.unlink(name)
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 
 import pytest
 
-from dfs.runtime import KeyValue, WriteBatch, ahead
+from dfs.errors import Code, Failure
+from dfs.runtime import File, KeyValue, WriteBatch, ahead
 from dfs.runtime.ahead import EPOCH_KEY, SUFFIX, LoggedKeyValue
 from tests.simulation.world import World
 
@@ -90,7 +92,7 @@ def test_a_commit_that_was_interrupted_is_not_there(monkeypatch: pytest.MonkeyPa
         file = node.world.env("node").disk.open(PATH + SUFFIX, write=True)
         log = node.world.env("node").disk.read_file(PATH + SUFFIX)
         end = log.rindex(b"\\xc4\\x012".decode("unicode_escape").encode("latin-1"))
-        file.pwrite([b"x"], end)
+        file.pwrite([b"x" + bytes(100)], end)  # its sync never ended, so it has no end mark
         file.datasync()
         node.world.restart("node")
         assert content(node.open())["one"] == {b"a": b"1"}
@@ -128,5 +130,96 @@ def test_another_file_at_the_same_place_does_not_get_the_old_log() -> None:
         store.write(WriteBatch({"one": {b"new": b"1"}}))
         node.world.restart("node")
         assert content(node.open())["one"] == {b"new": b"1"}
+
+    node.world.run(main)
+
+
+def commit_rows(node: Node, count: int) -> LoggedKeyValue:
+    store = node.open()
+    store.write(FORMAT)
+    for n in range(count):
+        store.write(WriteBatch({"one": {b"%d" % n: b"value"}}))
+    return store
+
+
+def refusal(node: Node) -> str:
+    node.world.restart("node")
+    with pytest.raises(Failure) as refused:
+        node.open()
+    assert refused.value.code is Code.DISK
+    return refused.value.message
+
+
+@pytest.mark.parametrize("has_end_mark", [True, False], ids=["0.4.0", "0.3.0"])
+def test_damage_to_any_byte_of_a_synced_commit_is_refused(
+    monkeypatch: pytest.MonkeyPatch, *, has_end_mark: bool
+) -> None:
+    monkeypatch.setattr(ahead, "LOG_BYTES", 4000)
+    node = Node(1)
+
+    async def main() -> None:
+        commit_rows(node, 4)
+        disk, media = node.world.env("node").disk, node.world.disk("node")
+        log = disk.read_file(PATH + SUFFIX)
+        end = log.index(ahead.END_MAGIC)
+        if not has_end_mark:  # then only a later commit proves anything
+            disk.open(PATH + SUFFIX, write=True).pwrite([bytes(100)], end)
+            end = log.rindex(ahead.MAGIC)
+        for at in range(end):
+            media.flip_bit(PATH + SUFFIX, at)
+            assert "does not match its checksum" in refusal(node)
+            media.flip_bit(PATH + SUFFIX, at)
+        assert len(content(node.open())["one"]) == 4  # the refusals have changed nothing
+
+    node.world.run(main)
+
+
+@pytest.mark.parametrize(
+    ("damage", "said"),
+    [
+        (lambda log: log.pwrite([bytes(1024)], 0), "commit 0 at byte 0"),
+        (lambda log: log.pwrite([bytes(512)], 512), "does not match its checksum"),
+        (lambda log: log.truncate(1000), "truncated to 1000 bytes"),
+    ],
+)
+def test_a_log_that_has_lost_sectors_is_refused(damage: Callable[[File], None], said: str) -> None:
+    node = Node(1)
+
+    async def main() -> None:
+        commit_rows(node, 100)
+        damage(node.world.env("node").disk.open(PATH + SUFFIX, write=True))
+        assert said in refusal(node)
+
+    node.world.run(main)
+
+
+def test_a_file_that_has_lost_its_last_checkpoint_is_refused() -> None:
+    node = Node(1)
+
+    async def main() -> None:
+        store = commit_rows(node, 3)
+        store.copy_to("/data/older")
+        store.write(WriteBatch({"one": {b"a": b"in the lost checkpoint"}}))
+        store.copy_to("/data/newer")
+        store.write(WriteBatch({"one": {b"b": b"in the log"}}))
+        node.world.restart("node").disk.rename("/data/older", PATH)
+        assert "lacks earlier commits" in refusal(node)
+
+    node.world.run(main)
+
+
+def test_commits_from_before_a_replacement_never_come_back() -> None:
+    """The other file names the same epoch, and a new commit is as long as the old first one."""
+    node = Node(1)
+
+    async def main() -> None:
+        store = commit_rows(node, 1)
+        store.copy_to("/data/other")
+        for key in (b"a", b"b", b"c"):
+            store.write(WriteBatch({"two": {key: b"old"}}))
+        store.replace_with("/data/other")
+        store.write(WriteBatch({"two": {b"a": b"new"}}))
+        node.world.restart("node")
+        assert content(node.open())["two"] == {b"a": b"new"}
 
     node.world.run(main)

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from chunkserver.disk.format import (
     DATA_OFFSET,
     HEADER_BYTES,
+    SLOT_BYTES,
     TABLE_BYTES,
     TABLE_OFFSET,
     valid_headers,
@@ -563,3 +564,16 @@ def test_checksums_are_those_of_the_pieces_asked_for() -> None:
     sums = unpack_checksums(answer[1])
     assert sums[0] == checksum(data[10:BLOCK_BYTES])
     assert sums[2] == checksum(data[2 * BLOCK_BYTES : 2 * BLOCK_BYTES + 10])
+
+
+def test_a_damaged_newest_header_does_not_cut_off_what_was_appended() -> None:
+    file, replica = make()
+    write(replica, 0, content(1, 100_000))
+    replica.end_sync(replica.begin_sync(clean=True), clean=True)
+    write(replica, 100_000, content(2, 100_000))
+    (_, newest), (older, _), *_ = valid_headers(bytes(file.content[:HEADER_BYTES]))
+    assert not older.intent
+    file.content[newest * SLOT_BYTES + 30] ^= 1
+    again = Replica.open(file, HANDLE, "a replica")
+    assert again.state is ReplicaState.UNSETTLED
+    assert read(again, 0, 200_000) == content(1, 100_000) + content(2, 100_000)
