@@ -5,6 +5,10 @@ the line. A file with any other line is a single key: its bytes without white sp
 process uses the first key for its own connections, and accepts all keys from others. So a key can
 be replaced step by step while the cluster runs (`docs/security.md`).
 
+A file that has hexadecimal keys and something else, such as a blank line, is almost always a
+mistake. A process that starts takes it for a single key all the same, since a cluster may have run
+with it for years. A running process keeps the keys that it has.
+
 Invariant: a keyring has at least one key. An unusable file changes nothing.
 """
 
@@ -31,21 +35,31 @@ _NONE = (0, 0, 0)
 
 
 class Keyring:
-    """The keys that this node accepts. It uses `first` for its own connections."""
+    """The keys that this node accepts. It uses `first` for its own connections.
+
+    `problem` says why the file, as it is now, was not taken; "" if it was.
+    """
 
     def __init__(self, keys: tuple[bytes, ...], path: str = "", version: _Version = _NONE) -> None:
-        self.keys = keys
+        self.keys, self.problem = keys, ""
         self._path, self._version = path, version
 
     @classmethod
     def load(cls, path: str) -> Keyring:
         """Read the keys of a file. `refresh` reads it again. Raises Failure(CONFIG)."""
-        version = _version_of(path)
-        return cls(read_keys(path), path, version)
+        version, content = _version_of(path), _read(path)
+        if stray := _stray_line(content):
+            text = "key file %s counts as one key, with all its bytes. If that is a mistake, %s"
+            log.warning(text, path, stray)
+        return cls(_keys_in(content), path, version)
 
     @property
     def first(self) -> bytes:
         return self.keys[0]
+
+    @property
+    def fingerprints(self) -> tuple[str, ...]:
+        return tuple(map(fingerprint, self.keys))
 
     def refresh(self) -> None:
         """Read the file again if it has changed."""
@@ -56,24 +70,66 @@ class Keyring:
             return
         self._version = version
         try:
-            self.keys = read_keys(self._path)
+            self.keys, self.problem = self._changed_keys(), ""
         except Failure as failure:
+            self.problem = failure.message
             log.warning("%s; the keys read before stay in use", failure.message)
         else:
-            log.info("key file %s: now %s", self._path, ", ".join(map(fingerprint, self.keys)))
+            log.info("key file %s: now %s", self._path, ", ".join(self.fingerprints))
+
+    def _changed_keys(self) -> tuple[bytes, ...]:
+        """Return the keys of the changed file. Raises Failure(CONFIG) if it has a mistake."""
+        content = _read(self._path)
+        keys = _keys_in(content)
+        if keys != self.keys and (mistake := _stray_line(content) or self._joined_line(keys)):
+            raise Failure(Code.CONFIG, f"key file {self._path}: {mistake}")
+        return keys
+
+    def _joined_line(self, keys: tuple[bytes, ...]) -> str:
+        """Name a key that was appended to one in use, because the file had no last line break."""
+        for number, key in enumerate(keys, 1):
+            rests = (key[len(old) :] for old in self.keys if key.startswith(old))
+            if key not in self.keys and any(map(_LINE.fullmatch, rests)):
+                return f"line {number} has two keys: put a line break between them"
+        return ""
 
 
 def read_keys(path: str) -> tuple[bytes, ...]:
     """Return the keys in a file, each once. Raises Failure(CONFIG)."""
+    return _keys_in(_read(path))
+
+
+def _read(path: str) -> bytes:
     try:
         with open(path, "rb") as file:
-            content = file.read().strip()
+            content = file.read()
     except OSError as error:
         raise Failure(Code.CONFIG, f"key file {path}: {error.strerror}") from None
-    if len(content) < KEY_MIN_BYTES:
+    if len(content.strip()) < KEY_MIN_BYTES:
         raise Failure(Code.CONFIG, f"key file {path}: {KEY_MIN_BYTES} bytes at least are due")
-    lines = [line.strip() for line in content.splitlines()]
-    return tuple(dict.fromkeys(lines)) if all(map(_LINE.fullmatch, lines)) else (content,)
+    return content
+
+
+def _keys_in(content: bytes) -> tuple[bytes, ...]:
+    whole = content.strip()
+    lines = [line.strip() for line in whole.splitlines()]
+    return tuple(dict.fromkeys(lines)) if all(map(_LINE.fullmatch, lines)) else (whole,)
+
+
+def _stray_line(content: bytes) -> str:
+    """Name the first line that is no key, in a file that has hexadecimal keys; otherwise ""."""
+    if not _LINE.search(content.replace(b"\0", b"")):  # UTF-16 has a NUL in each digit
+        return ""
+    skipped = content[: len(content) - len(content.lstrip())].count(b"\n")
+    for number, line in enumerate(content.strip().splitlines(), skipped + 1):
+        if _LINE.fullmatch(line.strip()):
+            continue
+        if not line.strip():
+            return f"line {number} is blank: remove it"
+        if line.startswith(_BYTE_ORDER_MARKS):
+            return f"line {number} begins with a byte order mark: save the file as plain ASCII"
+        return f"line {number} is no key: a line has 32 or more hexadecimal digits and nothing else"
+    return ""
 
 
 def fingerprint(key: bytes) -> str:
@@ -106,9 +162,9 @@ def warn_if_public(path: str) -> None:
 
 
 def _version_of(path: str) -> _Version:
-    """Return a value that changes when the file changes."""
+    """Return a value that changes when the file changes, or its permissions."""
     try:
         found = os.stat(path)
     except OSError:
         return _NONE
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return found.st_ctime_ns, found.st_size, found.st_ino

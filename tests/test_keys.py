@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 from pathlib import Path
 
@@ -80,3 +81,46 @@ def test_a_fingerprint_tells_keys_apart_and_not_what_they_are() -> None:
     assert fingerprint(OLD) != fingerprint(NEW)
     assert len(fingerprint(OLD)) == 8
     assert fingerprint(OLD).encode() not in OLD
+
+
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        (OLD + b"\n\n" + NEW + b"\n", "line 2 is blank"),
+        (b"\n" + OLD + b"\n \r\n" + NEW, "line 3 is blank"),
+        (OLD + b"\n# the new one\n" + NEW, "line 2 is no key"),
+        (OLD + b"\n" + NEW + b" # the new one", "line 2 is no key"),
+        (OLD + b'\n"' + NEW + b'"', "line 2 is no key"),
+        (OLD + b"\n" + NEW[:20], "line 2 is no key"),
+        (OLD + NEW + b"\n", "line 1 has two keys"),
+        (codecs.BOM_UTF8 + OLD + b"\n" + NEW, "line 1 begins with a byte order mark"),
+        (OLD.decode().encode("utf-16"), "line 1 begins with a byte order mark"),
+    ],
+)
+def test_a_mistake_in_a_changed_file_is_named_and_the_keys_stay(
+    content: bytes, said: str, tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs(f"{said}.* stay in use")
+    path = tmp_path / "key"
+    path.write_bytes(OLD)
+    keyring = Keyring.load(str(path))
+    path.write_bytes(content)
+    keyring.refresh()
+    assert keyring.keys == (OLD,)
+    assert said in keyring.problem
+    path.write_bytes(b"\n" + OLD + b"\n" + NEW + b"\n\n")
+    keyring.refresh()
+    assert (keyring.keys, keyring.problem) == ((OLD, NEW), "")
+
+
+def test_a_cluster_whose_single_key_has_a_comment_goes_on(
+    tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
+) -> None:
+    expected_logs("counts as one key")
+    path, content = tmp_path / "key", b"# home\n" + OLD
+    path.write_bytes(content)
+    keyring = Keyring.load(str(path))
+    assert "line 1 is no key" in caplog.text
+    path.write_bytes(content + b"\n")
+    keyring.refresh()
+    assert (keyring.keys, keyring.problem) == ((content,), "")

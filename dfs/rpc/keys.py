@@ -33,6 +33,7 @@ class Keys(Message, tag=206):
 
     accepted: tuple[str, ...]
     connections: tuple[ProvenKey, ...]
+    problem: str = ""  # why the server has not taken its key file as it is now
 
 
 def key_handlers(endpoint: Endpoint) -> dict[type, Callable[[Any], Any]]:
@@ -40,8 +41,8 @@ def key_handlers(endpoint: Endpoint) -> dict[type, Callable[[Any], Any]]:
 
     def tell(_: object) -> Keys:
         endpoint.keyring.refresh()
-        accepted = tuple(map(fingerprint, endpoint.keyring.keys))
-        return Keys(accepted, tuple(map(_proven, endpoint.guests)))
+        keyring = endpoint.keyring
+        return Keys(keyring.fingerprints, tuple(map(_proven, endpoint.guests)), keyring.problem)
 
     return {GetKeys: tell}
 

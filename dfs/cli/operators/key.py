@@ -31,7 +31,10 @@ SERVERS = ("master", "chunkserver")
 
 @dataclass(frozen=True)
 class Told:
-    """The keys that a server reported. None if it could not be asked; `problem` says why."""
+    """The keys that a server reported. None if it could not be asked; `problem` says why.
+
+    With keys, `problem` says why the server has not taken its changed key file.
+    """
 
     role: str
     id: int
@@ -110,7 +113,7 @@ async def _ask(endpoint: Endpoint, timeout_s: float, asked: Told) -> Told:
             connection = await connect(endpoint, asked.address, nursery)
             answer = await connection.call(GetKeys(), timeout_s=timeout_s)
             nursery.cancel_scope.cancel()
-            return replace(asked, keys=answer.message)
+            return replace(asked, keys=answer.message, problem=answer.message.problem)
     except* Failure as group:
         failure = first_failure(group)
     is_old = failure.code is Code.BAD_MESSAGE
