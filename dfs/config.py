@@ -134,6 +134,8 @@ class MasterLimits:
     servers_return_s: float = 2.5  # a new leader waits this long for known chunkservers to register
     hand_over_s: float = 10.0  # how long `dfs snapshot create` waits for a silent client
     pause_s: float = 0.8  # how long all writers pause for a snapshot at most
+    # If the cluster's time leaps forward, the trash disregards the leap for this long; 0: never.
+    clock_doubt_s: float = 86_400.0
     reap_batch: int = 256  # orphans, chunks and deletions per command
     reap_interval_s: float = 1.0
     check_slice: int = 256  # records that `dfs fsck` reads at a time, outside the event loop
@@ -243,6 +245,9 @@ class ChunkserverLimits:
     epoch_s: float = 60.0
     verify_bytes_per_s: int = 128 << 20  # rate at which `dfs fsck --deep` reads replicas
     drain_bytes_per_s: int = 64 << 20  # rate at which a drained disk's replicas move to other disks
+    even_band: float = 0.1  # difference in the used fraction of its disks that is not evened out
+    disk_probe_s: float = 10.0  # interval at which a small sync is timed on each disk
+    slow_sync_s: float = 0.25  # a disk on which that takes longer gets new chunks last
     suspect_after_s: float = 1.5  # how long a broken chain is left for the writer to report
     settle_packet_bytes: int = 1 << 20  # data sent at a time to make another replica equal
     stop_sync_s: float = 5.0  # an orderly stop syncs written data for at most this long
@@ -285,6 +290,8 @@ class Chunkserver:
     log: Log = field(default_factory=Log)
     debug_sync_delay_ms: float = 0.0
     encrypt: bool = True  # encrypt the connections that this process makes to other machines
+    # Use an empty data directory in place of a missing disk, without `dfs disk accept`.
+    accept_empty_disks: bool = False
 
 
 @dataclass(frozen=True)

@@ -42,6 +42,7 @@ _MAY_BE_ZERO = frozenset(
         "buffer_pool_bytes",
         "cache_bytes",
         "cache_s",
+        "clock_doubt_s",
         "contents_bytes",
         "debug_sync_delay_ms",
         "deletion_grace_s",

@@ -1,4 +1,4 @@
-"""Messages among masters, chunkservers and operators. Wire ids 140 to 199.
+"""Messages among masters, chunkservers and operators. Wire ids 140 to 199, and 450 to 479.
 
 A chunkserver keeps one connection to the leading master. It registers, reports its replicas in
 pages, and then sends heartbeats. The master sends its own requests over the same connection
@@ -39,6 +39,32 @@ class DiskReport(Message, tag=140):
     encrypted: str = ""  # yes, no or unknown; "" from a chunkserver that does not report it
     swap_encrypted: str = ""  # the same for its machine's swap; or none
     emptying: int = 0  # an `Emptying`
+    missing: bool = False  # the directory is empty, and is not used in place of a missing disk
+    slow_sync_s: float = 0.0  # how long a small sync takes, if that is too long; otherwise 0
+
+
+class Setup(Message, tag=453):
+    """What a master or chunkserver knows about its own key file and address."""
+
+    keys: tuple[str, ...]  # fingerprints of the keys that it accepts; it proves the first
+    key_problem: str = ""  # why it has not taken its key file as it is now
+    loopback: str = ""  # its configured address, if only its own machine can connect there
+
+
+class CountMissingDisks(Message, tag=450):
+    """A chunkserver with empty data directories asks whether it may use them.
+
+    `present`: the identities of its other directories. Answers MissingDisks.
+    """
+
+    server: int
+    present: tuple[str, ...]
+
+
+class MissingDisks(Message, tag=451):
+    """How many disks the server has had that are neither present nor given up."""
+
+    count: int
 
 
 class RegisterServer(Message, tag=141):
@@ -60,6 +86,7 @@ class RegisterServer(Message, tag=141):
     top_handle: int = 0  # the highest handle of its chunks
     epochs: tuple[tuple[str, int], ...] = ()  # of its data directories, with their identities
     release: Release = Release()
+    setup: Setup | None = None
 
 
 class Registered(Message, tag=142):
@@ -139,6 +166,8 @@ class Heartbeat(Message, tag=146):
     stalled_s: float
     client_bytes: int = 0
     repair_bytes: int = 0
+    setup: Setup | None = None
+    wall_ns: int = 0  # its clock
 
 
 # -- master to chunkserver
@@ -297,6 +326,10 @@ class ServerStatus(Message, tag=172):
     replicas: int
     version: str = ""  # of dfs; "" while it is not known
     problem: str = ""  # if it sends heartbeats but is not alive: why it cannot be reached
+    setup: Setup | None = None
+    stalled_s: float = 0.0  # as in Heartbeat
+    clock_ahead_s: float = 0.0  # ahead of the masters' clocks
+    unreached: str = ""  # why the leader cannot connect to it, though it counts as alive
 
 
 class History(Message, tag=316):
@@ -307,6 +340,36 @@ class History(Message, tag=316):
     schedules: int
     late_s: float  # for how long a scheduled snapshot has been due
     trash_names: int
+    problem: str = ""  # why the last attempt at a scheduled snapshot has failed
+
+
+class MasterDisk(Message, tag=454):
+    """The disk of one master. `free_bytes`: by how much its state can grow."""
+
+    path: str
+    free_bytes: int
+    reserve_bytes: int  # with less, new names are refused
+    is_map_full: bool = False  # `raft.map_size_bytes` is the limit, not the disk
+    dump_lacks_bytes: int = 0  # how much more free space the scheduled dumps need
+    stalled_s: float = 0.0  # for how long the present write of the log has lasted
+    sync_s: float = 0.0  # how long recent ones took
+
+
+class Refusal(Message, tag=455):
+    """A server that the answering master has refused a moment ago. `role`: as in `Identity`."""
+
+    role: str
+    id: int
+    address: str
+    reason: str
+
+
+class ClusterTime(Message, tag=456):
+    """How the time of the masters' state relates to their clocks. See `master.state.leaps`."""
+
+    ahead_s: float  # of the clocks; it stands still until they have caught up
+    doubted_s: float = 0.0  # sum of the leaps forward that the trash disregards
+    doubted_for_s: float = 0.0  # for how much longer
 
 
 class ClusterStatus(Message, tag=173):
@@ -338,6 +401,16 @@ class ClusterStatus(Message, tag=173):
     # answers.
     level_awaits: tuple[str, ...] = ()
     history: History | None = None  # None before the level of snapshots
+    # The defaults of the following fields stand for a master before 0.4.0.
+    started_ns: int = 0  # tells two processes with one id apart
+    born_ns: int = 0  # as in Registered
+    setup: Setup | None = None
+    disk: MasterDisk | None = None
+    time: ClusterTime | None = None
+    refused: tuple[Refusal, ...] = ()
+    min_copies: int = 0  # how many chunkservers a write needs
+    max_sessions: int = 0
+    lacks_lease: bool = False  # it leads, but a majority has not confirmed that recently
 
 
 class GetStateDigest(Message, tag=174):
@@ -402,6 +475,27 @@ class RemoveServer(Message, tag=180):
     """
 
     server: int
+
+
+class AcceptDisk(Message, tag=452):
+    """Use that empty data directory in place of a missing disk. Answers Done, or CONFIG.
+
+    The leader passes it on to the chunkserver.
+    """
+
+    server: int
+    disk: str
+
+
+class ResetTime(Message, tag=457):
+    """Set the time of the state back to the masters' clocks. Answers Done.
+
+    It is a command of the log, too, from level 3 on.
+    """
+
+
+class NoteTime(Message, tag=458):
+    """A command of the log, from level 3 on, that changes nothing but the time of the state."""
 
 
 class GetRepairStatus(Message, tag=181):
