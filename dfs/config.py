@@ -371,6 +371,8 @@ class Mount:
     stop_timeout_s: float = 10.0  # how long the kernel's last requests may delay the end
     # With the option `bg`, a mount begins after this long without a master.
     background_after_s: float = 3.0
+    # Whether clients that extend a file wait until this mount knows the size, if it has it open.
+    follow_sizes: bool = True
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -33,6 +34,10 @@ class Handle:
     @property
     def writes(self) -> bool:
         return self.flags & os.O_ACCMODE != os.O_RDONLY
+
+    @property
+    def only_appends(self) -> bool:
+        return self.flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
 
     @property
     def may_change_pages(self) -> bool:
@@ -68,6 +73,7 @@ class Handles:
         self._writers: dict[int, int] = {}
         # inode -> number of handles that may change its pages
         self._changing_pages: dict[int, int] = {}
+        self._positioned = Counter[int]()  # inode -> number of handles that do not only append
         self._last_writer_left = last_writer_left
         self._next = 1
 
@@ -83,6 +89,8 @@ class Handles:
             self._writers[file.inode] = self._writers.get(file.inode, 0) + 1
         if handle.may_change_pages:
             self._changing_pages[file.inode] = self._changing_pages.get(file.inode, 0) + 1
+        if not handle.only_appends:
+            self._positioned[file.inode] += 1
         return number
 
     def get(self, number: int) -> Handle:
@@ -94,6 +102,10 @@ class Handles:
     def is_written(self, inode: int) -> bool:
         """Whether this mount has the inode open for writing."""
         return inode in self._writers
+
+    def only_appends(self, inode: int) -> bool:
+        """Whether all handles of the inode were opened for nothing but appending."""
+        return inode not in self._positioned
 
     def may_change_pages(self, inode: int) -> bool:
         """Whether a program of this mount may have the file mapped, and change it that way.
@@ -112,6 +124,10 @@ class Handles:
             self._changing_pages[handle.file.inode] -= 1
             if not self._changing_pages[handle.file.inode]:
                 del self._changing_pages[handle.file.inode]
+        if not handle.only_appends:
+            self._positioned[handle.file.inode] -= 1
+            if not self._positioned[handle.file.inode]:
+                del self._positioned[handle.file.inode]
         await handle.file.close()
 
     async def close_all(self) -> None:

@@ -1,4 +1,4 @@
-"""Tells the kernel to forget cached names, attributes and pages.
+"""Tells the kernel to forget cached names, attributes and pages, and of new sizes.
 
 The kernel carries out such a notice while it is being sent. For a name it takes the lock of the
 directory, which a request in progress may hold. If a handler sent the notice, or if the event loop
@@ -12,7 +12,9 @@ The kernel answers ENOENT for a name or inode that it does not know. That is as 
 
 from __future__ import annotations
 
+import errno
 import logging
+import mmap
 import os
 import struct
 from collections import deque
@@ -25,6 +27,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
+from fuse import mountpoints
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +64,22 @@ class ForgetPages:
     length_bytes: int
 
 
-Notice = ForgetInode | ForgetName | ForgetPages
+@dataclass(frozen=True, slots=True)
+class Grow:
+    """Forget a file's attributes and pages, and take it for at least so long."""
+
+    inode: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskSize:
+    """Ask the mount for a file's size. The answer may have to wait for the cluster."""
+
+    inode: int
+
+
+Notice = ForgetInode | ForgetName | ForgetPages | Grow | AskSize
 
 
 class Kernel(Protocol):
@@ -75,6 +93,10 @@ class Kernel(Protocol):
 
     def expire_entry(self, inode_p: int, name: bytes) -> None: ...
 
+    def grow(self, inode: int, size_bytes: int) -> None: ...
+
+    def ask_size(self, inode: int) -> None: ...
+
 
 class MountedKernel:
     """The kernel's side of this process's mount.
@@ -87,11 +109,15 @@ class MountedKernel:
 
     NOTICE = struct.Struct("=IiQ QII")  # fuse_out_header, fuse_notify_inval_entry_out
     PAGES_NOTICE = struct.Struct("=IiQ Qqq")  # fuse_out_header, fuse_notify_inval_inode_out
+    STORE_NOTICE = struct.Struct("=IiQ QQI4x")  # fuse_out_header, fuse_notify_store_out
     INVALIDATE_INODE = 2  # FUSE_NOTIFY_INVAL_INODE
     INVALIDATE_ENTRY = 3  # FUSE_NOTIFY_INVAL_ENTRY
+    STORE = 4  # FUSE_NOTIFY_STORE
     EXPIRE_ONLY = 1  # FUSE_EXPIRE_ONLY
 
-    def __init__(self) -> None:
+    def __init__(self, mountpoint: str = "") -> None:
+        self._mountpoint = mountpoint
+        self._unreadable = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE, prot=0)
         self.descriptor: int | None = None  # of /dev/fuse, once mounted; None if it is not known
 
     def invalidate_inode(self, inode: int, attr_only: bool) -> None:
@@ -115,6 +141,29 @@ class MountedKernel:
         about = inode_p, len(name), self.EXPIRE_ONLY
         notice = self.NOTICE.pack(length, self.INVALIDATE_ENTRY, 0, *about)
         os.write(self.descriptor, notice + name + b"\0")
+
+    def grow(self, inode: int, size_bytes: int) -> None:
+        """Raise the file's size without giving the kernel any data.
+
+        Only the notice that stores bytes in the page cache can change a size. The kernel extends
+        the file first, and then copies the bytes (fuse_notify_store). The file's last byte is not
+        known here, so the notice points to memory that cannot be read, and the copy fails.
+        """
+        if self.descriptor is None or not size_bytes:
+            return
+        length = self.STORE_NOTICE.size + 1
+        notice = self.STORE_NOTICE.pack(length, self.STORE, 0, inode, size_bytes - 1, 1)
+        try:
+            os.writev(self.descriptor, [notice, self._unreadable])
+        except OSError as error:
+            if error.errno != errno.EFAULT:
+                raise
+
+    def ask_size(self, inode: int) -> None:
+        try:
+            mountpoints.look_at_inode(self._mountpoint, inode)
+        except OSError as error:  # only root may do this
+            log.debug("inode %d: the kernel does not ask for its size: %s", inode, error)
 
 
 class Invalidation:
@@ -198,6 +247,12 @@ class Invalidation:
                 self._kernel.invalidate_inode(inode, attributes_only)
             case ForgetPages(inode, offset, length_bytes):
                 self._kernel.invalidate_pages(inode, offset, length_bytes)
+            case Grow(inode, size_bytes):
+                # The page with the old end has zeros behind it, so it has to go first.
+                self._kernel.invalidate_inode(inode, False)
+                self._kernel.grow(inode, size_bytes)
+            case AskSize(inode):
+                self._kernel.ask_size(inode)
             case ForgetName(parent, name, look_again=True):
                 self._kernel.expire_entry(parent, name)
             case ForgetName(parent, name):

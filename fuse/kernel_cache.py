@@ -12,7 +12,7 @@ directory, the kernel may cache none of its names for a while. It asks the mount
 there is nothing to forget.
 
 Pages: before the kernel forgets pages, it writes out those that were changed through a mapping.
-That may need the very file that another client waits for, so the mount waits for it only a moment.
+That may need the very file that another client waits for, so the mount may wait only a moment.
 Each read asks for attributes first, and drops the pages if these have changed.
 
 Attributes are forgotten at once. The exception is an answer that is still on its way: the kernel
@@ -37,15 +37,16 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Operation
 from dfs.messages.rows import Changing
+from dfs.messages.sizes import NewSize
 from dfs.runtime import Env
 from fuse.backend import Backend
 from fuse.entries import entry_of
 from fuse.invalidation import ForgetInode, ForgetName, Invalidation, Kernel
 from fuse.restarts import Attempt, Restarts
-from fuse.shortened import Shortened
+from fuse.sizes import Sizes
 
 MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
-PAGES_S = 0.1  # seconds to wait until pages are forgotten
+MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is forgotten
 WRITTEN_BACK_S = 10.0  # seconds to wait for changed pages, which arrive in other requests
 # Seconds without cached names in a directory in which other clients have just changed names.
 CONTESTED_S = 5.0
@@ -61,6 +62,7 @@ class KernelCache:
         self._clock, self._config, self._backend, self._kernel = env.clock, config, backend, kernel
         self.names = Invalidation(env, config.invalidation_queue, kernel)
         self.pages = Invalidation(env, config.invalidation_queue, kernel)
+        self.asks = Invalidation(env, config.invalidation_queue, kernel)
         # directory -> name -> when it expires (monotonic)
         self._names: dict[int, dict[bytes, float]] = {}
         self._in_turn: deque[tuple[float, int, bytes]] = deque()
@@ -78,7 +80,7 @@ class KernelCache:
         # the reverse: name -> the directory that it led to last
         self._at: dict[tuple[int, bytes], int] = {}
         self._were: dict[int, Attributes] = {}  # directory -> its attributes in the last answer
-        self.shortened = Shortened(env, backend.trust_s)
+        self.sizes = Sizes(env.clock, backend, self.pages, self.asks)
         self.restarts = Restarts(
             env.clock, self._at, self._forget_attributes, self._forget_names_of
         )
@@ -106,7 +108,7 @@ class KernelCache:
         self, now: float, attributes: Attributes, trust_s: float
     ) -> pyfuse3.EntryAttributes:
         entry, inode = entry_of(attributes), attributes.inode
-        self.shortened.told(inode, attributes.size_bytes)
+        self.sizes.told[inode] = attributes.size_bytes
         if inode in self.restarts.returning or _loses_set_id_bits(attributes.mode):
             return entry
         timeout_s = self._allowed(trust_s)
@@ -160,7 +162,7 @@ class KernelCache:
         is_left = self._at.get(old) == inode
         self._put(inode, (directory, name))
         if is_left:
-            await self._name_forgotten(ForgetName(*old), PAGES_S)
+            await self._name_forgotten(ForgetName(*old), MOVED_S)
 
     def _put(self, inode: int, place: tuple[int, bytes]) -> None:
         """Note the name under which the kernel knows the directory from now on."""
@@ -201,6 +203,7 @@ class KernelCache:
                 self._lookups.pop(inode, None)
                 self._take_away(inode)
                 self._were.pop(inode, None)
+                self.sizes.told.pop(inode, None)
                 self._attributes.pop(inode, None)
 
     def removed(self, inode: int, failure: Failure) -> Attributes | None:
@@ -320,8 +323,7 @@ class KernelCache:
                     self._forget_attributes(rows.inode)
                     with suppress(Failure):  # the mount is ending, or the queue is full
                         done = self.pages.submit(ForgetInode(rows.inode))
-                        nursery.start_soon(self._clock.wait, done, PAGES_S)
-                    self.shortened.others_change(rows.inode)
+                        nursery.start_soon(self.sizes.until_done, done)
 
     async def _forget_names_of(self, directories: Collection[int]) -> None:
         """Return when the kernel has forgotten all names in these directories."""
@@ -428,6 +430,14 @@ class KernelCache:
         self._of_directories.clear()
         self._attributes.clear()
         self.without_capability.clear()
+
+    async def take_size(self, size: NewSize) -> bool:
+        """Give the kernel a file's new size. Returns whether it needs the next one, too."""
+        return not self._is_over and await self.sizes.take(size)
+
+    def doubt_sizes(self) -> None:
+        """Fetch the sizes of all open files, in the background."""
+        self.sizes.doubt(filter(self._backend.is_open, self._lookups))
 
 
 def _loses_set_id_bits(mode: int) -> bool:

@@ -97,7 +97,13 @@ async def run(
     is_left(place.mountpoint)
     begin_after_s = config.mount.background_after_s if place.background else None
     async with open_client(
-        env, config, description, sync=place.sync, hard=True, begin_after_s=begin_after_s
+        env,
+        config,
+        description,
+        sync=place.sync,
+        hard=True,
+        begin_after_s=begin_after_s,
+        follows_sizes=config.mount.follow_sizes,
     ) as client:
         # Check this only now: until the mount can begin, programs had better fail than write into
         # the directory below it.
@@ -169,7 +175,7 @@ class Mounting:
             "sync": place.sync,
             "snapshots": os.fsdecode(place.snapshots),
         }
-        self._kernel = MountedKernel()
+        self._kernel = MountedKernel(place.mountpoint)
         self.kernel_cache = KernelCache(env, config, backend, self._kernel)
         self.operations = Operations(
             backend,
@@ -223,8 +229,8 @@ class Mounting:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.kernel_cache.names.run)
                 nursery.start_soon(self.kernel_cache.pages.run)
-                look = partial(mountpoints.look_at_inode, self._place.mountpoint)
-                nursery.start_soon(self.kernel_cache.shortened.run, look)
+                nursery.start_soon(self.kernel_cache.asks.run)
+                nursery.start_soon(self.kernel_cache.sizes.run)
                 nursery.start_soon(self._calls.run)
                 nursery.start_soon(self.operations.waiting.run, self._env.clock)
                 nursery.start_soon(give_back_at_rest, self._env)
@@ -406,7 +412,7 @@ class Mounting:
         thread is then in the middle of its write to /dev/fuse, and keeps the connection alive. Only
         aborting the connection ends this.
         """
-        notices = (self.kernel_cache.names, self.kernel_cache.pages)
+        notices = (self.kernel_cache.names, self.kernel_cache.pages, self.kernel_cache.asks)
         for queue in notices:
             queue.stop()
         seconds = self._config.stop_timeout_s

@@ -112,6 +112,8 @@ class Operations(pyfuse3.Operations):
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
         self._handles = Handles(self._xattrs.forget_capability)
         self._pages = Pages(self._handles, kernel_cache.pages)
+        self._sizes = kernel_cache.sizes
+        self._sizes.only_appends = self._handles.only_appends
         self.locks = MountLocks(backend.locking, self._handles)
         self._changers = Changers(backend)
         self.space = MountSpace(self._handles, kernel_cache, self._changers, sync=sync)
@@ -420,6 +422,9 @@ class Operations(pyfuse3.Operations):
             file = await self._open(inode, flags, ctx)
         except Failure as failure:
             _raise_stale(failure)
+        if not flags & os.O_TRUNC:
+            with trio.CancelScope(shield=True):  # the wait is short, and the file is open
+                await self._sizes.opened(file)
         return self._opened(file, flags)
 
     @handler
@@ -429,8 +434,6 @@ class Operations(pyfuse3.Operations):
             data = handle.file.read_at_once(off, size)
         if data is None:
             data = await self._read(handle, off, size)
-        if len(data) < size:
-            self._kernel_cache.shortened.told(handle.file.inode, off + len(data))
         if not handle.was_read or self._times.policy is Policy.STRICT:
             handle.was_read = True
             if not handle.flags & os.O_NOATIME:
@@ -439,7 +442,11 @@ class Operations(pyfuse3.Operations):
 
     @killable
     async def _read(self, handle: Handle, off: int, size: int) -> Buffer:
-        return await self._pages.read(handle, off, size, fills_pages=fills_pages())
+        self._sizes.reads += 1
+        try:
+            return await self._pages.read(handle, off, size, fills_pages=fills_pages())
+        finally:
+            self._sizes.reads -= 1
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
@@ -469,6 +476,7 @@ class Operations(pyfuse3.Operations):
     ) -> None:
         from_mapping = writes_back()
         self.writes_begun += 1
+        self._sizes.begin_write(handle.file.inode)
         try:
             if handle.is_direct:
                 await self._xattrs.lose_capability(handle.file.inode)
@@ -480,6 +488,7 @@ class Operations(pyfuse3.Operations):
             if self._must_sync(handle, flags):
                 await handle.file.sync()
         finally:
+            self._sizes.end_write(handle.file.inode)
             self.writes_ended += 1
 
     def _must_sync(self, handle: Handle, flags: int) -> bool:
@@ -501,7 +510,6 @@ class Operations(pyfuse3.Operations):
     @handler
     async def release(self, fh: FileHandleT) -> None:
         inode = self._handles.get(fh).file.inode
-        self._kernel_cache.shortened.released(inode)
         try:
             await self.locks.released(inode, fh)
         finally:
@@ -747,7 +755,6 @@ class Operations(pyfuse3.Operations):
         return file
 
     def _opened(self, file: BackendFile, flags: int) -> pyfuse3.FileInfo:
-        self._kernel_cache.shortened.opened(file.inode, file.attributes.size_bytes)
         return pyfuse3.FileInfo(
             fh=FileHandleT(self._handles.add(file, flags)),
             direct_io=passes_page_cache(flags),

@@ -13,6 +13,10 @@ back, and older kernels drop nothing. So the mount takes care of it, on all kern
 5. A program that has set O_APPEND with fcntl(2) appends through the cache. The kernel puts the data
    into its pages where it last saw the end of the file. If another mount has appended since, these
    pages are wrong, and rule 2 applies to these bytes, too.
+6. An append that lands behind the kernel's end of the file gives the kernel the true one.
+7. A read for the cache that finds nothing is answered after the earlier reads of its file. The
+   kernel takes the first short answer for the end of the file, ignores those of the other reads
+   that are in progress, and fills what they lack with zeros.
 
 If the kernel drops pages by itself, this costs something only while a descriptor is open through
 which the file can be mapped and changed.
@@ -33,7 +37,7 @@ from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from dfs.runtime.lock import Lock
 from fuse.handles import Handle, Handles
-from fuse.invalidation import ForgetPages, Invalidation
+from fuse.invalidation import ForgetPages, Grow, Invalidation
 from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
 
 Range = tuple[int, int]  # the first byte, and the one after the last
@@ -81,6 +85,7 @@ class Pages:
         self._handles, self._notices, self._kernel_drops = handles, notices, kernel_drops
         self._files: dict[int, _File] = {}
         self._waiting = 0
+        self._filling: dict[int, list[trio.Event]] = {}  # inode -> reads for the cache, in order
 
     async def read(
         self, handle: Handle, offset: int, length_bytes: int, *, fills_pages: bool
@@ -89,9 +94,24 @@ class Pages:
         inode = handle.file.inode
         if fills_pages:
             self._is_read_again(inode, offset, offset + length_bytes)
-        elif handle.is_direct and self._handles.may_change_pages(inode):
+            return await self._fill(handle, offset, length_bytes)
+        if handle.is_direct and self._handles.may_change_pages(inode):
             await self._wait_for(self._drop(inode, offset, offset + length_bytes))
         return await handle.file.read(offset, length_bytes)
+
+    async def _fill(self, handle: Handle, offset: int, length_bytes: int) -> bytes | memoryview:
+        reads, answered = self._filling.setdefault(handle.file.inode, []), trio.Event()
+        reads.append(answered)
+        try:
+            data = await handle.file.read(offset, length_bytes)
+            while not len(data) and reads[0] is not answered:
+                await reads[0].wait()
+            return data
+        finally:
+            reads.remove(answered)
+            answered.set()
+            if not reads:
+                del self._filling[handle.file.inode]
 
     def are_out_of_the_way(self, handle: Handle) -> bool:
         """Whether the handle may read, or write in place, without regard to the kernel's pages."""
@@ -141,9 +161,10 @@ class Pages:
         Returns an event to wait for, or None.
         """
         inode, written = handle.file.inode, (start, start + length_bytes)
+        grown = self._submit(Grow(inode, written[1])) if start > offset else None
         if handle.is_direct:
             if self._kernel_drops and not self._handles.may_change_pages(inode):
-                return None
+                return grown
             return self._is_newer(file, inode, [written])
         if start != offset:
             self._is_newer(file, inode, [written, (offset, offset + length_bytes)])
@@ -207,8 +228,11 @@ class Pages:
 
         The event is set when it has.
         """
+        return self._submit(ForgetPages(inode, start, stop - start))
+
+    def _submit(self, notice: ForgetPages | Grow) -> trio.Event:
         with suppress(Failure):  # the mount is ending, and its pages with it
-            return self._notices.submit(ForgetPages(inode, start, stop - start), must=True)
+            return self._notices.submit(notice, must=True)
         done = trio.Event()
         done.set()
         return done

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -304,6 +304,15 @@ class Client(Files):
 
     async def set_attributes(self, operation: SetAttributes) -> Attributes:
         """chmod, chown, utimens and truncate, in order with this client's buffered writes."""
+        answer = await self._set_attributes(operation)
+        if operation.size_bytes is None or not self.shared.sizes.is_needed(answer.inode):
+            return answer
+        await self.shared.sizes.announce(answer.inode, answer.size_bytes, truncated=True)
+        with suppress(Failure):  # others may have changed it meanwhile, and announced that here
+            return await self.attributes(answer.inode)
+        return answer
+
+    async def _set_attributes(self, operation: SetAttributes) -> Attributes:
         read_only.check_inode(operation.inode)
         file = self._files.get(operation.inode)
         if file is not None:
@@ -443,6 +452,7 @@ async def open_client(
     hard: bool = False,
     writes_behind: bool = False,
     begin_after_s: float | None = None,
+    follows_sizes: bool = False,
 ) -> AsyncIterator[Client]:
     """Open a session with the cluster and keep it; on exit flush everything and end the session.
 
@@ -455,6 +465,8 @@ async def open_client(
     With `begin_after_s`, a client begins after that time although no master answers yet. Its calls
     then wait for the first answer, however long that takes.
 
+    With `follows_sizes`, other clients announce new sizes of the files that are open here.
+
     `description` tells people at the master who this is (host, pid, mount point). Raises Failure
     when no master can be reached or the key is wrong. Unclosed files are flushed at exit within
     `limits.close_timeout_s`, but their errors are only logged: close files before.
@@ -466,6 +478,7 @@ async def open_client(
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
             shared.hard, shared.sync = hard, sync and not writes_behind
+            shared.sessions.follows_sizes = follows_sizes
             if not hard:  # one attempt to reach a master may take longer than `retry_for_s`
                 limits = config.limits
                 shared.sessions.patience_s = max(limits.retry_for_s, limits.metadata_timeout_s)

@@ -17,6 +17,7 @@ from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.stalls import Stalls
 from dfs.client.file.budget import ByteBudget
 from dfs.client.file.read_cache import ReadCache
+from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.sessions import Sessions
 from dfs.client.meter import ClientMeter
@@ -83,6 +84,8 @@ class Shared:
         handlers.update(sessions.pause.handlers())
         self.locking = sessions.locking
         handlers.update(self.locking.handlers())
+        self.sizes = SizeAnnouncer(leader, sessions, self.leases)
+        handlers.update(self.sizes.handlers())
         self.rows = RowReader(env, rpc, leader, self.leases, meter)
         self.quotas = QuotaRoom(env, limits, self.leases, sessions, nursery)
         self.listings = Listings(self.rows, self.leases, nursery)

@@ -48,6 +48,8 @@ class RegisterOpens(Message, tag=64):
     a newer one is refused. The payload then has all inodes with a lease, as big-endian unsigned
     64-bit numbers; the session owns the first `owned` of them. `locks` are the locks that its
     programs hold, and the files whose locks it keeps.
+
+    `follows_sizes`: the client wants new sizes of its open files (`dfs.messages.sizes`).
     """
 
     session: int
@@ -56,6 +58,7 @@ class RegisterOpens(Message, tag=64):
     owned: int = 0
     locks: tuple[FileLocks, ...] = ()
     release: Release = Release()
+    follows_sizes: bool = False
 
 
 class Registered(Message, tag=62):
@@ -70,7 +73,8 @@ class Registered(Message, tag=62):
     leaves operations that need room to the leader, which refuses them. `level`: that of the state
     (`dfs.levels`), which all chunkservers know, so the client may send them messages of it.
     `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
-    client must not write (`dfs.client.pause`).
+    client must not write (`dfs.client.pause`). `passes_sizes`: this leader answers
+    `dfs.messages.sizes.AnnounceSize`.
     """
 
     introduced: bool
@@ -83,6 +87,7 @@ class Registered(Message, tag=62):
     level: int = 0
     snapshots: int = 0
     paused: bool = False
+    passes_sizes: bool = False
 
 
 class ReportAccess(Message, tag=75):

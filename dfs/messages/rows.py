@@ -71,9 +71,14 @@ class InodeRows(Message, tag=92):
 
 
 class Rows(Message, tag=93):
-    """The answer to `GetRows`: all requested rows, and perhaps neighbours."""
+    """The answer to `GetRows`: all requested rows, and perhaps neighbours.
+
+    `only_user`: files that the client owns now, and that no other mount has open. It need not
+    announce their sizes (`dfs.messages.sizes`).
+    """
 
     inodes: tuple[InodeRows, ...]
+    only_user: tuple[int, ...] = ()
 
 
 class Changing(Message, tag=94):

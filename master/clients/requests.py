@@ -33,6 +33,7 @@ from master.clients.reaper import Reaper
 from master.clients.room import Room
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.leases.sizes import SizeRelay
 from master.shared import Shared
 from master.snapshots.taking import admit_old_client
 from master.snapshots.view import showing
@@ -61,6 +62,7 @@ class Clients:
         self._sessions, self._leases = sessions, leases
         self._reaper, self._chunkservers = reaper, chunkservers
         self._room = Room(shared)
+        self._sizes = SizeRelay(shared, sessions, leases)
 
     def handlers(self) -> Handlers:
         return {
@@ -71,6 +73,7 @@ class Clients:
             CloseInode: self._close_inode,
             GetChunks: self._get_chunks,
             StatFs: self._stat_fs,
+            **self._sizes.handlers(),
         }
 
     # -- sessions
@@ -107,7 +110,8 @@ class Clients:
         message: RegisterOpens = request.message
         session, connection = message.session, request.connection
         self._sessions.connected(session, connection.closed)
-        self._sessions.register(session, message.inodes, self._now(), message.release)
+        live = self._sessions.register(session, message.inodes, self._now(), message.release)
+        live.follows_sizes = message.follows_sizes
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
@@ -120,7 +124,8 @@ class Clients:
         about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
-        return Registered(introduced, holds, self._limits.lease_ttl_s, *about, *pause)
+        ttl_s = self._limits.lease_ttl_s
+        return Registered(introduced, holds, ttl_s, *about, *pause, passes_sizes=True)
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

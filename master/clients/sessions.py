@@ -34,6 +34,7 @@ class LiveSession:
     opens: dict[int, int] = field(default_factory=dict)
     release: Release | None = None  # of the client; None until a new leader has heard from it
     gone: trio.Event | None = None  # set when its connection ends; None before the first connection
+    follows_sizes: bool = False  # it wants new sizes of its open files
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:
@@ -79,7 +80,7 @@ class LiveSessions:
 
     def register(
         self, session: int, inodes: Iterable[int], now: float, release: Release = UNTOLD
-    ) -> None:
+    ) -> LiveSession:
         """Take a report of all inodes that the session has open."""
         live = self.touch(session, now)
         live.release = release
@@ -88,6 +89,7 @@ class LiveSessions:
         kept = live.registrations - 1
         live.opens = {inode: at for inode, at in live.opens.items() if at >= kept}
         live.registered = True
+        return live
 
     def open(self, session: int, inode: int) -> None:
         """Note that the session has the inode open. Ignored if the session has just ended."""
@@ -109,6 +111,14 @@ class LiveSessions:
         return any(
             other != session and live.may_be_using(inode) for other, live in self._live.items()
         )
+
+    def following(self, inode: int, besides: int) -> list[int]:
+        """The other sessions that have the inode open and want its new sizes."""
+        return [
+            session
+            for session, live in self._live.items()
+            if live.follows_sizes and inode in live.opens and session != besides
+        ]
 
     def release(self, session: int, inode: int) -> None:
         """Note that the session has closed its last handle of the inode."""

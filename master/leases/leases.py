@@ -120,7 +120,14 @@ class Leases:
         message: GetRows = request.message
         giver = Giver(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
-        return telling.tell(tables, message.wanted, self._limits, giver), giver
+        rows = telling.tell(tables, message.wanted, self._limits, giver)
+        return Rows(rows.inodes, self._used_only_by(message)), giver
+
+    def _used_only_by(self, message: GetRows) -> tuple[int, ...]:
+        """The inodes that the sender has asked to own and owns, and no other mount has open."""
+        session, asked = message.session, (w.inode for w in message.wanted if w.own and not w.along)
+        owned = (inode for inode in asked if session and self.owns(session, inode))
+        return tuple(inode for inode in owned if not self._sessions.following(inode, session))
 
     async def _tell_in_steps(self, request: Request, scans: Scans) -> Rows:
         while True:

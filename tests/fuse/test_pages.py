@@ -172,3 +172,29 @@ def test_newer_bytes_count_though_very_many_notices_are_waiting() -> None:
         assert (await at.contents())[10:13] == b"new"
 
     play(scene)
+
+
+def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scene(at: Scene) -> None:
+        handle, may_answer, answered = await at.open(os.O_RDONLY), trio.Event(), []
+        original = type(handle.file).read
+
+        async def slow(file: object, offset: int, length_bytes: int) -> bytes:
+            if not offset:
+                await may_answer.wait()
+            return await original(file, offset, length_bytes)
+
+        async def read(offset: int) -> None:
+            answered.append(len(await at.pages.read(handle, offset, 2 * PAGE, fills_pages=True)))
+
+        monkeypatch.setattr(type(handle.file), "read", slow)
+        async with trio.open_nursery() as nursery:
+            for offset in (0, 2 * PAGE):
+                nursery.start_soon(read, offset)
+                await wait_all_tasks_blocked()
+            may_answer.set()
+        assert answered == [PAGE, 0]
+
+    play(scene)

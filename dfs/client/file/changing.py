@@ -46,9 +46,17 @@ class ChangingFile(KnownFile):
         """See `OpenFile.write`."""
         await self._until_told(partial(self._begin_write, caller))
         try:
+            stop = offset + len(data)
+            announces = self._shared.sizes.is_needed(self.inode) and stop > await self.size()
             await self._write(offset, data, caller)
         finally:
             self._shared.leases.end_write(self.inode)
+        if announces and len(data):
+            await self.announce_size(stop)
+
+    async def announce_size(self, size_bytes: int) -> None:
+        """The file is at least so long now: see `dfs.client.file.sizes`."""
+        await self._shared.sizes.announce(self.inode, size_bytes)
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
         """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
@@ -68,11 +76,17 @@ class ChangingFile(KnownFile):
         return True
 
     def _is_simple(self, start: int, stop: int) -> bool:
-        """Whether a write goes to chunks, and needs neither room in a quota nor a look at a gap."""
+        """Whether a write goes to chunks, and needs neither room in a quota nor a look at a gap.
+
+        Nor does it give the file a size that has to be announced.
+        """
         row, end = self._look_at_once(), self._writes.end
         if row is None or not end or row.flags or row.quota or self._writing_small.locked():
             return False
-        leaves_gap = start > max(row.size_bytes, end) and not self._tail_is_clean
+        size = max(row.size_bytes, end)
+        if stop > size and self._shared.sizes.is_needed(self.inode):
+            return False
+        leaves_gap = start > size and not self._tail_is_clean
         return start < stop <= FILE_MAX_BYTES and not leaves_gap
 
     async def append(self, data: Buffer, caller: Credentials) -> int:
@@ -82,9 +96,10 @@ class ChangingFile(KnownFile):
             async with self._appending:
                 offset = await self._until_told(self.size)
                 await self._write(offset, data, caller)
-                return offset
         finally:
             self._shared.leases.end_write(self.inode)
+        await self.announce_size(offset + len(data))
+        return offset
 
     async def _until_told(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Wait for masters that are away, but not for another client that keeps the file."""

@@ -111,6 +111,8 @@ class OpenFile:
         stop = offset + length_bytes
         request = Fallocate(offset, stop, clearing, caller or self._caller, grows)
         await self._state.clear(request)
+        if grows:
+            await self._state.announce_size(stop)
 
     async def seek(self, offset: int, whence: int) -> int:
         """Return where data (SEEK_DATA) or a hole (SEEK_HOLE) is next. ENXIO for none."""
@@ -137,9 +139,12 @@ class OpenFile:
         self._must_take_changes()
         if await source._state.size() - source_offset < least_bytes:
             return None
-        return await self._state.clone(
+        done = await self._state.clone(
             source._state, source_offset, offset, length_bytes, caller or self._caller
         )
+        if done:
+            await self._state.announce_size(offset + done)
+        return done
 
     async def leave(self) -> None:
         """One descriptor less: written data goes out now, and other clients will see it.

@@ -129,6 +129,8 @@ class Sessions:
         self.pause: Pause  # `Shared` sets it
         self.level = 0  # of the state; all chunkservers know it
         self.patience_s = math.inf  # of callers, while the masters commit nothing
+        self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
+        self.leader_passes_sizes = False
         self.other_cluster = ""  # one line, if the configuration names another one
 
     @property
@@ -451,7 +453,8 @@ class Sessions:
             self._introductions += 1
             number, locks = self._introductions, self.locking.introducing()
         opens = session.opens.tell_all()
-        message = RegisterOpens(session.number, opens, number, owned, locks, OURS)
+        about = number, owned, locks, OURS, self.follows_sizes
+        message = RegisterOpens(session.number, opens, *about)
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()
         answer = await connection.call(message, [held], timeout_s=timeout_s)
@@ -461,6 +464,7 @@ class Sessions:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
+        self.leader_passes_sizes = registered.passes_sizes
         self.pause.told(registered, turn)
         self._leases.confirmed(registered, sent_at)
         if introduces and registered.introduced:

@@ -9,6 +9,7 @@ from typing import Protocol
 from dfs.errors import Failure
 from dfs.messages.operations import Operation
 from dfs.messages.rows import Changing
+from dfs.messages.sizes import NewSize
 
 
 class Attempt(Protocol):
@@ -51,6 +52,12 @@ class Caches(Protocol):
     def forget_all(self) -> None:
         """Have the caches forget everything. Does not wait: what they hold has expired."""
 
+    async def take_size(self, size: NewSize) -> bool:
+        """Return once the caches know a file's new size: whether they need the next one, too."""
+
+    def doubt_sizes(self) -> None:
+        """The leader may have left this client out when it passed new sizes on."""
+
 
 class NoCaches:
     """For a client without such caches, such as a command."""
@@ -68,4 +75,10 @@ class NoCaches:
         return ()
 
     def forget_all(self) -> None:
+        return None
+
+    async def take_size(self, size: NewSize) -> bool:
+        return False
+
+    def doubt_sizes(self) -> None:
         return None

@@ -32,6 +32,13 @@ NONE, OWNED, RELEASING = Ownership  # Python 3.11 is slow at finding a member in
 
 
 @dataclass(slots=True, eq=False)
+class Grant:
+    """One period in which this client owns an inode."""
+
+    is_only_user: bool = False  # no other mount needs the file's size: `dfs.client.file.sizes`
+
+
+@dataclass(slots=True, eq=False)
 class InodeState:
     """One inode. Times are of the clock `boottime`."""
 
@@ -58,6 +65,8 @@ class InodeState:
     forgetting: int = 0
     # While OWNED: whether this client has made the inode and owned it ever since.
     is_new: bool = False
+    # While OWNED: from the leader. An inode that this client has made has none.
+    grant: Grant | None = None
 
     @property
     def is_over(self) -> bool:

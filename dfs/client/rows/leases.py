@@ -26,7 +26,7 @@ from dfs.client.masters.session import Session
 from dfs.client.meter import ClientMeter
 from dfs.client.rows.caches import Caches, NoCaches
 from dfs.client.rows.held import HeldRows
-from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, InodeStates
+from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant, InodeStates
 from dfs.client.rows.small_files import SmallFiles
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
@@ -138,6 +138,7 @@ class Leases:
             if told.owned and state.ownership is NONE and not state.requests:
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
+                self._states[inode].grant = Grant(inode in rows.only_user)
 
     async def return_some(self, connection: Connection) -> bool:
         """Give leases back if there are too many, least recently used first.
@@ -190,6 +191,16 @@ class Leases:
         """Whether no other client has ever seen the inode, or had it open."""
         state = self._states.get(inode, NO_STATE)
         return state.is_new and state.ownership is OWNED
+
+    def grant(self, inode: int) -> Grant | None:
+        """The period of ownership that the leader has granted; None if there is none now."""
+        state = self._states.get(inode, NO_STATE)
+        return state.grant if state.ownership is OWNED else None
+
+    def is_only_user(self, inode: int) -> bool:
+        """Whether this client owns the file, and no other mount needs its size."""
+        state = self._states.get(inode, NO_STATE)
+        return state.ownership is OWNED and (state.grant is None or state.grant.is_only_user)
 
     def is_ours(self, inode: int) -> bool:
         """Whether no other client can see the inode before it is recalled from this one."""
@@ -542,6 +553,7 @@ class Leases:
         """Forget all rows, and own nothing."""
         self._states.lose()  # or the next session would claim what others may own by now
         self._forget_rows(list(self.held))
+        self.caches.doubt_sizes()
         self._confirmed.tell()
 
     def _forget_rows(self, inodes: list[int]) -> None:

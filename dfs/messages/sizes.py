@@ -1,0 +1,41 @@
+"""Announcements of a file's new size to the mounts that have it open. Wire ids 480 to 482.
+
+`docs/leases.md` describes the protocol. It stores nothing, so it does not wait for a level. These
+messages go only to a peer that has said that it knows them: `Registered.passes_sizes` and
+`RegisterOpens.follows_sizes`.
+"""
+
+from __future__ import annotations
+
+from dfs.rpc.codec import Message
+
+
+class NewSize(Message, tag=480):
+    """From the leader to a mount: the file has this size now. Answers `SizeTaken`.
+
+    `truncated`: it may have been longer before.
+    """
+
+    inode: int
+    size_bytes: int
+    truncated: bool = False
+
+
+class AnnounceSize(Message, tag=481):
+    """From a client to the leader: pass this on to the other mounts that have the file open.
+
+    Answers `SizeTaken` once all of them have answered, or have lost their leases. It may be
+    repeated.
+    """
+
+    session: int
+    size: NewSize
+
+
+class SizeTaken(Message, tag=482):
+    """`wants_more`: the next size has to be announced, too.
+
+    Otherwise no announcement is needed until the file has changed its owner.
+    """
+
+    wants_more: bool

@@ -1,0 +1,64 @@
+"""Passes new sizes of files on to the mounts that have them open (`dfs.client.file.sizes`).
+
+Keeps no state. The leader knows every open file whose client has no lease on it: the client has
+said so when it gave the lease back, or has asked before it opened the file.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from dfs.errors import Code, Failure, first_failure
+from dfs.messages.sizes import AnnounceSize, NewSize, SizeTaken
+from dfs.rpc import Connection, Handlers, Request
+from master.clients.sessions import LiveSessions
+from master.leases.leases import Leases
+from master.shared import Shared
+
+
+class SizeRelay:
+    """Answers `AnnounceSize`."""
+
+    def __init__(self, shared: Shared, sessions: LiveSessions, leases: Leases) -> None:
+        self._clock, self._limits = shared.env.clock, shared.limits
+        self._sessions, self._leases = sessions, leases
+
+    def handlers(self) -> Handlers:
+        return {AnnounceSize: self._announce}
+
+    async def _announce(self, request: Request) -> SizeTaken:
+        """Raises OVERLOADED if a mount is slow or silent. The sender then asks again."""
+        message: AnnounceSize = request.message
+        with self._clock.move_on_after(self._limits.recall_wait_s):
+            await self._leases.until_told()
+            return SizeTaken(await self._pass_on(message))
+        text = f"a mount that has inode {message.size.inode} open does not answer; ask again"
+        raise Failure(Code.OVERLOADED, text)
+
+    async def _pass_on(self, message: AnnounceSize) -> bool:
+        """Return whether any of the mounts wants the next size, too."""
+        answers: list[SizeTaken] = []
+        ask = partial(_ask, message.size, answers)
+        try:
+            async with trio.open_nursery() as nursery:
+                for session in self._sessions.following(message.size.inode, message.session):
+                    nursery.start_soon(self._leases.until_obeyed, session, ask)
+        except* Failure as group:
+            failure = first_failure(group)
+        else:
+            return any(answer.wants_more for answer in answers)
+        raise failure
+
+
+async def _ask(
+    size: NewSize, answers: list[SizeTaken], connection: Connection, timeout_s: float
+) -> bool:
+    try:
+        answer = (await connection.call(size, timeout_s=timeout_s)).message
+    except Failure:  # asked again until it answers, or its leases have ended
+        return False
+    if isinstance(answer, SizeTaken):
+        answers.append(answer)
+    return isinstance(answer, SizeTaken)
