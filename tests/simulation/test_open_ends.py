@@ -44,7 +44,7 @@ class Log:
         async with self.cluster.client("writer", sync=False) as client:
             while client.shared.sessions.level < LEVEL:
                 await env.clock.sleep(0.1)
-            file = await client.create_file(Create(client.root_inode, b"log", 0o6755, False, ROOT))
+            file = await client.create_file(Create(client.root_inode, b"log", 0o666, False, ROOT))
             if self.start:
                 await file.write(self.start - 1, b"x")
             await self.append(file, self.written[:FIRST])

@@ -218,16 +218,20 @@ class ChangingFile(KnownFile):
     async def _set_beside_writes(self, operation: SetAttributes) -> Attributes | None:
         """Change a file of ours without waiting for its writes, whose commit keeps the times.
 
-        None where the commit would take set-id bits away, or change the size.
+        None where the commit would take set-id bits away, or change the size. None also where
+        the end of an open-ended file would replace the new mtime after a crash.
         """
         mode = operation.mode or 0
         if operation.size_bytes is not None or not self.is_ours or mode & SET_ID_BITS:
             return None
+        sets_mtime = operation.mtime_ns is not None or operation.mtime_now
         async with self._writes.committing:  # a commit under way has the times from before
+            if sets_mtime and self._writes.is_open_ended:
+                return None
             answer = await self._shared.local.perform(operation)
             if not isinstance(answer, Attributes):
                 return None
-            if operation.mtime_ns is not None or operation.mtime_now:
+            if sets_mtime:
                 self._writes.mtime_ns = answer.mtime_ns
         return self.shown(answer)
 

@@ -18,6 +18,8 @@ The rules:
 4. What was told stays uncommitted here. It is committed a moment later, or before anybody else gets
    the file.
 5. If this client dies, the leader asks the chunk (`master.leases.keeper`).
+6. A told end cannot undo a later change of attributes. The masters do not know who wrote, so a file
+   with set-id bits is never open-ended. A call that sets such bits or the mtime voids the note.
 
 It pays only for files that are synced often, so a single fsync commits as usual.
 """
@@ -25,6 +27,7 @@ It pays only for files that are synced often, so a single fsync commits as usual
 from __future__ import annotations
 
 import math
+import stat
 from collections.abc import Sequence
 
 from dfs.client.chunks.locations import ChunkLocations
@@ -62,6 +65,11 @@ class OpenEnd:
         is_often = now - self._synced_at < OFTEN_S
         self._synced_at = now
         return is_often and self._shared.sessions.level >= LEVEL and not self._shared.sync
+
+    def may_note(self) -> bool:
+        """Whether a commit may make the file open-ended."""
+        row = self._shared.leases.attributes(self._inode)
+        return row is not None and not row.mode & (stat.S_ISUID | stat.S_ISGID)
 
     def committing(self, *, has_all: bool) -> None:
         """A commit begins, which makes the note void. `has_all`: of what is on replicas."""

@@ -95,6 +95,11 @@ class WriteBack:
         return not (self._dirty or self._uncommitted) and self._committing_end is None
 
     @property
+    def is_open_ended(self) -> bool:
+        """Whether the masters would ask a chunk for the file's end if this client died."""
+        return self._open_end.is_noted
+
+    @property
     def end(self) -> int:
         """Where the writes end that are not part of the file yet; 0 for none."""
         return 0 if self.is_clean else self._end
@@ -398,6 +403,7 @@ class WriteBack:
         a local file system may leave the same after a crash.
         """
         async with self.committing:
+            open_ended = open_ended and self._open_end.may_note()
             told, about = self._dirty.writes, (self.inode, self._end, self.caller, self.mtime_ns)
             operation = CommitWrite(*about, written_ns=self.written_ns, open_ended=open_ended)
             self._open_end.committing(has_all=True)
@@ -453,6 +459,7 @@ class WriteBack:
                 if self._abandoned:
                     return
                 report = self._locations.report()
+                open_ended = open_ended and self._open_end.may_note()
                 written, blocks = report
                 about = self.inode, end, self.caller, self.mtime_ns
                 operation = CommitWrite(*about, (), written, self.written_ns, blocks, open_ended)
