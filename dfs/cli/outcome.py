@@ -8,6 +8,8 @@ A failure that would affect every other file, too (the cluster cannot be reached
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from dfs.cli import output
 from dfs.cli.exits import Exit, exit_for
@@ -20,6 +22,16 @@ class Outcome:
     def __init__(self) -> None:
         self.done = 0
         self.failed = 0
+        self._shown = "", ""
+
+    @contextmanager
+    def showing(self, temporary: bytes, name: bytes) -> Iterator[None]:
+        """A context in which messages have the name that the user knows for a temporary one."""
+        self._shown = quoted(temporary), quoted(name)
+        try:
+            yield
+        finally:
+            self._shown = "", ""
 
     def succeed(self) -> None:
         self.done += 1
@@ -29,10 +41,11 @@ class Outcome:
         if isinstance(error, Failure):
             if exit_for(error) is Exit.UNREACHABLE:
                 raise error
-            output.complain(error.message)
+            text = error.message
         else:
             named = os.fsencode(error.filename) if error.filename else path
-            output.complain(f"{quoted(named)}: {error.strerror or error}")
+            text = f"{quoted(named)}: {error.strerror or error}"
+        output.complain(text.replace(*self._shown))
         self.failed += 1
 
     def exit_code(self) -> Exit:

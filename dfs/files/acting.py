@@ -1,4 +1,4 @@
-"""The cluster's files as a gateway uses them: by directory and name, on behalf of a user.
+"""The cluster's files as gateways and commands use them: by directory and name, for a user.
 
 When a change is answered it is durable: `finish` returns when the data is on all replicas, and
 `commit` when the names are. A new file has a hidden name until it is whole.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import errno
+import math
 import stat
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
@@ -33,13 +34,15 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, sticky_forbids
+from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 
-HIDDEN = b".dfs-s3"  # names that begin like this belong to gateways, in every directory
+HIDDEN = b".dfs-s3"  # names that begin like this are reserved, in every directory
 TOKEN_BYTES = 8
 CHANGE = WRITE | EXECUTE  # the permission to add and remove names in a directory
 READ_BYTES = 1 << 20
-DISCARD_S = 5.0
+DISCARD_S, DISCARD_TREE_S = 5.0, 600.0
+PAGE = 1000
 _STAYS = (errno.ENOTEMPTY, errno.ENOENT, errno.EACCES, errno.EPERM, errno.ESTALE)
 
 
@@ -54,6 +57,18 @@ def stamp_of(attributes: Attributes) -> Stamp:
 def is_errno(failure: Failure, *numbers: int) -> bool:
     """Whether the file system has answered with this errno. A lost session may look the same."""
     return failure.code is Code.ERRNO and failure.errno in numbers
+
+
+async def attribute_of(
+    client: Client, inode: int, name: bytes, caller: Credentials
+) -> bytes | None:
+    """Return the value of an extended attribute, or None."""
+    try:
+        return await client.get_xattr(inode, name, caller)
+    except Failure as failure:
+        if not is_errno(failure, errno.ENODATA):
+            raise
+        return None
 
 
 class Files:
@@ -74,14 +89,14 @@ class Files:
         lasts: bool = False,
         keep: Keep = Keep.BY_AGE,
     ) -> None:
-        self.env, self.client, self.caller, self._umask = env, client, caller, umask
+        self.env, self.client, self.caller, self.umask = env, client, caller, umask
         self.keep = keep
         # If the session ends between steps, the first ones may be lost. None: any session will do.
         self._session = None if lasts else client.shared.sessions.current
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
-        return Files(self.env, self.client, self.caller, self._umask, keep=self.keep)
+        return Files(self.env, self.client, self.caller, self.umask, keep=self.keep)
 
     def as_user(self, caller: Credentials) -> Files:
         """A copy that goes on with the same steps on behalf of another user."""
@@ -119,6 +134,35 @@ class Files:
                 return None
             raise
 
+    async def listed(
+        self, directory: int, prefix: bytes = b"", page: int = PAGE
+    ) -> AsyncIterator[Listed]:
+        """Yield the entries whose names are longer than the prefix. No permission is checked."""
+        after, ends = prefix, False
+        while not ends:
+            entries, ends = await self.client.entries_after(directory, after, page, b"")
+            for entry in entries:
+                if not entry.name.startswith(prefix):
+                    return
+                after = entry.name
+                yield entry
+
+    async def empty(self, directory: int, but: bytes = b"") -> None:
+        """Remove all that is in a directory, at any depth, except the name `but`."""
+        waiting, emptied = [directory], list[tuple[int, bytes]]()
+        while waiting:
+            at = waiting.pop()
+            async for entry in self.listed(at):
+                if (at, entry.name) == (directory, but):
+                    continue
+                if stat.S_ISDIR(entry.attributes.mode):
+                    waiting.append(entry.attributes.inode)
+                    emptied.append((at, entry.name))
+                else:
+                    await self.unlink(at, entry.name)
+        for at, name in reversed(emptied):
+            await self.remove_directory(at, name)
+
     async def must_remove(self, directory: int, found: Attributes | None = None) -> None:
         """Raise EACCES unless the user may remove names in the directory, and this file's name."""
         caller = await self.acting(directory, CHANGE)
@@ -139,10 +183,15 @@ class Files:
         """A new hidden name that is not in use."""
         return HIDDEN + b"-" + self.env.random.token(TOKEN_BYTES).hex().encode()
 
+    def temporary_name(self) -> bytes:
+        """A hidden name that is a leftover once this session has ended (`dfs.files.leftovers`)."""
+        token = self.env.random.token(TOKEN_BYTES).hex().encode()
+        return HIDDEN + b"-s%x-%b" % (self.client.session, token)
+
     async def make_directory(self, parent: int, name: bytes, mode: int = 0o777) -> Attributes:
         """Make a directory. Raises EEXIST."""
         caller = await self.acting(parent, CHANGE)
-        answer = await self.perform(MakeDirectory(parent, name, mode, caller, self._umask))
+        answer = await self.perform(MakeDirectory(parent, name, mode, caller, self.umask))
         assert isinstance(answer, Attributes)
         return answer
 
@@ -181,7 +230,7 @@ class Files:
         name = name or self.hidden_name()
         caller = await self.acting(directory, CHANGE)
         file = await self.client.create_file(
-            Create(directory, name, mode, True, caller, self._umask)
+            Create(directory, name, mode, True, caller, self.umask)
         )
         if caller is not self.caller:
             await self.give(file.inode, self.caller.uid, self.caller.gid)
@@ -198,24 +247,26 @@ class Files:
             raise
         return True
 
-    async def finish(self, file: OpenFile) -> Attributes:
-        """Close a written file. Its data is durable now, or will be with the next commit."""
+    async def finish(self, file: OpenFile, *, sync: bool = True) -> Attributes:
+        """Close a written file. With `sync` its data is durable now, or by the next commit."""
         await file.flush()
-        if file.is_unsynced:
+        if sync and file.is_unsynced:
             await file.sync()
         await file.close()
         return await self.client.attributes(file.inode)
 
     @contextmanager
-    def clearing_up(self) -> Iterator[None]:
+    def clearing_up(self, *, patiently: bool = False) -> Iterator[None]:
         """A context for cleaning up after a failure.
 
         Errors in it are ignored, and it does not take long: the client may be ending, too. What
-        is left is removed later.
+        is left is removed later. `patiently`: unless the task is cancelled, it may take minutes.
         """
+        is_cancelled = trio.current_effective_deadline() == -math.inf
+        is_short = is_cancelled or not patiently
         with (
-            trio.CancelScope(shield=True),
-            self.env.clock.move_on_after(DISCARD_S),
+            trio.CancelScope(shield=is_short),
+            self.env.clock.move_on_after(DISCARD_S if is_short else DISCARD_TREE_S),
             suppress(Failure, Refusal),
         ):
             yield
@@ -243,19 +294,31 @@ class Files:
         exclusive: bool = False,
     ) -> None:
         """Rename a file, and return when that is committed. Raises ESTALE, EEXIST."""
+        await self.rename(directory, old, new_directory, new, expects=expects, exclusive=exclusive)
+        await self.commit()
+
+    async def rename(
+        self,
+        directory: int,
+        old: bytes,
+        new_directory: int,
+        new: bytes,
+        *,
+        expects: Stamp | None = None,
+        exclusive: bool = False,
+    ) -> None:
+        """Like `give_name`, but it is committed with the following changes."""
         flags = int(RenameFlags.NOREPLACE if exclusive else RenameFlags.NONE)
         caller = await self.acting(new_directory, CHANGE)
         how = flags, caller, expects, int(self.keep)
         await self.perform(Rename(directory, old, new_directory, new, *how))
-        await self.commit()
 
     async def show(self, directory: int, hidden: bytes, name: bytes) -> None:
         """Give a hidden file a free name.
 
         It is committed with the following changes. Raises EEXIST.
         """
-        caller, flags = await self.acting(directory, CHANGE), int(RenameFlags.NOREPLACE)
-        await self.perform(Rename(directory, hidden, directory, name, flags, caller))
+        await self.rename(directory, hidden, directory, name, exclusive=True)
 
     async def unlink(self, directory: int, name: bytes, expects: Stamp | None = None) -> bool:
         """Remove a file. Returns whether it existed. Raises ESTALE."""

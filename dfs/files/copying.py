@@ -1,45 +1,33 @@
 """Copies files and trees inside the cluster. Large files share their chunks, so no data moves.
 
-A copy belongs to whoever makes it, and a file loses its set-id bits. It gets its name when it is
-whole.
+A copy belongs to whoever makes it, and a file loses its set-id bits. A file gets its name when
+it is whole. So does a tree, which its caller begins under a temporary name.
 """
 
 from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 
-from dfs.client import Client, OpenFile
-from dfs.errors import Failure, os_failure
-from dfs.files.acting import READ_BYTES, Files, is_errno, stamp_of
-from dfs.files.inheritance import take_after
+from dfs.client import OpenFile
+from dfs.errors import os_failure
+from dfs.files.acting import Files
+from dfs.files.acting import attribute_of as attribute_of
+from dfs.files.content import Version
+from dfs.files.inheritance import for_another_group
+from dfs.files.replacing import PRIVATE, Namer, NewFile, Place
 from dfs.files.trees import Item, Progress
-from dfs.layout import FILE_MAX_BYTES
-from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
-from dfs.namespace.permissions import WRITE, in_group, may
-
-S3_RECORD = b"trusted.s3"  # has the key of an object that S3 has encrypted
-
-
-async def attribute_of(
-    client: Client, inode: int, name: bytes, caller: Credentials
-) -> bytes | None:
-    """Return the value of an extended attribute, or None."""
-    try:
-        return await client.get_xattr(inode, name, caller)
-    except Failure as failure:
-        if not is_errno(failure, errno.ENODATA):
-            raise
-        return None
+from dfs.namespace.permissions import in_group
 
 
 class Copier:
     """Reads as one user and writes as another, or the same.
 
-    `hide` returns a hidden name in a directory, which a file has until it is whole.
+    `hide` returns a temporary name in a directory, which a file has until it is whole.
     `exact`: groups, modes and ACLs stay. If the writer is not in a file's group, the copy's group
     may do only what both the old group and all others may.
     """
@@ -49,7 +37,7 @@ class Copier:
         reader: Files,
         writer: Files,
         progress: Progress,
-        hide: Callable[[int], Awaitable[bytes]],
+        hide: Namer,
         *,
         exact: bool = False,
     ) -> None:
@@ -76,32 +64,32 @@ class Copier:
     async def file(
         self, source: OpenFile, directory: int, name: bytes, *, replaces: Attributes | None = None
     ) -> Attributes:
-        """Copy an open file. It is committed with the next changes.
+        """Copy an open file, and close it. The copy is committed with the next changes.
 
-        A copy that `replaces` a file takes after that file.
+        A copy that `replaces` a file takes after that file. Raises EncryptedError: nobody could
+        read the copy of ciphertext.
         """
-        files, like = self._writer, source.attributes
-        await self._must_be_plain(like.inode)
-        is_private = self._exact or replaces is not None  # until it has its permissions
-        mode = 0o600 if is_private else like.mode & 0o777
-        hidden, target = await files.create(directory, mode, await self._hide(directory))
+        files, version = self._writer, await Version.of(self._reader, source)
+        like = version.attributes
+        mode = PRIVATE if self._exact else like.mode & 0o777  # until it has its permissions
+        namer = self._hide if self.top is None else None  # a tree is swept as a whole
         try:
-            await self._pour(source, target)
-            copy = await files.finish(target)
-            await self._make_like(copy.inode, like)
-            if replaces is not None:
-                await files.must_remove(directory, replaces)
-                await take_after(files, copy, replaces)
-                if not may(replaces, files.caller, WRITE) and in_group(files.caller, replaces.gid):
-                    await files.give(copy.inode, copy.uid, replaces.gid)
-                names = directory, hidden, directory, name
-                await files.give_name(*names, expects=stamp_of(replaces))
-            else:
-                await files.show(directory, hidden, name)
-        except BaseException:
-            await files.discard(directory, hidden, target)
-            raise
-        return copy
+            new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
+            async with new:
+                await version.copy_to(new.file)
+                await new.finish()
+                await self._make_like(new.attributes.inode, like)
+                await self._name(new, Place(name, replaces))
+        finally:
+            await version.close()
+        self._progress.bytes += like.size_bytes
+        return new.attributes
+
+    async def _name(self, new: NewFile, place: Place) -> None:
+        if place.old is not None:
+            await self._writer.must_remove(new.directory, place.old)
+        if (place.old is not None and not await new.inherit(place)) or not await new.rename(place):
+            raise os_failure(errno.EEXIST if place.old is None else errno.ESTALE)
 
     async def _one(self, item: Item, directory: int, name: bytes) -> Attributes:
         found, files = item.attributes, self._writer
@@ -115,27 +103,7 @@ class Copier:
             return link
         if not stat.S_ISREG(found.mode):
             raise os_failure(errno.EOPNOTSUPP)
-        source = await self._reader.open(found.inode)
-        try:
-            return await self.file(source, directory, name)
-        finally:
-            with files.clearing_up():
-                await source.close()
-
-    async def _pour(self, source: OpenFile, target: OpenFile) -> None:
-        at = 0
-        while shared := await target.clone(source, at, at, FILE_MAX_BYTES):
-            at += shared
-        while len(piece := await source.read(at, READ_BYTES)):
-            await self._progress.check()
-            await target.write(at, piece)
-            at += len(piece)
-        self._progress.bytes += at
-
-    async def _must_be_plain(self, inode: int) -> None:
-        """Raise EOPNOTSUPP for an encrypted object: nobody could read its copy."""
-        if b'"sealed"' in (await attribute_of(self._client, inode, S3_RECORD, ROOT) or b""):
-            raise os_failure(errno.EOPNOTSUPP)
+        return await self.file(await self._reader.open(found.inode), directory, name)
 
     async def _make_like(self, inode: int, like: Attributes) -> None:
         files, reader = self._writer, self._reader.caller
@@ -154,7 +122,7 @@ class Copier:
         group = like if keeps_group else copy
         mode = like.mode & 0o1777 | (group.mode & stat.S_ISGID if is_folder else 0)
         if not keeps_group:
-            mode &= ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3
+            mode = for_another_group(mode)
         await files.perform(SetAttributes(copy.inode, ROOT, gid=group.gid))
         # An ACL that the new place has handed down goes first. Else the mode would give it effect.
         for name in acls.NAMES if is_folder else (acls.ACCESS,):

@@ -11,7 +11,6 @@ has not changed.
 from __future__ import annotations
 
 import errno
-import stat
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,6 +21,7 @@ import msgspec
 from dfs.client import Client
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import HIDDEN, Files, Stamp, is_errno, stamp_of
+from dfs.files.replacing import PRIVATE, NewFile
 from dfs.messages.common import ROOT, Attributes
 from dfs.runtime import Env
 
@@ -145,34 +145,21 @@ class Documents(Generic[T]):
         above = await self._path(self._folder, make=False)
         found = None if above is None else await self._files.child(above, name.encode())
         if above is not None and found is not None:
-            await self._empty(found.inode, self._file_name(name))
+            await self._files.empty(found.inode, self._file_name(name))
             await self._files.remove_directory(above, name.encode())
             await self._files.client.commit()
 
-    async def _empty(self, directory: int, but: bytes = b"") -> None:
-        after, ends = b"", False
-        while not ends:
-            page, ends = await self._files.client.entries_after(directory, after, 1000, b"")
-            after = page[-1].name if page else after
-            for entry in page:
-                if entry.name == but:
-                    continue
-                if stat.S_ISDIR(entry.attributes.mode):
-                    await self._empty(entry.attributes.inode)
-                    await self._files.remove_directory(directory, entry.name)
-                else:
-                    await self._files.unlink(directory, entry.name)
+    async def has_folder(self) -> bool:
+        """Whether a document of this type has ever been written."""
+        return await self._path(self._folder, make=False) is not None
 
-    async def names(self) -> list[str]:
-        """The names of all documents, in order."""
+    async def names(self, prefix: str = "") -> list[str]:
+        """The names of all documents, in order; or of those that go on after a prefix."""
         folder = await self._path(self._folder, make=False)
-        found: list[str] = []
-        ends = folder is None
-        while not ends and folder is not None:
-            after = found[-1].encode() if found else b""
-            page, ends = await self._files.client.entries_after(folder, after, 1000, b"")
-            found += [entry.name.decode() for entry in page]
-        return [name for name in found if not name.startswith(HIDDEN.decode())]
+        if folder is None:
+            return []
+        listed = self._files.listed(folder, prefix.encode())
+        return [entry.name.decode() async for entry in listed if not entry.name.startswith(HIDDEN)]
 
     async def directory(self, name: str, *below: str) -> int:
         """The inode of a directory beside a document. It is made if it is missing."""
@@ -242,14 +229,8 @@ class Documents(Generic[T]):
     async def _write(self, name: str, value: T, expects: Stamp | None) -> None:
         folder, files = await self._directory(name, make=True), self._files.anew()
         assert folder is not None
-        temporary, file = await files.create(folder, 0o600)
-        try:
-            await file.write(0, msgspec.json.encode(value))
-            await files.finish(file)
-            new = self._file_name(name)
-            await files.give_name(
-                folder, temporary, folder, new, expects=expects, exclusive=expects is None
-            )
-        except BaseException:
-            await files.discard(folder, temporary, file)
-            raise
+        async with await NewFile.begin(files, folder, PRIVATE) as new:
+            await new.file.write(0, msgspec.json.encode(value))
+            await new.finish()
+            names = folder, new.temporary, folder, self._file_name(name)
+            await files.give_name(*names, expects=expects, exclusive=expects is None)

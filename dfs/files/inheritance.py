@@ -1,4 +1,4 @@
-"""Keeps a file's attributes when a gateway replaces the file.
+"""Keeps a file's attributes when a command or a gateway replaces the file.
 
 The replacement is a new file. It takes over what `cp` would leave unchanged: owner, group,
 permissions, ACL and extended attributes.
@@ -6,49 +6,55 @@ permissions, ACL and extended attributes.
 
 from __future__ import annotations
 
-import errno
 import stat
 
-from dfs.errors import Failure
-from dfs.files.acting import Files, is_errno
+from dfs.files.acting import Files, attribute_of
+from dfs.files.encrypted import RECORD
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls
-from dfs.namespace.permissions import WRITE, bits_lost_by_change, may
+from dfs.namespace.permissions import WRITE, bits_lost_by_change, in_group, may
 
 # Not taken over: S3's record of the old bytes, capabilities (which any write removes), and the ACL
 # (copied separately).
-_NOT_KEPT = (b"trusted.s3", b"security.capability", b"system.")
+_NOT_KEPT = (RECORD, b"security.capability", b"system.")
 
 
 async def take_after(
-    files: Files, new: Attributes, old: Attributes, *, is_peoples: bool = True
+    files: Files,
+    new: Attributes,
+    old: Attributes,
+    *,
+    is_peoples: bool = True,
+    taken: list[bytes] | None = None,
 ) -> None:
     """Give a new file the attributes of the old one; only owner and permissions unless
-    `is_peoples`.
+    `is_peoples`. The names of the copied extended attributes are added to `taken`.
 
     If the user may not write to the old file, the new one belongs to the user, with the same
-    permissions.
+    permissions. It keeps the group if he is in it. Another group gets no more than all others.
     """
     if not may(old, files.caller, WRITE):
-        mode = stat.S_IMODE(old.mode) & 0o777
-        await files.perform(SetAttributes(new.inode, ROOT, mode=mode))
+        gid = old.gid if in_group(files.caller, old.gid) else new.gid
+        mode = old.mode & 0o777 if gid == old.gid else for_another_group(old.mode & 0o777)
+        await files.perform(SetAttributes(new.inode, ROOT, mode=mode, gid=gid))
         return
-    if is_peoples:
-        for name in await files.client.list_xattrs(old.inode, ROOT):
-            if not name.startswith(_NOT_KEPT):
-                await _copy(files, name, new, old)
-        await files.perform(SetXattr(new.inode, acls.ACCESS, old.acl, 0, ROOT))
     lost = 0 if files.caller.uid == 0 else bits_lost_by_change(old, files.caller)
     mode = stat.S_IMODE(old.mode) & ~lost
-    await files.perform(SetAttributes(new.inode, ROOT, mode=mode, uid=old.uid, gid=old.gid))
+    # The owner comes first: the old permissions must never apply to the writer's group.
+    await files.perform(SetAttributes(new.inode, ROOT, uid=old.uid, gid=old.gid))
+    if is_peoples:
+        for name in await files.client.list_xattrs(old.inode, ROOT):
+            is_kept = not name.startswith(_NOT_KEPT)
+            value = await attribute_of(files.client, old.inode, name, ROOT) if is_kept else None
+            if value is not None:
+                await files.perform(SetXattr(new.inode, name, value, 0, ROOT))
+                if taken is not None:
+                    taken.append(name)
+        await files.perform(SetXattr(new.inode, acls.ACCESS, old.acl, 0, ROOT))
+    await files.perform(SetAttributes(new.inode, ROOT, mode=mode))
 
 
-async def _copy(files: Files, name: bytes, new: Attributes, old: Attributes) -> None:
-    try:
-        value = await files.client.get_xattr(old.inode, name, ROOT)
-    except Failure as failure:
-        if not is_errno(failure, errno.ENODATA):
-            raise
-        return  # the attribute was just removed
-    await files.perform(SetXattr(new.inode, name, value, 0, ROOT))
+def for_another_group(mode: int) -> int:
+    """Return a mode in which the group may do no more than all others."""
+    return mode & (~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3)

@@ -25,7 +25,6 @@ from dfs.namespace import flags
 from dfs.namespace.permissions import EXECUTE, READ, sticky_forbids
 
 NAMES_MAX = 250_000  # in one tree; the trash has room for four of these
-PAGE = 1000
 
 
 class StoppedError(Exception):
@@ -75,12 +74,8 @@ def item_of(node: Node) -> Item:
 async def entries(files: Files, folder: Attributes) -> AsyncIterator[Item]:
     """Yield what is in a folder, hidden names included. Raises EACCES."""
     require(folder, files.caller, READ | EXECUTE, b"")
-    after, ends = b"", False
-    while not ends:
-        page, ends = await files.client.entries_after(folder.inode, after, PAGE, b"")
-        for entry in page:
-            after = entry.name
-            yield Item(folder.inode, entry.name, entry.attributes)
+    async for entry in files.listed(folder.inode):
+        yield Item(folder.inode, entry.name, entry.attributes)
 
 
 async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[Item, None]:
@@ -126,6 +121,12 @@ async def must_remove(files: Files, items: Sequence[Item]) -> None:
         is_fixed = (above.flags | item.attributes.flags) & flags.FIXED
         if is_fixed or sticky_forbids(above, item.attributes, files.caller):
             raise os_failure(errno.EPERM)
+
+
+def must_be_older(items: Sequence[Item], time_ns: int) -> None:
+    """Raise ESTALE if anything in a surveyed tree was added or changed after that time."""
+    if any(item.attributes.ctime_ns > time_ns for item in items[1:]):
+        raise os_failure(errno.ESTALE)
 
 
 async def must_be_unchanged(files: Files, items: Sequence[Item]) -> None:

@@ -97,6 +97,10 @@ class Server:
             await self._serve_requests(self.connection(self._env, stream), arrival)
         except (OSError, EOFError) as error:
             log.debug("%s: %s has left: %s", self._env.name, stream.peer, error)
+        except Failure as failure:  # the short answer tells the client
+            level = logging.INFO if failure.code is Code.ERRNO else logging.WARNING
+            text = "%s: an answer to %s is broken off: %s"
+            log.log(level, text, self._env.name, stream.peer, failure.message)
         except Exception:  # a bug with one connection must not end the others
             log.exception("%s: serving %s", self._env.name, stream.peer)
         finally:

@@ -7,6 +7,7 @@ import stat
 from typing import NoReturn
 
 from dfs.errors import Failure
+from dfs.files import leftovers
 from dfs.messages.common import ROOT
 from dfs.namespace.queries import Listed
 from dfs.s3 import lifecycle
@@ -172,16 +173,16 @@ class Expiry:
     ) -> bool:
         """Remove an entry if it is such a leftover. Returns whether it is gone."""
         found = entry.attributes
-        if stat.S_ISDIR(found.mode):
+        if stat.S_ISDIR(found.mode) and leftovers.session_of(entry.name) is None:
             if not await self._remove_leftovers(found.inode, known):
                 return False
             now = await files.child(directory, entry.name)
             return now is None or await remove_if_made(files, directory, entry.name, now)
         age_s = (self._env.clock.wall_ns() - found.mtime_ns) / 1e9
-        is_left = entry.name.startswith(HIDDEN) and entry.name not in known
-        if not is_left or age_s <= LEFTOVER_DAYS * DAY_S:
+        is_old = stat.S_ISREG(found.mode) and age_s > LEFTOVER_DAYS * DAY_S
+        if not entry.name.startswith(HIDDEN) or entry.name in known:
             return False
-        return await files.unlink(directory, entry.name)
+        return await leftovers.remove_if_left(files, directory, entry, lambda _: is_old)
 
     async def _remove(
         self, call: Call, key: str, version_id: str, judged: Found | None = None

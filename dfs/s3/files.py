@@ -20,13 +20,12 @@ from dfs.files.acting import READ_BYTES as READ_BYTES
 from dfs.files.acting import TOKEN_BYTES as TOKEN_BYTES
 from dfs.files.acting import is_errno as is_errno
 from dfs.files.acting import pieces as pieces
+from dfs.files.encrypted import RECORD as RECORD
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetXattr
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.namespace.queries import Listed
 from dfs.s3 import record as records
-
-RECORD = b"trusted.s3"  # the extended attribute that holds an object's record
 
 
 class Files(acting.Files):
@@ -39,7 +38,7 @@ class Files(acting.Files):
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
-        files = Files(self.env, self.client, self.caller, self._umask)
+        files = Files(self.env, self.client, self.caller, self.umask)
         files.owner = self.owner
         return files
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import errno
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 from urllib.parse import unquote, unquote_plus
 
 from dfs.errors import Failure
+from dfs.messages.common import Attributes
 from dfs.runtime import Buffer
 from dfs.s3 import access, encryption, foreign_names, grants, headers, lifecycle, locks, xml
 from dfs.s3.call import Call
@@ -81,7 +82,7 @@ def _check_marker(versions: list[Any], key: str) -> None:
 
 
 async def get_object(call: Call) -> Response:
-    """GetObject. The answer is one object to its end, even if it is replaced meanwhile."""
+    """GetObject. The answer is one object to its end, whatever happens to it meanwhile."""
     for _ in range(READ_ATTEMPTS):
         found = call.must_object("s3:GetObject", "READ", await find(call))
         found, sealer = await to_read(call, found)
@@ -91,16 +92,33 @@ async def get_object(call: Call) -> Response:
             small = None if sealer else await call.parts.objects.at_hand(call.files, found)
             if small is not None and len(small) == found.size_bytes:
                 response.body = small if stop - start == len(small) else small[start:stop]
+                if await _is_still(call, found):
+                    return response
+            elif found.record.sealed is None and not found.record.is_object:
+                return await _of_present_version(call, found)
             else:
                 response.pieces = await _plain(call, found, sealer, start, stop)
-            if await _is_still(call, found):
                 return response
-            if response.pieces is not None:
-                await response.pieces.aclose()
         except Failure as failure:
             if failure.errno not in (errno.ENOENT, errno.ESTALE):
                 raise  # otherwise the object was just replaced
     raise S3Error("SlowDown", "the object is replaced all the time; try again")
+
+
+async def _of_present_version(call: Call, found: Found) -> Response:
+    """The answer for a plain file, which a mount may be writing to."""
+
+    def answer(file: Attributes) -> tuple[Response, int, int]:
+        return described(call, replace(found, attributes=file))
+
+    version = await call.parts.objects.version(call.files, found, lambda file: answer(file)[1:])
+    try:
+        response, start, stop = answer(version.attributes)
+    except BaseException:
+        await version.close()
+        raise
+    response.pieces = version.content(start, stop)
+    return response
 
 
 async def _is_still(call: Call, found: Found) -> bool:

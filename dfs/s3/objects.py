@@ -1,8 +1,8 @@
 """Objects as files. Each is put, copied or removed in one step that everybody sees at once.
 
-An upload is written to a hidden file in the directory of the object. The file gets its name when it
-is complete and durable. So under a name there is always the whole old object or the whole new one,
-through S3 and through a mount.
+An upload is written to a hidden file in the directory of the object (`dfs.files.replacing`). The
+file gets its name when it is complete and durable. So under a name there is always the whole old
+object or the whole new one, through S3 and through a mount.
 """
 
 from __future__ import annotations
@@ -18,6 +18,9 @@ import msgspec
 
 from dfs.client import Client, OpenFile
 from dfs.errors import Failure, os_failure
+from dfs.files.content import ChangedError, Span, Version, whole
+from dfs.files.replacing import PRIVATE as PRIVATE
+from dfs.files.replacing import NewFile, Place
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
@@ -27,7 +30,7 @@ from dfs.runtime import Buffer, Env
 from dfs.s3 import directories
 from dfs.s3 import record as records
 from dfs.s3.buckets import Bucket
-from dfs.s3.content import Content, transfer
+from dfs.s3.content import Content
 from dfs.s3.errors import S3Error
 from dfs.s3.files import Files, is_errno, pieces
 from dfs.s3.http import nothing
@@ -38,8 +41,8 @@ from dfs.s3.paths import split
 from dfs.s3.record import Found, Grant, Lock, Record, stamp_of
 from dfs.s3.sealing import BEGIN_BYTES
 
-_OTHERS = (errno.ESTALE, errno.EEXIST, errno.ENOENT)  # another client was faster
-PRIVATE = 0o600
+MODE = 0o644
+New = NewFile  # its former name
 ATTEMPTS = 50  # attempts to change a name that others change, too
 DIRECTORY_BODY_MAX_BYTES = 16 << 10  # limit for an object whose key ends with a /
 
@@ -113,12 +116,21 @@ class Objects:
     async def content(self, files: Files, found: Found, start: int, stop: int) -> Content:
         """A range of the object's bytes. A replacement of the object does not change them.
 
-        Raises ENOENT if the object was just removed.
+        Raises ENOENT if the object was just removed, and ESTALE if a mount writes to it.
         """
         small = await self.at_hand(files, found)
         if small is not None:
             return Content(None, small, start, stop)
-        return Content(await files.open(found.attributes.inode), b"", start, stop)
+        version = await self.version(files, found, lambda _: (start, stop))
+        if stamp_of(version.attributes) != found.stamp:
+            await version.close()
+            raise ChangedError
+        return version.content(start, stop)
+
+    async def version(self, files: Files, found: Found, span: Span = whole) -> Version:
+        """The object's file as it is now, which may be newer than `found`. Raises ENOENT."""
+        file = await files.open(found.attributes.inode)
+        return await Version.of(files, file, span, takes_ciphertext=True)
 
     async def at_hand(self, files: Files, found: Found) -> bytes | None:
         """All bytes of a small object if they are at hand, else None. Raises EACCES, ENOENT."""
@@ -154,8 +166,10 @@ class Objects:
             await self._give_up(files, bucket, key, new)
             raise
 
-    async def begin(self, files: Files, bucket: Bucket, key: str) -> New:
-        """Create a hidden file in the object's directory.
+    async def begin(
+        self, files: Files, bucket: Bucket, key: str, *, lasts: bool = False
+    ) -> NewFile:
+        """Create a hidden file in the object's directory. One that `lasts` outlives the gateway.
 
         The directory is made if it is missing.
         """
@@ -163,7 +177,7 @@ class Objects:
             try:
                 names = split(key)[0]
                 directory = await directories.above(files, bucket.directory, names)
-                return New(directory, *await self.create(files, bucket, directory, names[-1]))
+                return await self.create(files, bucket, directory, names[-1], lasts=lasts)
             except Failure as failure:
                 if not is_errno(failure, errno.ENOENT):
                     await self._give_up(files, bucket, key)
@@ -171,8 +185,8 @@ class Objects:
         raise S3Error("OperationAborted", "the object's directory is removed again and again")
 
     async def create(
-        self, files: Files, bucket: Bucket, directory: int, name: bytes
-    ) -> tuple[bytes, OpenFile]:
+        self, files: Files, bucket: Bucket, directory: int, name: bytes, *, lasts: bool = False
+    ) -> NewFile:
         """Create a hidden file that will get that name.
 
         It is private if it replaces a user's file.
@@ -182,20 +196,25 @@ class Objects:
             # Check this first: once the hidden file exists, a question to the masters waits for its
             # commit.
             there = await files.child(directory, name)
-        if not bucket.as_mounted or there is None or not stat.S_ISREG(there.mode):
-            return await files.create(directory)
-        files.replaces_in = directory if may(there, files.caller, WRITE) else 0
-        return await files.create(directory, PRIVATE)
+        old = there if bucket.as_mounted and there and stat.S_ISREG(there.mode) else None
+        if old is not None:
+            files.replaces_in = directory if may(old, files.caller, WRITE) else 0
+
+        async def lasting_name(_directory: int) -> bytes:
+            return files.hidden_name()
+
+        namer = lasting_name if lasts else None
+        return await NewFile.begin(files, directory, MODE, replaces=old is not None, namer=namer)
 
     async def _give_up(
-        self, files: Files, bucket: Bucket, key: str, new: New | None = None
+        self, files: Files, bucket: Bucket, key: str, new: NewFile | None = None
     ) -> None:
         """Remove what is left of an object that was not put.
 
         Its directories would be in the way of others.
         """
         if new is not None:
-            await files.discard(new.directory, new.name, new.file)
+            await new.discard()
         with files.clearing_up():
             await directories.tidy(files.anew(), bucket.directory, split(key)[0])
 
@@ -204,15 +223,15 @@ class Objects:
         files: Files,
         bucket: Bucket,
         key: str,
-        new: New,
+        new: NewFile,
         record: Record,
         rules: Rules,
         *,
         is_sure: bool = True,
     ) -> Found:
-        attributes = await files.finish(new.file)
+        attributes = await new.finish()
         await self.describe(files, attributes, record, is_sure=is_sure)
-        found = Found(key, new.directory, new.name, attributes, record)
+        found = Found(key, new.directory, new.temporary, attributes, record)
         return await self.name(files, bucket, found, rules)
 
     async def describe(
@@ -267,24 +286,11 @@ class Objects:
         there = await files.child(directory, name) if bucket.as_mounted else None
         return not bucket.as_mounted or (there is not None and not stat.S_ISREG(there.mode))
 
-    async def _inherit(self, files: Files, new: Found, current: Found | None) -> None:
-        """Give the new file the attributes that users have given to the file that it replaces."""
-        if current is not None:
-            may_write = may(current.attributes, files.caller, WRITE)
-            files.replaces_in = new.directory if may_write else 0
-            await take_after(files, new.attributes, current.attributes)
-            return
-        files.replaces_in = 0
-        if new.attributes.mode & 0o777 == PRIVATE:  # it was to replace a file that is gone by now
-            name, like = await files.create(new.directory)
-            await take_after(files, new.attributes, like.attributes)
-            await files.discard(new.directory, name, like)
-
     async def _replace(
         self, files: Files, bucket: Bucket, new: Found, name: bytes, rules: Rules
     ) -> None:
         """Check the file under that name, and replace it if it has not changed since."""
-        directory = new.directory
+        file = NewFile(files, new.directory, new.name, new.attributes, MODE)
         for _ in range(ATTEMPTS):
             current = await self.find(files, bucket, new.key)
             if current is not None and current.attributes.inode == new.attributes.inode:
@@ -292,9 +298,12 @@ class Objects:
                 return  # another request has given the file its name
             if rules.check is not None:
                 rules.check(current)
+            place = Place(name, None if current is None else current.attributes)
             if bucket.as_mounted:
-                await self._inherit(files, new, current)
-            expects = None if current is None else current.stamp
+                may_write = place.old is not None and may(place.old, files.caller, WRITE)
+                files.replaces_in = new.directory if may_write else 0
+                if not await file.inherit(place):
+                    continue
             locked = None if current is None or current.record.lock == Lock() else current
             try:
                 if locked is not None:
@@ -303,29 +312,18 @@ class Objects:
                         continue
                 if rules.keeper is not None and await rules.keeper.is_needed():
                     await rules.keeper.prepare(current, new)
-                await files.give_name(
-                    directory, new.name, directory, name, expects=expects, exclusive=not current
-                )
+                if await file.rename(place):
+                    await files.commit()
+                    return
             except Failure as failure:
                 guarded = locked is not None and is_errno(failure, errno.EPERM)
-                if not guarded and not is_errno(failure, *_OTHERS):
+                if not guarded and not is_errno(failure, errno.ESTALE, errno.EEXIST, errno.ENOENT):
                     raise
-                await self._must_go_on(files, new, name)
-            else:
-                return
+                await file.must_go_on(name)
             finally:
                 if locked is not None:  # it may be an old version now
                     await self.guard(files, locked.attributes.inode)
         raise S3Error("OperationAborted", "others change this object all the time; try again")
-
-    async def _must_go_on(self, files: Files, new: Found, name: bytes) -> None:
-        """Raise EISDIR or ENOENT if another attempt cannot succeed."""
-        there = await files.child(new.directory, name)
-        if there is not None and stat.S_ISDIR(there.mode):
-            raise os_failure(errno.EISDIR)
-        is_named = there is not None and there.inode == new.attributes.inode
-        if not is_named and await files.child(new.directory, new.name) is None:
-            raise os_failure(errno.ENOENT)
 
     async def _put_directory(
         self,
@@ -420,7 +418,7 @@ class Objects:
             return new
         there = await self.begin(files, bucket, new.key)
         try:
-            await files.give_name(new.directory, new.name, there.directory, there.name)
+            await files.give_name(new.directory, new.name, there.directory, there.temporary)
         except BaseException as error:
             await self._give_up(files, bucket, new.key, there)
             if isinstance(error, Failure) and is_errno(error, errno.EXDEV):
@@ -428,7 +426,7 @@ class Objects:
                 raise S3Error("OperationAborted", text) from None
             raise
         await files.discard(there.directory, b"", there.file)
-        return Found(new.key, there.directory, there.name, new.attributes, new.record)
+        return Found(new.key, there.directory, there.temporary, new.attributes, new.record)
 
     async def guard(self, files: Files, inode: int) -> None:
         """Make the file immutable exactly as long as the object's lock forbids its removal."""
@@ -476,18 +474,20 @@ class Objects:
                 return await self.put(files, bucket, key, content, lambda: record, rules)
         new = await self.begin(files, bucket, key)
         try:
-            original = await files.open(source.attributes.inode)
-            try:
-                await transfer(original, new.file, 0, source.size_bytes)
-                is_same = stamp_of(await files.attributes(original.inode)) == source.stamp
-            finally:
-                await original.close()
-            # Otherwise a mount has written to the source.
-            is_sure = is_same and not source.is_doubtful
+            is_sure = await self.copy_bytes(files, source, new.file)
             return await self._end(files, bucket, key, new, record, rules, is_sure=is_sure)
         except BaseException:
             await self._give_up(files, bucket, key, new)
             raise
+
+    async def copy_bytes(self, files: Files, source: Found, target: OpenFile) -> bool:
+        """Copy one version of an object's file. Returns whether the record describes that one."""
+        version = await self.version(files, source)
+        try:
+            await version.copy_to(target)
+        finally:
+            await version.close()
+        return stamp_of(version.attributes) == source.stamp and not source.is_doubtful
 
     # -- removing
 
@@ -522,15 +522,6 @@ class Objects:
         await directories.tidy(files, bucket.directory, split(found.key)[0])
         await files.commit()
         return True
-
-
-@dataclass(frozen=True, slots=True)
-class New:
-    """A hidden file that is being written."""
-
-    directory: int
-    name: bytes
-    file: OpenFile
 
 
 def _is_given(found: Found, taker: int) -> bool:

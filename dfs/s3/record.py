@@ -20,7 +20,7 @@ import msgspec
 
 from dfs.files.acting import Stamp as Stamp
 from dfs.files.acting import stamp_of as stamp_of
-from dfs.layout import RECOVERY_JUMP
+from dfs.files.encrypted import is_as_recorded
 from dfs.messages.common import Attributes
 from dfs.s3.sealing import Sealed
 
@@ -158,15 +158,11 @@ class Found:
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether only the bytes can tell if the file is encrypted as the record says.
-
-        A recovery of the masters raises all versions without changing any byte.
-        """
-        record, (inode, version) = self.record, self.stamp
+        """Whether only the bytes can tell if the file is encrypted as the record says."""
+        record = self.record
         if record.sealed is None or record.is_object:
             return False
-        is_same = inode == record.inode and (version - record.version) % RECOVERY_JUMP == 0
-        return not is_same and self.attributes.mtime_ns != (record.mtime_ns or None)
+        return not is_as_recorded(self.attributes, record.inode, record.version, record.mtime_ns)
 
     def handed_on(self) -> Record:
         """The record for another file that gets the same bytes."""

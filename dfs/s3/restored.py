@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import errno
 import hashlib
-import zlib
 from contextlib import aclosing
 from dataclasses import replace
 from itertools import accumulate, pairwise
@@ -23,6 +22,7 @@ from itertools import accumulate, pairwise
 import msgspec
 
 from dfs.errors import Failure
+from dfs.files.encrypted import SAMPLE_BYTES, TEXT, is_plain
 from dfs.messages.common import ROOT
 from dfs.s3 import encryption
 from dfs.s3 import record as records
@@ -31,11 +31,9 @@ from dfs.s3.errors import S3Error
 from dfs.s3.files import is_errno
 from dfs.s3.keys import Identity
 from dfs.s3.record import Found
-from dfs.s3.sealing import BEGIN_BYTES, Sealed, Sealer
+from dfs.s3.sealing import BEGIN_BYTES, Sealer
 
-SAMPLE_BYTES = 4096
 FEW_BYTES = 4  # so few bytes may be equal by chance
-_TEXT = frozenset((*range(0x20, 0x7F), *b"\t\n\r"))
 _READER = Identity(ROOT)
 
 
@@ -54,27 +52,19 @@ async def opened(call: Call, found: Found, source: str = "") -> tuple[Found, Sea
     if sealed is None or not found.is_doubtful:
         return found, await encryption.for_old(call, found.sealed, source)
     sample = await call.parts.objects.beginning(found.attributes, SAMPLE_BYTES)
-    if not _is_plain(sealed, sample):
+    if not is_plain(sealed.begin, sample):
         sealer = await encryption.for_old(call, sealed, source)
         assert sealer is not None
         if await _has_etag(call, found, sealer):
             return await _remembered(call, found, sample), sealer
         is_own = found.attributes.inode == found.record.inode
         # The best guess for records of earlier versions.
-        is_changed = is_own or _TEXT.issuperset(sample)
+        is_changed = is_own or TEXT.issuperset(sample)
         if len(sample) >= FEW_BYTES and (sealed.begin or not is_changed):
             text = "its file was changed on a mount, and cannot be decrypted any more"
             raise S3Error("InvalidObjectState", text)
     record = msgspec.structs.replace(found.record, sealed=None)
     return replace(found, record=record), await encryption.for_old(call, None, source)
-
-
-def _is_plain(sealed: Sealed, sample: bytes) -> bool:
-    """Whether a file with these first bytes certainly has none of the encrypted bytes."""
-    if sealed.begin:
-        return not sample or not sealed.begin.startswith(sample[:BEGIN_BYTES])
-    is_text = len(sample) >= BEGIN_BYTES and _TEXT.issuperset(sample)
-    return not sample or is_text or len(zlib.compress(sample)) < len(sample)
 
 
 async def _has_etag(call: Call, found: Found, sealer: Sealer) -> bool:

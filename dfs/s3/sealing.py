@@ -19,12 +19,12 @@ from dataclasses import dataclass, field
 import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
+from dfs.files.encrypted import BEGIN_BYTES as BEGIN_BYTES
 from dfs.runtime import Buffer
 from dfs.s3.http import Pieces
 
 BLOCK_BYTES = 16
 ENDLESS = 1 << 62
-BEGIN_BYTES = 16
 CUSTOMER, OURS, NAMED = "customer", "AES256", "aws:kms"
 
 Stream = Callable[[Buffer], bytes]

@@ -128,9 +128,9 @@ class Uploads:
 
     async def begin(self, files: Files, bucket: Bucket, upload: Upload) -> str:
         """Begin an upload. Returns its id. Raises EACCES if the user may not write."""
-        new = await self._objects.begin(files, bucket, upload.key)
+        new = await self._objects.begin(files, bucket, upload.key, lasts=True)
         await new.file.close()
-        upload.directory, upload.file = new.directory, new.name.decode()
+        upload.directory, upload.file = new.directory, new.temporary.decode()
         id_ = self._env.random.token(ID_BYTES).hex()
         await self._documents(bucket).add(id_, upload)
         return id_
@@ -446,7 +446,8 @@ class Uploads:
     ) -> bytes:
         """Copy these parts into a new hidden file, one after the other. Returns its name."""
         own_name = split(upload.key)[0][-1]
-        name, target = await self._objects.create(files, bucket, upload.directory, own_name)
+        new = await self._objects.create(files, bucket, upload.directory, own_name, lasts=True)
+        name, target = new.temporary, new.file
         try:
             await self._hold_on(bucket, upload, name.decode())
             if upload.joined:  # another request may still believe that it can name the old file

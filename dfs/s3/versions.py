@@ -20,17 +20,17 @@ from dataclasses import dataclass
 
 from dfs.client import Client
 from dfs.errors import Failure
+from dfs.files.replacing import NewFile
 from dfs.messages.common import ROOT
 from dfs.runtime import Env
 from dfs.s3 import record as records
 from dfs.s3.buckets import Bucket, Buckets
-from dfs.s3.content import transfer
 from dfs.s3.errors import S3Error
 from dfs.s3.files import RECORD, Files, is_errno
 from dfs.s3.inheritance import take_after
-from dfs.s3.objects import ATTEMPTS, Objects, Rules
+from dfs.s3.objects import ATTEMPTS, MODE, Objects, Rules
 from dfs.s3.paths import can_be, split
-from dfs.s3.record import Found, Lock, Record, stamp_of
+from dfs.s3.record import Found, Lock, Record
 
 NULL = "null"
 NO_LOCK = Lock()
@@ -105,23 +105,12 @@ class Versions:
     async def _copy(
         self, files: Files, bucket: Bucket, found: Found, directory: int, name: bytes
     ) -> None:
-        temporary, file = await files.create(directory)
-        try:
-            original = await files.open(found.attributes.inode)
-            try:
-                await transfer(original, file, 0, found.attributes.size_bytes)
-                is_same = stamp_of(await files.attributes(original.inode)) == found.stamp
-            finally:
-                await original.close()
-            attributes = await files.finish(file)
-            is_sure = is_same and not found.is_doubtful
-            record = found.handed_on()
-            await self._objects.describe(files, attributes, record, is_sure=is_sure)
+        async with await NewFile.begin(files, directory, MODE) as new:
+            is_sure = await self._objects.copy_bytes(files, found, new.file)
+            attributes = await new.finish()
+            await self._objects.describe(files, attributes, found.handed_on(), is_sure=is_sure)
             await take_after(files, attributes, found.attributes, is_peoples=bucket.as_mounted)
-            await files.give_name(directory, temporary, directory, name)
-        except BaseException:
-            await files.discard(directory, temporary, file)
-            raise
+            await files.give_name(directory, new.temporary, directory, name)
 
     def _name(self, id_: str, letter: bytes) -> bytes:
         return MARK + (id_ or self.new_id()).encode() + letter
@@ -131,14 +120,10 @@ class Versions:
         files, directory = self._files.anew(), await self._node(bucket, key, make=True)
         assert directory is not None
         id_ = "" if bucket.versioning == "Suspended" else self.new_id()
-        temporary, file = await files.create(directory)
         name = self._name(id_, b"d" if id_ else b"e")
-        try:
-            await files.finish(file)
-            await files.give_name(directory, temporary, directory, name)
-        except BaseException:
-            await files.discard(directory, temporary, file)
-            raise
+        async with await NewFile.begin(files, directory, MODE) as new:
+            await new.finish()
+            await files.give_name(directory, new.temporary, directory, name)
         return id_ or NULL
 
     async def drop_null(self, bucket: Bucket, key: str, but: str = "") -> None:

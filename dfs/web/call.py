@@ -64,6 +64,10 @@ class Call:
     request: Request
     segments: dict[str, str]
     known: Visitor | None  # None only for a route that is open
+    began_ns: int = field(init=False)  # before anything was read for the answer
+
+    def __post_init__(self) -> None:
+        self.began_ns = self.parts.env.clock.wall_ns()
 
     @property
     def visitor(self) -> Visitor:

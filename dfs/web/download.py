@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from dfs.client import OpenFile
 from dfs.files.acting import Files
-from dfs.files.content import Content
+from dfs.files.content import Version
 from dfs.http.connection import Request, Response
 from dfs.messages.common import Attributes, Credentials
 from dfs.web.api.shapes import etag_of, text_of, type_of
@@ -31,7 +31,7 @@ UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 async def send_file(call: Call, inode: int, name: bytes, caller: Credentials) -> Response:
     """Return the answer with a file's bytes, as the request's headers and `?inline` want them.
 
-    The handler has made sure that the visitor reaches the file. Raises EACCES.
+    The handler has made sure that the visitor reaches the file. Raises EACCES and EncryptedError.
     """
     files = call.files(caller)
     if not stat.S_ISREG((await files.attributes(inode)).mode):
@@ -41,12 +41,18 @@ async def send_file(call: Call, inode: int, name: bytes, caller: Credentials) ->
 
 async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Response:
     """Like `send_file`, for a file that is open. The answer closes it."""
+
+    def span(found: Attributes) -> tuple[int, int]:
+        wanted = _head(call.request, found, name)[1:]
+        return (0, 0) if call.request.method == "HEAD" else wanted
+
+    version = await Version.of(files, file, span)
     try:
-        response, start, stop = _head(call.request, await files.attributes(file.inode), name)
+        response, start, stop = _head(call.request, version.attributes, name)
     except BaseException:
-        await files.discard(0, b"", file)
+        await version.close()
         raise
-    response.pieces, response.length_bytes = Content(file, b"", start, stop), stop - start
+    response.pieces, response.length_bytes = version.content(start, stop), stop - start
     return response
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 from dfs.errors import Code, Failure
+from dfs.files.encrypted import EncryptedError
 from dfs.http.connection import Refusal
 
 RETRY = {"Retry-After": "2"}
@@ -67,6 +68,8 @@ def not_found() -> WebError:
 
 def of_failure(failure: Failure) -> WebError:
     """Return the error for a failure of the cluster. It names no path and no server."""
+    if isinstance(failure, EncryptedError):
+        return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
         return WebError(*_OF_ERRNO[failure.errno])
     if failure.retryable or failure.code is Code.NO_SESSION or failure.errno == errno.EBUSY:

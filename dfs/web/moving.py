@@ -12,8 +12,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from dfs.files.acting import Files
-from dfs.files.copying import attribute_of
+from dfs.files.acting import Files, attribute_of
 from dfs.files.rights import Node
 from dfs.files.trees import Item
 from dfs.messages.common import ROOT

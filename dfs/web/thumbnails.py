@@ -7,11 +7,14 @@ import os
 import sys
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import aclosing
 from functools import partial
+from typing import cast
 
 import trio
 
-from dfs.files.acting import Files, Stamp, pieces, stamp_of
+from dfs.files.acting import Files, Stamp, stamp_of
+from dfs.files.content import Version
 from dfs.messages.common import Attributes
 from dfs.runtime import Env
 from dfs.runtime.programs import filtered
@@ -52,7 +55,7 @@ class Thumbnails:
                 self._keep(key, await self._shrunk(data, size))
             return self._kept[key]
 
-    async def _shrunk(self, data: bytes, size: int) -> bytes:
+    async def _shrunk(self, data: bytearray, size: int) -> bytes:
         command = sys.executable, "-I", _SHRINKER, str(size)
         return await output_of(self._env, command, data, THUMBNAIL_MAX_BYTES)
 
@@ -64,10 +67,10 @@ class Thumbnails:
             self._kept_bytes -= len(self._kept.popitem(last=False)[1]) + ENTRY_BYTES
 
 
-async def output_of(env: Env, command: Sequence[str], data: bytes, most_bytes: int) -> bytes:
+async def output_of(env: Env, command: Sequence[str], data: bytearray, most_bytes: int) -> bytes:
     """Run a preview's program, and tell it where the code is. Returns b"" if it fails."""
     command = *command, *filter(os.path.isabs, sys.path)
-    work = partial(filtered, command, data, TIMEOUT_S, most_bytes)
+    work = partial(filtered, command, cast(bytes, data), TIMEOUT_S, most_bytes)
     try:
         return await env.run_blocking(work, "previews")
     except OSError as error:
@@ -75,12 +78,15 @@ async def output_of(env: Env, command: Sequence[str], data: bytes, most_bytes: i
         raise errors.internal() from None
 
 
-async def start_of(files: Files, inode: int, most_bytes: int) -> bytes:
-    """Return the first bytes of a file, however it grows meanwhile."""
-    file = await files.open(inode)
-    try:
-        stop = min(file.size_bytes, most_bytes)
-        return b"".join([bytes(piece) async for piece in pieces(file, 0, stop)])
-    finally:
-        with files.clearing_up():
-            await file.close()
+async def start_of(files: Files, inode: int, most_bytes: int) -> bytearray:
+    """Return the first bytes of one version of a file. Raises EncryptedError."""
+
+    def span(file: Attributes) -> tuple[int, int]:
+        return 0, min(file.size_bytes, most_bytes)
+
+    version = await Version.of(files, await files.open(inode), span)
+    async with aclosing(version.content(*span(version.attributes))) as content:
+        found = bytearray()
+        async for piece in content:
+            found += piece
+        return found

@@ -23,13 +23,13 @@ from dfs.client import Client
 from dfs.errors import Failure
 from dfs.files.acting import HIDDEN, Files, is_errno
 from dfs.files.documents import Documents
+from dfs.files.leftovers import Leftovers
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename
 from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 from dfs.web.api.shapes import File
 from dfs.web.conditions import Wish
-from dfs.web.leftovers import Leftovers
 
 log = logging.getLogger(__name__)
 
@@ -222,10 +222,4 @@ class Uploads:
         return at
 
     async def _listed(self, directory: int, prefix: bytes) -> list[Listed]:
-        found, after, ends = list[Listed](), prefix, not directory
-        while not ends:
-            page, ends = await self._client.entries_after(directory, after, 1000, b"")
-            found += [entry for entry in page if entry.name.startswith(prefix)]
-            after = page[-1].name if page else after
-            ends = ends or not after.startswith(prefix)
-        return found
+        return [entry async for entry in self._files.listed(directory, prefix)] if directory else []

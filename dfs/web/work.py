@@ -1,8 +1,8 @@
 """Deletes, copies, moves and restores one file or tree for a visitor.
 
 Whatever is removed or replaced goes to the trash. A folder may have none, so a file is replaced
-only when the new one stands whole beside it. A copy of a tree that fails or is stopped is removed
-again. A move that is no rename removes its source only after the copy is durable and the source is
+only when the new one stands whole beside it. The copy of a tree has a temporary name until it is
+whole. A move that is no rename removes its source only after the copy is durable and the source is
 found unchanged. Of the visitor's rights the first one is used that suffices for a whole tree.
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from functools import partial
 from typing import NamedTuple
 
@@ -22,7 +22,7 @@ from dfs.files.acting import CHANGE, Files, is_errno, stamp_of
 from dfs.files.copying import Copier
 from dfs.files.history import History, InTrash, Version
 from dfs.files.rights import Node, first_allowed
-from dfs.files.trees import Item, Progress, StoppedError, item_of
+from dfs.files.trees import Item, Progress, item_of
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import BringBack, BroughtBack
@@ -56,7 +56,7 @@ class Work:
     ) -> None:
         self._call, self._on_conflict, self._progress = call, on_conflict, progress or Progress()
         self._claim = Claim(call.parts.jobs.budget)
-        self._hide = call.parts.uploads.leftovers.new_name
+        self._leftovers = call.parts.uploads.leftovers
 
     def __enter__(self) -> Work:
         return self
@@ -70,9 +70,15 @@ class Work:
         self._progress.of += names - 1
         self._progress.bytes += size_bytes
 
-    async def delete(self, node: Node, *, unchanged: bool = False) -> Result:
-        """Put a file or tree into the trash. `unchanged`: only if it is still as in `node`."""
+    async def delete(self, node: Node, *, unchanged: bool = False, since_ns: int = 0) -> Result:
+        """Put a file or tree into the trash. Raises ESTALE for what the caller has not seen.
+
+        `unchanged`: only if it is still as in `node`, and nothing in it has changed after
+        `since_ns`.
+        """
         files, items = await self._survey(node, removes=True)
+        if unchanged and node.is_folder:
+            trees.must_be_older(items, since_ns)
         self._progress.of += len(items) - 1
         await trees.remove(files, items, self._progress, unchanged=unchanged)
         return _result(node, kept_id=await kept.id_of_lost(self._call, node))
@@ -268,18 +274,14 @@ class Work:
         """Returns the top of the copy, and the copy of each inode."""
         self._progress.of += len(items) - 1
         target = self._writer(place)
-        copier = Copier(source, target, self._progress, self._hide, exact=moves)
+        copier = Copier(source, target, self._progress, self._leftovers.temporary_name, exact=moves)
         first = await self._beside(place)
-        try:
-            await copier.tree(items, place.folder.inode, first.name)
+        async with self._leftovers.tree(place.folder.inode) as temporary:
+            await copier.tree(items, place.folder.inode, temporary)
             if moves:
                 await trees.must_be_unchanged(source, items)
-        except (Failure, StoppedError):
-            if copier.top is not None:
-                with suppress(Failure):
-                    made = await trees.survey(target, copier.top, Progress())
-                    await trees.remove(target, made, Progress())
-            raise
+            await target.show(place.folder.inode, temporary, first.name)
+            await target.commit()
         await self._take_over(first, place)
         assert copier.top is not None
         return copier.top._replace(name=place.name), copier.made
@@ -287,14 +289,10 @@ class Work:
     async def _copy_file(self, reader: Files, source: OpenFile, place: Place) -> None:
         """Copy an open file, and close it. The copy takes after a file that it replaces."""
         target = self._writer(place)
-        copier = Copier(reader, target, self._progress, self._hide)
-        try:
-            old = None if place.old is None else place.old.attributes
-            await copier.file(source, place.folder.inode, place.name, replaces=old)
-            await target.commit()
-        finally:
-            with target.clearing_up():
-                await source.close()
+        copier = Copier(reader, target, self._progress, self._leftovers.temporary_name)
+        old = None if place.old is None else place.old.attributes
+        await copier.file(source, place.folder.inode, place.name, replaces=old)
+        await target.commit()
 
     async def _copy_version(self, history: History, version: Version, place: Place) -> None:
         reader, source = await history.open(version)

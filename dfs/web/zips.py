@@ -1,14 +1,13 @@
 """Sends files and folders as one zip archive.
 
-The folders are walked first, so the answer has a length. If a file then has another size, or
-changes while it is read, the answer stops short of that length, and the client knows that it is
-broken. Links, special files and what the visitor may not read are left out, and a note in the
-archive names them.
+The folders are walked first, so the answer has a length. If one version of a file cannot be read
+with the planned size, the answer stops short of that length, and the client knows that it is
+broken. Links, special files, ciphertext and what the visitor may not read are left out, and a note
+in the archive names them.
 """
 
 from __future__ import annotations
 
-import errno
 import logging
 import re
 import stat
@@ -19,13 +18,14 @@ from itertools import count
 
 import trio
 
-from dfs.errors import Code, Failure, os_failure
-from dfs.files.acting import READ_BYTES, stamp_of
-from dfs.files.content import Content
+from dfs.errors import Code, Failure
+from dfs.files.acting import READ_BYTES
+from dfs.files.content import ChangedError, Version
+from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.rights import Node
 from dfs.http.connection import Response
 from dfs.layout import PATH_MAX_BYTES
-from dfs.messages.common import Credentials
+from dfs.messages.common import Attributes, Credentials
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.runtime import Buffer
 from dfs.web import zip_format
@@ -43,7 +43,10 @@ ALL_ENTRIES_MAX = 2 * ENTRIES_MAX  # of all zips that a gateway is sending
 SMALL_ENTRIES = 500  # a zip with no more than these is always sent
 NAMES_MAX_BYTES = 32 << 20  # of all paths together
 NOTE = "left out.txt"
-_NOTE_HEAD = "These are links or special files, or you may not read them:\n"
+_NOTE_HEAD = (
+    "These were left out. They are links or special files, or encrypted by S3, "
+    "or you may not read them:\n"
+)
 _LEADS_OUT = re.compile(r"\\|(?<=^[A-Za-z]):|^[. ]+$")  # on Windows
 
 Source = tuple[int, Credentials] | bytes  # an inode and its reader, or the bytes themselves
@@ -89,24 +92,24 @@ class _Archive:
 
     async def plan(self, nodes: Sequence[Node]) -> None:
         top: set[str] = set()
-        waiting = [found for node in nodes if (found := self._take(node, "", top))]
+        waiting = [found for node in nodes if (found := await self._take(node, "", top))]
         while waiting:
             (folder, path), taken = waiting.pop(), set[str]()
             async for node in entries(self._call, folder):
-                if found := self._take(node, path, taken):
+                if found := await self._take(node, path, taken):
                     waiting.append(found)
         if self._left_out:
             text = (_NOTE_HEAD + "".join(f"{path}\n" for path in self._left_out)).encode()
             name, now_ns = _free_name(NOTE, top).encode(), self._call.parts.env.clock.wall_ns()
             self._add(Entry(name, stat.S_IFREG | 0o644, len(text), now_ns), text)
 
-    def _take(self, node: Node, above: str, taken: set[str]) -> tuple[Node, str] | None:
+    async def _take(self, node: Node, above: str, taken: set[str]) -> tuple[Node, str] | None:
         """Add an entry. Returns it with its path if it is a folder."""
         path, found = above + _free_name(text_of(node.name), taken), node.attributes
         self._count(path)
         right = node.right_to(READ | EXECUTE if node.is_folder else READ)
         mode = stat.S_IFMT(found.mode) | found.mode & 0o777
-        if right is None or not (node.is_folder or stat.S_ISREG(mode)):
+        if right is None or not (node.is_folder or await self._is_plain(found, right.caller)):
             self._left_out.append(path)
         elif node.is_folder:
             self._add(Entry(path.encode() + b"/", mode, 0, found.mtime_ns), b"")
@@ -115,6 +118,10 @@ class _Archive:
             entry = Entry(path.encode(), mode, found.size_bytes, found.mtime_ns)
             self._add(entry, (node.inode, right.caller))
         return None
+
+    async def _is_plain(self, found: Attributes, reader: Credentials) -> bool:
+        files = self._call.files(reader)
+        return stat.S_ISREG(found.mode) and not await record_if_encrypted(files, found, None)
 
     def _count(self, path: str) -> None:
         self._names_bytes += len(path.encode())
@@ -171,13 +178,15 @@ class _Archive:
         if isinstance(source, bytes):
             yield source
             return
-        inode, files, missing = source[0], self._call.files(source[1]), entry.size_bytes
-        before, known = await files.attributes(inode), await files.contents(inode)
-        file = await files.open(inode) if known is None else None
-        async with aclosing(Content(file, known or b"", 0, missing)) as content:
+        inode, files = source[0], self._call.files(source[1])
+        known = await files.contents(inode)
+        is_plain = files.client.known_xattr(inode, RECORD) == b""
+        if known is not None and is_plain and len(known) == entry.size_bytes:
+            yield known
+            return
+        version = await Version.of(files, await files.open(inode))
+        async with aclosing(version.content(0, entry.size_bytes)) as content:
+            if version.attributes.size_bytes != entry.size_bytes:
+                raise ChangedError(f"file {inode}")
             async for piece in content:
-                missing -= len(piece)
                 yield piece
-            after = await files.attributes(inode)
-        if missing or after.size_bytes != entry.size_bytes or stamp_of(after) != stamp_of(before):
-            raise os_failure(errno.ESTALE, f"file {inode} has changed")

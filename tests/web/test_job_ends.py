@@ -88,7 +88,7 @@ def test_work_stops_before_other_gateways_take_it_for_stopped(tmp_path: Path) ->
 def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("session")  # of the gateway that dies
+    expected_logs("session|web-3: ")  # of the gateway that dies
 
     async def work(site: Site) -> None:
         ann, jobs, clock = await site.user(ANN), Jobs(site), site.scene.clock

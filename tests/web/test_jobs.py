@@ -120,8 +120,6 @@ def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path) -> 
             nursery.start_soon(append, site, int(file))
             assert await jobs.codes(ann, "move", file, to=wide) == ["changed"]
             nursery.cancel_scope.cancel()
-        await site.mount.perform(SetXattr(int(file), b"trusted.s3", b'{"sealed":{}}', 0, ROOT))
-        assert await jobs.codes(ann, "move", file, to=wide) == ["special"]
         assert await names(ann, wide) == ["top"]
         assert (await read(ann, "content/ann/busy")).startswith(LARGE)
 

@@ -198,3 +198,35 @@ def test_the_logs_tell_who_has_changed_which_file_and_why_an_answer_is_500(
         assert sum("too many links" in line for line in caplog.messages) == 2
 
     on_site(tmp_path, work)
+
+
+def test_a_conditional_delete_removes_nothing_that_was_not_seen(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, clock = await site.user(ANN), site.scene.clock
+        top = await site.folder(ANN, "/ann/top")
+        await site.folder(ANN, "/ann/top/sub")
+        for path in ("top/a", "top/sub/b", "top/sub/b"):  # added, added deep down, written to
+            etag = (await ann.good("GET", f"files/{top}"))["etag"]
+            await clock.sleep(0.5)
+            await site.put(ANN, f"/ann/{path}", b"new")
+            assert (await ann.ask("DELETE", f"files/{top}", if_match=etag)).status == 412
+        await ann.good("PATCH", f"files/{top}", {"file_name": "other"}, if_match=etag)
+        await clock.sleep(0.5)
+        [listed] = (await ann.good("GET", f"files/{await id_at(ann, '/ann')}/children"))["files"]
+        await ann.good("DELETE", f"files/{top}", if_match=listed["etag"])
+
+    on_site(tmp_path, work)
+
+
+def test_if_unmodified_since_protects_a_newer_file(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, target = await site.user(ANN), "content/ann/a"
+        await ann.good("PUT", target, b"first")
+        seen = {"if_unmodified_since": (await ann.ask("GET", target)).headers["Last-Modified"]}
+        await site.scene.clock.sleep(1.0)
+        await ann.good("PUT", target, b"second", **seen)
+        for method in ("PUT", "DELETE", "GET"):
+            assert (await ann.ask(method, target, **seen)).status == 412
+        assert (await ann.ask("GET", target, if_unmodified_since="no date")).data == b"second"
+
+    on_site(tmp_path, work)

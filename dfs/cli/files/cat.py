@@ -45,7 +45,7 @@ async def pour_out(
 
 
 async def _pour_file(session: Session, path: bytes, sink: StreamTarget, progress: Progress) -> None:
-    side = ClusterSide(session)
+    side = ClusterSide(session, takes_ciphertext=False)
     node = await side.find(path)
     if node is None:
         raise os_failure(errno.ENOENT, os.fsdecode(path))

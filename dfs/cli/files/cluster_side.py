@@ -1,11 +1,11 @@
-"""The cluster's end of a copy, based on the client library."""
+"""The cluster's end of a copy: paths and messages around `dfs.files`, which reads and replaces."""
 
 from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 import msgspec
 
@@ -16,46 +16,60 @@ from dfs.cli.files.sides import (
     Node,
     Source,
     Target,
-    handed_on,
-    temporary_name,
-    unless_refused,
 )
 from dfs.cli.target import Session
 from dfs.client.tree import Place, join, naming, require
 from dfs.errors import Code, Failure, os_failure, quoted
-from dfs.layout import FILE_MAX_BYTES
+from dfs.files import encrypted, replacing
+from dfs.files.acting import Files
+from dfs.files.content import ChangedError, Version
+from dfs.files.leftovers import Leftovers, session_of
+from dfs.files.replacing import NewFile
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import (
-    Create,
-    MakeDirectory,
     MakeNode,
     MakeSymlink,
-    RemoveXattr,
-    Rename,
-    RenameFlags,
     SetAttributes,
     SetXattr,
     Unlink,
 )
+from dfs.namespace import read_only
 from dfs.namespace.acls import ACCESS
 from dfs.namespace.history import is_listing
-from dfs.namespace.permissions import READ, WRITE
+from dfs.namespace.permissions import WRITE, owns
 from dfs.runtime import Buffer
 
-if TYPE_CHECKING:
-    from dfs.client import OpenFile
-
-TOKEN_BYTES = 8
-CAPABILITY = b"security.capability"  # a write removes it from a program
-S3_RECORD = b"trusted.s3"  # S3's data about an object: see `dfs.s3.record`
+LONG_BYTES = 32 << 20  # a longer file has no name while it is written
 
 
 class ClusterSide:
-    """The cluster's files as a `sides.Side`."""
+    """The cluster's files as a `sides.Side`.
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    Only a copy within the cluster `takes_ciphertext`: it keeps the record that S3 decrypts it by.
+    """
+
+    def __init__(self, session: Session, *, takes_ciphertext: bool = True) -> None:
+        self._session, self._takes_ciphertext = session, takes_ciphertext
         self._client, self._tree = session.client, session.tree
+        self._leftovers = Leftovers(session.env, session.client, is_gateway=False)
+        self._swept: set[int] = set()  # directories, among them those that were made here
+
+    def _files(self) -> Files:
+        session = self._session
+        return Files(session.env, session.client, session.caller, session.umask)
+
+    def temporary_name(self) -> bytes:
+        """Return a name that is swept like those of this side, should it be on a mount."""
+        return self._files().temporary_name()
+
+    async def must_be_plain(self, node: Node) -> None:
+        """Raise EncryptedError for ciphertext that is seen through a mount."""
+        if node.is_in_cluster and stat.S_ISREG(node.mode):
+            with naming(node.path):
+                found = await self._client.attributes(node.identity[1])
+                record = await encrypted.record_if_encrypted(self._files(), found, None)
+            if record:
+                raise encrypted.EncryptedError(quoted(node.path))
 
     async def find(self, path: bytes, *, follow: bool = True) -> Node | None:
         found = await self._tree.find_or_none(path, follow=follow)
@@ -74,35 +88,51 @@ class ClusterSide:
     ) -> AsyncIterator[Node]:
         attributes = await self._tree.find(directory.path)
         async for entry in self._tree.entries(attributes, directory.path):
-            yield node_of(join(directory.path, entry.name), entry.attributes)
+            if session_of(entry.name) is None:  # else it is another copy's unfinished work
+                yield node_of(join(directory.path, entry.name), entry.attributes)
 
     async def open(self, node: Node) -> ClusterSource:
-        inode = node.identity[1]
         _must_be_regular(node.mode, node.path)
-        with naming(node.path):
-            require(await self._client.attributes(inode), self._session.caller, READ, node.path)
-            file = await self._client.open_file(inode, self._session.caller, write=False)
-        return ClusterSource(self._session, file, node.path)
+        files, takes = self._files(), self._takes_ciphertext
+        with _reading(node.path):
+            file = await files.open(node.identity[1])
+            return ClusterSource(await Version.of(files, file, takes_ciphertext=takes), node.path)
 
     async def read_link(self, node: Node) -> bytes:
         with naming(node.path):
             return await self._client.read_link(node.identity[1])
 
-    async def create(self, path: bytes, permissions: int) -> ClusterTarget:
+    async def create(
+        self, path: bytes, permissions: int, size_bytes: int | None = 0
+    ) -> ClusterTarget:
         old = await self._tree.find_or_none(path)
         if old is None or is_listing(old.inode):
             old, place = None, await self._new_place(path)
         else:
-            _must_be_regular(old.mode, path)
-            require(old, self._session.caller, WRITE, path)
-            place, permissions = await self._tree.end(path), old.mode
-        mode, umask = permissions & 0o777, self._session.umask
-        name = temporary_name(self._session.env.random.token(TOKEN_BYTES))
+            _must_be_replaceable(old, self._session, path)
+            place = await self._tree.end(path)
+        is_long = size_bytes is None or size_bytes > LONG_BYTES
         with naming(path):
-            file = await self._client.create_file(
-                Create(place.parent, name, mode, True, self._session.caller, umask)
-            )
-        return ClusterTarget(self._session, file, (Place(place.parent, name, path), place), old)
+            if place.parent not in self._swept:
+                self._swept.add(place.parent)
+                await self._leftovers.sweep(place.parent)
+            how = self._files(), place.parent, permissions & 0o777
+            new = await NewFile.begin(*how, replaces=old is not None, is_long=is_long)
+        return ClusterTarget(self._session, new, place)
+
+    @asynccontextmanager
+    async def new_tree(self, path: bytes) -> AsyncIterator[bytes]:
+        place, files = await self._tree.place(path), self._files()
+        if await self._tree.at(place) is not None:  # a symlink to nothing
+            raise os_failure(errno.EEXIST, quoted(path))
+        with naming(path):
+            await files.acting(place.parent, WRITE)
+            read_only.check_inode(place.parent)
+        async with self._leftovers.tree(place.parent) as temporary:
+            yield path.rstrip(b"/").removesuffix(place.name) + temporary
+            if await files.child(place.parent, temporary) is not None:
+                with naming(path):
+                    await files.show(place.parent, temporary, place.name)
 
     async def _new_place(self, path: bytes) -> Place:
         place = await self._tree.place(path)
@@ -115,11 +145,9 @@ class ClusterSide:
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
         place = await self._tree.place(path)
-        session = self._session
         with naming(path):
-            await self._client.perform(
-                MakeDirectory(place.parent, place.name, permissions, session.caller, session.umask)
-            )
+            made = await self._files().make_directory(place.parent, place.name, permissions)
+        self._swept.add(made.inode)
 
     async def make_symlink(self, path: bytes, target: bytes) -> None:
         place = await self._tree.place(path)
@@ -154,58 +182,46 @@ class ClusterSide:
 
 
 class ClusterSource:
-    """A file of the cluster that is being read from its start."""
+    """One version of a file of the cluster, which is being read from its start."""
 
-    def __init__(self, session: Session, file: OpenFile, path: bytes) -> None:
-        self.file, self._path = file, path
+    def __init__(self, version: Version, path: bytes) -> None:
+        self.version, self.path = version, path
         self.offset = 0
-        self._client = session.client
-        found = file.attributes
+        found = version.attributes
         self._holes = Holes(self._seek, found.size_bytes, found.allocated_bytes)
 
     async def read(self, length_bytes: int) -> Buffer:
-        with naming(self._path):
+        with _reading(self.path):
             length = self._holes.before(self.offset, length_bytes)
-            data = await self.file.read(self.offset, length)
+            data = await self.version.read(self.offset, length)
         self.offset += len(data)
         return data
 
     async def skip_hole(self) -> int:
-        with naming(self._path):
+        with _reading(self.path):
             hole = await self._holes.at(self.offset)
         self.offset += hole
         return hole
 
     async def _seek(self, offset: int, whence: int) -> int:
-        try:
-            return await self.file.seek(offset, whence)
-        except Failure as error:
-            if error.errno != errno.ENXIO:
-                raise
-            return max(offset, (await self._client.attributes(self.file.inode)).size_bytes)
+        return await self.version.seek(offset, whence)
 
     async def close(self) -> None:
-        with naming(self._path):
-            await self.file.close()
+        await self.version.close()
 
 
 class ClusterTarget:
-    """A file of the cluster that is being written under a temporary name."""
+    """A file of the cluster that is being written, and gets the name of `place` at the end."""
 
-    def __init__(
-        self, session: Session, file: OpenFile, places: tuple[Place, Place], old: Attributes | None
-    ) -> None:
-        self._session, self._file = session, file
-        self._temporary, self._final = places
-        self._old = old
+    def __init__(self, session: Session, new: NewFile, place: Place) -> None:
+        self._session, self._new, self._place = session, new, place
         self._offset = 0
         self._hole_bytes = 0  # at the end
-        self._closed = False
-        self._sealed = b""  # S3's data about the source, if that is encrypted
+        self._record = b""  # S3's about the source, if that is ciphertext
 
     async def write(self, data: Buffer) -> None:
-        with naming(self._final.path):
-            await self._file.write(self._offset, data)
+        with naming(self._place.path):
+            await self._new.file.write(self._offset, data)
         self._offset += len(memoryview(data))
         self._hole_bytes = 0
 
@@ -213,127 +229,93 @@ class ClusterTarget:
         self._offset += length_bytes
         self._hole_bytes += length_bytes
 
-    async def share(self, source: ClusterSource) -> int:
-        """Share the source's chunks. Both files then continue after the shared part."""
-        with naming(self._final.path):
-            while done := await self._file.clone(
-                source.file, source.offset, self._offset, FILE_MAX_BYTES
-            ):
-                source.offset += done
-                self._offset += done
+    async def take_from(self, source: ClusterSource, *, shares: bool) -> int:
+        """Take over S3's record, and share the chunks. Both files continue after that part."""
+        self._record = source.version.record
+        if shares:
+            with _reading(self._place.path, source.path):
+                source.offset = self._offset = await source.version.share(self._new.file)
         return self._offset
 
-    async def know(self, source: ClusterSource) -> None:
-        """Read S3's data about the source. Without it, an encrypted object could not be read."""
-        with unless_refused():
-            record = await self._session.client.get_xattr(source.file.inode, S3_RECORD, ROOT)
-            self._sealed = record if b'"sealed"' in record else b""
-
     async def commit(self, like: Node | None, *, sync: bool) -> None:
-        with naming(self._final.path):
+        new, path = self._new, self._place.path
+        inode, caller = new.attributes.inode, self._session.caller
+
+        async def preserve(place: replacing.Place) -> None:
+            if like is not None and (place.old is None or owns(place.old, caller)):
+                if place.old is not None:
+                    await new.files.perform(SetXattr(inode, ACCESS, b"", 0, ROOT))
+                await take_over(self._session, inode, like, path)
+            elif like is not None:  # the file stays its owner's, with his permissions
+                times = {"atime_ns": like.atime_ns, "mtime_ns": like.mtime_ns}
+                await new.files.perform(
+                    msgspec.structs.replace(SetAttributes(inode, ROOT), **times)
+                )
+
+        with naming(path):
             if self._hole_bytes:
-                await self._end_with_hole()
-            await (self._file.sync() if sync else self._file.flush())
-            self._closed = True
-            await self._file.close()
-            if self._old is not None:
-                await inherit(self._session, self._file.attributes, self._old, access=like is None)
-            if self._sealed:
-                await self._tell_how_sealed()
-            if like is not None:
-                await take_over(self._session, self._file.inode, like, self._final.path)
-            await self._session.client.perform(self._rename())
+                longer = SetAttributes(inode, caller, size_bytes=self._offset, through_handle=True)
+                await new.files.perform(longer)
+            await new.finish(sync=sync)
+            if self._record:
+                from dfs.s3.record import with_bytes_of  # only few copies need this module
 
-    async def _tell_how_sealed(self) -> None:
-        from dfs.s3.record import with_bytes_of  # only few copies need this module
+                record = with_bytes_of(b"", self._record)
+                await new.files.perform(SetXattr(inode, encrypted.RECORD, record, 0, ROOT))
+            await new.publish(self._choose, preserve)
+            if sync:
+                await new.files.commit()
 
-        client, inode, own = self._session.client, self._file.inode, b""
-        with unless_refused():
-            own = await client.get_xattr(inode, S3_RECORD, ROOT)
-        told = with_bytes_of(own, self._sealed)
-        if told != own:
-            await client.perform(SetXattr(inode, S3_RECORD, told, 0, ROOT))
-
-    async def _end_with_hole(self) -> None:
-        await self._session.client.set_attributes(
-            SetAttributes(
-                self._file.inode,
-                self._session.caller,
-                size_bytes=self._offset,
-                through_handle=True,
-            )
-        )
+    async def _choose(self) -> replacing.Place:
+        place = self._place
+        old = await self._new.files.child(place.parent, place.name)
+        if old is not None:
+            _must_be_replaceable(old, self._session, place.path)
+        return replacing.Place(place.name, old)
 
     async def discard(self) -> None:
-        place = self._temporary
-        try:
-            if not self._closed:
-                self._closed = True
-                await self._file.close()
-        finally:
-            await _unlink_quietly(self._session, place)
-
-    def _rename(self) -> Rename:
-        old, new = self._temporary, self._final
-        flags = int(RenameFlags.NONE)
-        return Rename(
-            old.parent, old.name, new.parent, new.name, flags, caller=self._session.caller
-        )
+        await self._new.discard()
 
 
 async def clone(source: Source, target: Target, *, shares: bool = True) -> int:
     """Let the target share the source's chunks as far as possible: see `OpenFile.clone`."""
     if not isinstance(source, ClusterSource) or not isinstance(target, ClusterTarget):
         return 0
-    await target.know(source)
-    return await target.share(source) if shares else 0
+    return await target.take_from(source, shares=shares)
 
 
-async def _unlink_quietly(session: Session, place: Place) -> None:
-    try:
-        await session.client.perform(Unlink(place.parent, place.name, session.caller))
-    except Failure as error:
-        if error.errno != errno.ENOENT:
-            raise
+@contextmanager
+def _reading(path: bytes, source: bytes = b"") -> Iterator[None]:
+    """Like `naming`, but refusals to read keep their words. They name the `source`, or the path."""
+    refused: Failure | None = None
+    with naming(path):
+        try:
+            yield
+        except (ChangedError, encrypted.EncryptedError) as error:
+            refused = type(error)(quoted(source or path))
+    if refused is not None:
+        raise refused
 
 
 async def take_over(session: Session, inode: int, like: Node, path: bytes) -> None:
     """Set owner (if allowed), permissions and times to those of `like`."""
     times = SetAttributes(inode, session.caller, atime_ns=like.atime_ns, mtime_ns=like.mtime_ns)
-    with naming(path):
-        await _own(session, like, times)
-
-
-async def _own(session: Session, like: Node, change: SetAttributes) -> None:
-    """Make the change, with the owner and permissions of `like` as far as allowed."""
     mode = None if stat.S_ISLNK(like.mode) else like.permissions
-    whole = msgspec.structs.replace(change, uid=like.uid, gid=like.gid, mode=mode)
-    try:
-        await session.client.set_attributes(whole)
-    except Failure as error:
-        if error.errno != errno.EPERM:
-            raise
-        # Setuid and setgid must not apply for another owner.
-        mode = None if mode is None else mode & 0o777
-        await session.client.set_attributes(msgspec.structs.replace(change, mode=mode))
+    with naming(path):
+        try:
+            whole = msgspec.structs.replace(times, uid=like.uid, gid=like.gid, mode=mode)
+            await session.client.set_attributes(whole)
+        except Failure as error:
+            if error.errno != errno.EPERM:
+                raise
+            # Setuid and setgid must not apply for another owner.
+            mode = None if mode is None else mode & 0o777
+            await session.client.set_attributes(msgspec.structs.replace(times, mode=mode))
 
 
-async def inherit(session: Session, new: Attributes, old: Attributes, *, access: bool) -> None:
-    """Copy the extended attributes of the replaced file, with `access` also its ACL."""
-    client, caller = session.client, session.caller
-    with unless_refused():
-        for name in await client.list_xattrs(old.inode, caller):
-            if name != CAPABILITY and (access or name != ACCESS):
-                with unless_refused():
-                    value = await client.get_xattr(old.inode, name, caller)
-                    await client.perform(SetXattr(new.inode, name, value, 0, caller))
-    if not access:
-        return
-    if new.acl and not old.acl:  # it comes from the directory's default ACL
-        with unless_refused():
-            await client.perform(RemoveXattr(new.inode, ACCESS, caller))
-    like = handed_on(node_of(b"", old), caller.uid)
-    await _own(session, like, SetAttributes(new.inode, caller))
+def _must_be_replaceable(old: Attributes, session: Session, path: bytes) -> None:
+    _must_be_regular(old.mode, path)
+    require(old, session.caller, WRITE, path)
 
 
 def _must_be_regular(mode: int, path: bytes) -> None:

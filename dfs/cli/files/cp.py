@@ -22,8 +22,8 @@ from dfs.cli.target import Session, Target, cluster_options
 def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy SOURCES to DESTINATION within the cluster, or into it if it is a directory.
 
-    A file appears under its name once it is whole. An existing one is replaced and keeps owner,
-    permissions and attributes; its other hard links keep the old contents.
+    A file or a new directory appears under its name once it is whole. An existing file is replaced
+    and keeps owner, permissions and attributes; its other hard links keep the old contents.
     """
     return target.run(lambda session: copy(session, sources, destination, manner))
 

@@ -25,10 +25,11 @@ STANDARD = "-"
 def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy SOURCES from the cluster to the local DESTINATION, or into it if it is a directory.
 
-    DESTINATION `-` is standard output. A file appears under its name once it is whole.
+    DESTINATION `-` is standard output. A file or a new directory appears under its name once it
+    is whole. Objects that S3 has encrypted are refused.
 
     An existing one is replaced and keeps owner, permissions and attributes; its other hard links
-    keep the old contents.
+    keep the old contents. Another user's file is overwritten in place, once all has arrived.
     """
     return target.run(lambda session: get(session, sources, destination, manner))
 
@@ -36,7 +37,8 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
 async def get(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy the sources and return the exit code."""
     outcome, paths = Outcome(), [os.fsencode(source) for source in sources]
-    local, cluster = LocalSide(session.env, session.settings.cluster), ClusterSide(session)
+    cluster = ClusterSide(session, takes_ciphertext=False)
+    local = LocalSide(session.env, session.settings.cluster, cluster)
     with shown_progress(
         quiet=manner.quiet or (destination == STANDARD and sys.stdout.isatty())
     ) as progress:

@@ -10,9 +10,12 @@ import contextlib
 import errno
 import json
 import os
+import shutil
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -29,6 +32,9 @@ from dfs.cli.files.sides import (
 from dfs.cli.files.streams import StreamSource, StreamTarget, descriptor_at, open_target, write_all
 from dfs.runtime import Buffer, Env
 
+if TYPE_CHECKING:
+    from dfs.cli.files.cluster_side import ClusterSide
+
 TOKEN_BYTES = 8
 STAT_BLOCK_BYTES = 512
 MOUNT = "system.dfs.mount"  # an attribute that only mounts have: see `fuse/xattrs.py`
@@ -36,10 +42,13 @@ ACL, CAPABILITY = "system.posix_acl_access", "security.capability"  # a write re
 
 
 class LocalSide:
-    """Local files as a `sides.Side`. It recognizes mounts of the cluster with that name."""
+    """Local files as a `sides.Side`. It recognizes mounts of the cluster with that name.
 
-    def __init__(self, env: Env, cluster: str = "") -> None:
-        self._env, self._cluster = env, cluster
+    `other` is that cluster's side, which knows what a mount does not show.
+    """
+
+    def __init__(self, env: Env, cluster: str = "", other: ClusterSide | None = None) -> None:
+        self._env, self._cluster, self._other = env, cluster, other
         self._mounts: dict[int, bool] = {}  # by device: whether it is a mount of that cluster
 
     async def find(self, path: bytes, *, follow: bool = True) -> Node | None:
@@ -92,6 +101,8 @@ class LocalSide:
         return _node(path, status, CLUSTER if self._mounts[device] else device)
 
     async def open(self, node: Node) -> Source:
+        if self._other is not None:
+            await self._other.must_be_plain(node)
         return await self._env.run_blocking(lambda: self._open(node))
 
     def _open(self, node: Node) -> Source:
@@ -104,7 +115,7 @@ class LocalSide:
     async def read_link(self, node: Node) -> bytes:
         return await self._env.run_blocking(lambda: os.readlink(node.path))
 
-    async def create(self, path: bytes, permissions: int) -> Target:
+    async def create(self, path: bytes, permissions: int, size_bytes: int | None = 0) -> Target:
         descriptor = await self._env.run_blocking(lambda: descriptor_at(path))
         if descriptor is not None:
             return StreamTarget(self._env, os.dup(descriptor))
@@ -112,13 +123,12 @@ class LocalSide:
         if old is not None and not stat.S_ISREG(old.mode):
             return await open_target(self._env, path)
         if old is not None:
-            permissions = old.permissions
+            permissions = 0o600  # until it has the old file's owner and group
         return await self._env.run_blocking(lambda: self._begin(path, permissions, old))
 
     def _begin(self, path: bytes, permissions: int, old: Node | None) -> LocalTarget:
         path = _place(path, old)
-        name = temporary_name(self._env.random.token(TOKEN_BYTES))
-        temporary = os.path.join(os.path.dirname(path), name)
+        temporary = self._beside(path)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         try:
             descriptor = os.open(temporary, flags, permissions & 0o777)
@@ -126,6 +136,36 @@ class LocalSide:
             # The error must not name the temporary file, which the user does not know.
             raise OSError(error.errno, error.strerror, path) from None
         return LocalTarget(self._env, descriptor, (temporary, path), old)
+
+    def _beside(self, path: bytes) -> bytes:
+        """Return a temporary path in the same directory."""
+        directory = os.path.dirname(path.rstrip(b"/"))
+        found = self._find(directory or b".", True)
+        if self._other is not None and found is not None and found.is_in_cluster:
+            return os.path.join(directory, self._other.temporary_name())
+        return os.path.join(directory, temporary_name(self._env.random.token(TOKEN_BYTES)))
+
+    @asynccontextmanager
+    async def new_tree(self, path: bytes) -> AsyncIterator[bytes]:
+        if await self.find(path.rstrip(b"/"), follow=False) is not None:  # a symlink to nothing
+            raise OSError(errno.EEXIST, os.strerror(errno.EEXIST), path)
+        temporary = await self._env.run_blocking(lambda: self._beside(path))
+
+        def show() -> None:
+            try:
+                os.rename(temporary, path)
+            except FileNotFoundError:
+                return  # it could not be made, which is reported already
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, path) from None
+
+        try:
+            yield temporary
+            await self._env.run_blocking(show)
+        except BaseException:
+            with trio.CancelScope(shield=True):
+                await self._env.run_blocking(lambda: shutil.rmtree(temporary, ignore_errors=True))
+            raise
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
         await self._env.run_blocking(lambda: os.mkdir(path, permissions))
@@ -212,6 +252,9 @@ class LocalTarget:
     def _commit(self, like: Node | None, sync: bool) -> None:
         if self._hole_bytes:
             os.ftruncate(self._descriptor, os.lseek(self._descriptor, 0, os.SEEK_CUR))
+        if self._old is not None and not _give(self._temporary, self._old):
+            self._overwrite(sync)
+            return
         if self._old is not None:
             _inherit(self._temporary, self._old, access=like is None)
         if like is not None:
@@ -224,12 +267,22 @@ class LocalTarget:
         if sync:
             _sync_directory(os.path.dirname(self._path) or b".")
 
+    def _overwrite(self, sync: bool) -> None:
+        """Copy the whole new file into the old one. Only so does another user's file stay his."""
+        with open(self._temporary, "rb") as new, open(self._path, "r+b") as old:
+            shutil.copyfileobj(new, old)
+            old.truncate()
+            if sync:
+                os.fsync(old.fileno())
+        self._discard()
+
     async def discard(self) -> None:
         await self._env.run_blocking(self._discard)
 
     def _discard(self) -> None:
         if self._descriptor >= 0:
             os.close(self._descriptor)
+            self._descriptor = -1
         with contextlib.suppress(FileNotFoundError):
             os.unlink(self._temporary)
 
@@ -252,6 +305,15 @@ def take_over(path: bytes, like: Node) -> None:
     """
     _own(path, like)
     os.utime(path, ns=(like.atime_ns, like.mtime_ns), follow_symlinks=False)
+
+
+def _give(path: bytes, old: Node) -> bool:
+    """Give a file the owner and group of another. Returns False if that is not permitted."""
+    try:
+        os.chown(path, old.uid, old.gid)
+    except PermissionError:
+        return False
+    return True
 
 
 def _own(path: bytes, like: Node) -> None:

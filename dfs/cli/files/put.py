@@ -25,7 +25,8 @@ STANDARD = "-"
 def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy local SOURCES to DESTINATION in the cluster, or into it if it is a directory.
 
-    A single source `-` is standard input. A file appears under its name once it is whole.
+    A single source `-` is standard input. A file or a new directory appears under its name once it
+    is whole.
 
     An existing one is replaced and keeps owner, permissions and attributes; its other hard links
     keep the old contents.
@@ -38,7 +39,8 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
 async def put(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy the sources and return the exit code."""
     outcome, into = Outcome(), os.fsencode(destination)
-    local, cluster = LocalSide(session.env, session.settings.cluster), ClusterSide(session)
+    cluster = ClusterSide(session)
+    local = LocalSide(session.env, session.settings.cluster, cluster)
     with shown_progress(quiet=manner.quiet) as progress:
         transfer = Transfer(local, cluster, manner.bounded(session.settings), progress, outcome)
         if sources == (STANDARD,):

@@ -1,9 +1,9 @@
 """The common interface of the two ends of a copy: local files and files of the cluster.
 
-`transfer` copies between two objects of the type `Side`. Invariant of `create`: a new file has a
-temporary name in the same directory until `Target.commit` renames it. So nobody sees an incomplete
-file. `discard` removes it. If the new file replaces another one, it takes over that file's other
-properties, as if the old file had been written to. But other hard links keep the old data.
+`transfer` copies between two objects of the type `Side`. Invariant of `create`: a new file does not
+have its name until `Target.commit`. So nobody sees an incomplete file. `discard` removes it. If the
+new file replaces another one, it takes over that file's other properties, as if the old file had
+been written to. But other hard links keep the old data.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import dataclasses
 import errno
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -132,11 +132,20 @@ class Side(Protocol):
 
     async def read_link(self, node: Node) -> bytes: ...
 
-    async def create(self, path: bytes, permissions: int) -> Target:
+    async def create(self, path: bytes, permissions: int, size_bytes: int | None = 0) -> Target:
         """Begin a regular file. A new file gets `permissions`, reduced by the umask.
+
+        `size_bytes` is the expected size; None if it is not known.
 
         An existing symlink is followed, unless its target is missing. Other special files are not
         replaced: local ones are written to, and those of the cluster are refused.
+        """
+        ...
+
+    def new_tree(self, path: bytes) -> AbstractAsyncContextManager[bytes]:
+        """A context with a temporary path for a directory that does not exist yet.
+
+        At the end the directory is renamed to `path`. After an exception it is removed.
         """
         ...
 

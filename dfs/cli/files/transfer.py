@@ -2,7 +2,7 @@
 
 Several files are copied at a time; the configuration limits their number. If a file fails, this is
 reported to the outcome, and the others are still copied. Directories get their times last, after
-all their entries.
+all their entries. A new tree gets its name at the end, so a killed copy leaves no part of one.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ import trio
 
 from dfs.cli.files.manner import Manner
 from dfs.cli.files.sides import Node, Side, Source, Target
+from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
 from dfs.cli.progress import Progress
 from dfs.client.tree import base_name
 from dfs.errors import Code, Failure, quoted
+from dfs.files.content import ChangedError
 from dfs.namespace.history import is_listing
 
 # Shares data from the start on without copying it. Returns the number of bytes.
@@ -72,8 +74,16 @@ class Transfer:
 
     async def copy_tree(self, top: Node, destination: bytes) -> None:
         """Copy a directory and everything below it."""
-        pending, made = [(top, destination)], []
         await self._must_not_contain(top, destination)
+        if await self._goal.find(destination) is not None:
+            await self._fill(top, destination)
+            return
+        async with self._goal.new_tree(destination) as temporary:
+            with self._outcome.showing(base_name(temporary), base_name(destination)):
+                await self._fill(top, temporary)
+
+    async def _fill(self, top: Node, destination: bytes) -> None:
+        pending, made = [(top, destination)], []
         slots = trio.Semaphore(self._manner.parallel_files)
         async with trio.open_nursery() as nursery:
             while pending:
@@ -148,6 +158,12 @@ class Transfer:
                 text = f"{quoted(path)} is the file itself"
                 raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
         self._progress.begin(node.path, node.size_bytes)
+        try:
+            await self._copy_version(node, path)
+        except ChangedError:  # the next version is read from a clone
+            await self._copy_version(node, path)
+
+    async def _copy_version(self, node: Node, path: bytes) -> None:
         source = await self._origin.open(node)
         try:
             await self.pour(source, path, node.permissions, like=node)
@@ -156,12 +172,17 @@ class Transfer:
 
     async def pour(self, source: Source, path: bytes, permissions: int, like: Node | None) -> None:
         """Copy the whole source to a file, which appears when it is complete."""
-        target = await self._goal.create(path, permissions)
+        size_bytes = like.size_bytes if like and stat.S_ISREG(like.mode) else None
+        target = await self._goal.create(path, permissions, size_bytes)
         whole = False
         try:
             await self._pump(source, target)
             await target.commit(like if self._manner.preserve else None, sync=self._manner.sync)
             whole = True
+        except ChangedError as error:
+            if isinstance(target, StreamTarget):  # it cannot begin again
+                raise Failure(error.code, error.message, errno=error.errno) from None
+            raise
         finally:
             if not whole:
                 with trio.CancelScope(shield=True):

@@ -56,14 +56,14 @@ class FileChange(Struct, forbid_unknown_fields=True):
 
 async def described(call: Call, node: Node) -> File:
     """Return a file as JSON has it."""
-    return shown(node, await call.parts.accounts.shown(node.attributes.uid))
+    return shown(node, await call.parts.accounts.shown(node.attributes.uid), call.began_ns)
 
 
 async def all_described(call: Call, nodes: Sequence[Node]) -> list[File]:
     """Return files as JSON has them."""
     uids = dict.fromkeys(node.attributes.uid for node in nodes)
     owners = {uid: await call.parts.accounts.shown(uid) for uid in uids}
-    return [shown(node, owners[node.attributes.uid]) for node in nodes]
+    return [shown(node, owners[node.attributes.uid], call.began_ns) for node in nodes]
 
 
 async def by_id(call: Call) -> File:

@@ -44,6 +44,7 @@ class Error(Struct, omit_defaults=True):
 class File(Struct):
     """A file or a folder. `path` begins with a slash, unless the file is only lent to the visitor.
 
+    A folder's `etag` also says when it was seen, so it differs in each answer.
     `may`: read it; write to it, or into the folder; rename or remove it; share it.
     """
 
@@ -71,8 +72,14 @@ def time_of(time_ns: int) -> datetime:
     return _EPOCH + timedelta(microseconds=time_ns // 1000)
 
 
-def etag_of(attributes: Attributes) -> str:
-    """Return what changes with a file's bytes, with the quotes of the header ETag."""
+def etag_of(attributes: Attributes, now_ns: int = 0) -> str:
+    """Return what changes with a file's bytes, with the quotes of the header ETag.
+
+    No attribute of a folder tells of changes deep inside it. So its tag has the time at which it
+    was seen, `now_ns`, and its own ctime (`dfs.web.conditions`).
+    """
+    if stat.S_ISDIR(attributes.mode):
+        return f'"{attributes.inode:x}-{max(0, attributes.ctime_ns):x}-{now_ns:x}"'
     return f'"{attributes.inode:x}-{attributes.data_version:x}"'
 
 
@@ -87,7 +94,7 @@ def type_of(name: bytes) -> str:
     return _TYPES.get(text_of(dot + ending).lower(), "application/octet-stream")
 
 
-def shown(node: Node, owner: str) -> File:
+def shown(node: Node, owner: str, now_ns: int = 0) -> File:
     """Return a file as JSON has it. `owner` is the name of its uid (`Accounts.shown`)."""
     found, parent, kind = node.attributes, node.parent, kind_of(node.attributes.mode)
     return File(
@@ -101,7 +108,7 @@ def shown(node: Node, owner: str) -> File:
         time_of(found.mtime_ns),
         owner,
         _may(node, parent),
-        etag_of(found),
+        etag_of(found, now_ns),
         type_of(node.name) if kind == "file" else "",
     )
 

@@ -77,9 +77,10 @@ async def delete_at_path(call: Call) -> Deleted:
 async def _delete(call: Call, node: Node) -> Deleted:
     conditions = Conditions.of(call.request.headers)
     conditions.check(node.attributes)
-    is_conditional = bool(conditions.match)
+    is_exact = conditions.is_of_version
+    since_ns = conditions.seen_ns(node.attributes) if is_exact and node.is_folder else 0
     with Work(call) as work:
-        return Deleted((await work.delete(node, unchanged=is_conditional)).kept_id)
+        return Deleted((await work.delete(node, unchanged=is_exact, since_ns=since_ns)).kept_id)
 
 
 async def keep(call: Call) -> Keeping:

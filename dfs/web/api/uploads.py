@@ -74,17 +74,14 @@ async def initiate(call: Call) -> UploadState:
     upload = Upload(
         uploads.new_id(call.visitor.account.uid), to.folder.inode, b"", 0, new.file_size, wish
     )
-    hashes, mode = _hashes(upload, new.chunks), await to.mode()
+    hashes = _hashes(upload, new.chunks)
+    await to.place()
     await _must_have_room(call, upload)
-    hidden, file = await to.create(mode)
-    try:
-        upload = replace(upload, hidden=hidden, inode=file.inode, hashes=hashes)
-        await to.files.finish(file)
+    async with await to.begin() as begun:
+        inode = (await begun.finish()).inode
+        upload = replace(upload, hidden=begun.temporary, inode=inode, hashes=hashes)
         await uploads.open.add(upload.id, upload)
         await to.files.commit()
-    except BaseException:
-        await to.files.discard(upload.folder, hidden, file)
-        raise
     await _take_from_present(call, upload, to)
     return await _state(call, upload)
 
@@ -109,7 +106,7 @@ async def _must_have_room(call: Call, upload: Upload) -> None:
 
 async def _take_from_present(call: Call, upload: Upload, to: Destination) -> None:
     """Copy the pieces that the replaced file has, if the visitor may read it."""
-    old = (await to.place())[1] if upload.hashes else None
+    old = (await to.place()).old if upload.hashes else None
     if old is None or not may(old, to.files.caller, READ):
         return
     file = await to.files.open(old.inode)
@@ -287,17 +284,13 @@ async def _copy(upload: Upload, to: Destination) -> Upload:
     """Move on to a clone of the file: a request that is cut off may still write to this one."""
     source = await to.files.open(upload.inode)
     try:
-        hidden, file = await to.create(await to.mode())
-        try:
-            await transfer(source, file, 0, upload.size_bytes)
-            await to.files.finish(file)
+        async with await to.begin() as new:
+            await transfer(source, new.file, 0, upload.size_bytes)
+            await new.finish()
             await to.files.commit()
-        except BaseException:
-            await to.files.discard(upload.folder, hidden, file)
-            raise
     finally:
         await to.files.discard(0, b"", source)
-    return replace(upload, hidden=hidden, inode=file.inode)
+    return replace(upload, hidden=new.temporary, inode=new.attributes.inode)
 
 
 async def _named(call: Call, upload: Upload, to: Destination) -> Node:

@@ -71,8 +71,9 @@ def test_ctrl_c_while_waiting_for_input_ends_in_one_line(dfs: Dfs) -> None:
     # In the background of a shell without job control, as in CI, SIGINT is inherited as ignored.
     heed = partial(signal.signal, signal.SIGINT, signal.default_int_handler)
     with subprocess.Popen(command, stdin=pipe, stderr=pipe, preexec_fn=heed) as process:
-        while not dfs.ok("ls", "-a", ":"):
-            continue  # until its temporary file is there
+        assert process.stdin is not None
+        process.stdin.write(bytes(1 << 20))  # more than the pipe holds, so it has begun to read
+        process.stdin.flush()
         process.send_signal(signal.SIGINT)
         assert process.stderr is not None
         assert process.stderr.read() == b"dfs: interrupted\n"

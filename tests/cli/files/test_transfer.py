@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -167,3 +168,26 @@ def test_a_file_behind_a_descriptor_is_written_to_where_it_is(tmp_path: Path) ->
         trio.run(copying.copy_all, [os.fsencode(tmp_path / "new")], goal)
         log.write(" after")
     assert (tmp_path / "log").read_text() == "before new after"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="acts as two users")
+def test_a_colleagues_local_file_stays_his(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def replace() -> None:
+        target = await LocalSide(RealEnv("test")).create(b"/proc/self/cwd/a", 0o644)
+        await target.write(b"new")
+        await target.commit(None, sync=True)
+
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, "a")
+        file.write_bytes(b"the old text")
+        os.chown(file, 1002, 2000)
+        file.chmod(0o666)
+        os.chmod(directory, 0o777)
+        monkeypatch.chdir(directory)
+        os.seteuid(1001)
+        try:
+            trio.run(replace)
+        finally:
+            os.seteuid(0)
+        assert (file.read_bytes(), file.stat().st_uid, file.stat().st_gid) == (b"new", 1002, 2000)
+        assert os.listdir(directory) == ["a"]

@@ -1,0 +1,79 @@
+"""Tells whether a file has the ciphertext of an object that S3 has encrypted.
+
+Only the S3 gateway decrypts. Every other way out of the cluster but a mount refuses such a file,
+so that nobody takes the ciphertext for his document. `dfs.s3.record` describes the attribute.
+"""
+
+from __future__ import annotations
+
+import errno
+import zlib
+
+import msgspec
+
+from dfs.client import OpenFile
+from dfs.errors import Code, Failure
+from dfs.files.acting import Files, attribute_of
+from dfs.layout import RECOVERY_JUMP
+from dfs.messages.common import ROOT, Attributes
+
+RECORD = b"trusted.s3"
+BEGIN_BYTES = 16  # of the ciphertext, which the record has
+SAMPLE_BYTES = 4096
+TEXT = frozenset((*range(0x20, 0x7F), *b"\t\n\r"))
+
+
+class EncryptedError(Failure):
+    """A file was wanted that only S3 can decrypt. `path` is for the message."""
+
+    def __init__(self, path: str = "the file") -> None:
+        text = f"{path} is encrypted by S3: download it through the S3 gateway"
+        super().__init__(Code.ERRNO, text, errno=errno.EOPNOTSUPP)
+
+
+class _Sealed(msgspec.Struct):
+    begin: bytes = b""
+
+
+class _Record(msgspec.Struct):
+    inode: int = 0
+    version: int = 0
+    mtime_ns: int = 0
+    sealed: _Sealed | None = None
+
+
+def is_as_recorded(file: Attributes, inode: int, version: int, mtime_ns: int) -> bool:
+    """Whether a file certainly has the bytes for which a record with these fields was written.
+
+    A recovery of the masters raises all versions without changing any byte.
+    """
+    is_same = file.inode == inode and (file.data_version - version) % RECOVERY_JUMP == 0
+    return is_same or file.mtime_ns == (mtime_ns or None)
+
+
+def is_plain(begin: bytes, sample: bytes) -> bool:
+    """Whether a file that starts with `sample` was written anew. Old records have no `begin`."""
+    if begin:
+        return not sample or not begin.startswith(sample[:BEGIN_BYTES])
+    is_text = len(sample) >= BEGIN_BYTES and TEXT.issuperset(sample)
+    return not sample or is_text or len(zlib.compress(sample)) < len(sample)
+
+
+async def record_if_encrypted(files: Files, file: Attributes, opened: OpenFile | None) -> bytes:
+    """Return S3's record if the file has ciphertext, else b"". It is opened if that is needed."""
+    raw = await attribute_of(files.client, file.inode, RECORD, ROOT) or b""
+    try:
+        record = msgspec.json.decode(raw, type=_Record) if b'"sealed"' in raw else _Record()
+    except msgspec.MsgspecError:
+        return b""  # as for S3, an invalid record counts as empty
+    if record.sealed is None or not file.size_bytes:
+        return b""
+    if is_as_recorded(file, record.inode, record.version, record.mtime_ns):
+        return raw
+    source = opened or await files.open(file.inode)
+    try:
+        sample = bytes(await source.read(0, SAMPLE_BYTES))
+    finally:
+        if opened is None:
+            await files.discard(0, b"", source)
+    return b"" if is_plain(record.sealed.begin, sample) else raw

@@ -1,0 +1,1 @@
+"""Tests of what commands and gateways share: reading, replacing, sweeping."""
