@@ -31,7 +31,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     from chunkserver import server
     from dfs.config import Chunkserver, load
     from dfs.errors import Failure
-    from dfs.process import EXIT_CONFIG, log_as, run_process
+    from dfs.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
     from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.manager import Ready
@@ -43,6 +43,8 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
         print(f"dfs: {error.message}", file=sys.stderr)
         sys.exit(EXIT_CONFIG)
     config = reloading.config
+    for problem in sandbox_problems("dfs-chunkserver", config.data_dirs):
+        print(f"dfs: {problem}", file=sys.stderr)  # it goes on with its other disks
     node = f"chunkserver-{config.id}"
     log_as(node, config)
     env = RealEnv(node, sync_delay_s=config.debug_sync_delay_ms / 1000)

@@ -12,9 +12,10 @@ from __future__ import annotations
 import gc
 import logging
 import math
+import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 import trio
 
@@ -40,6 +41,30 @@ def log_as(node: str, config: Master | Chunkserver | Client) -> None:
     log_to_stderr(node, limits=config.log)
     logs.change(config.log_format, config.log_level)
     warn_if_public(config.key_file)
+
+
+def sandbox_problems(unit: str, directories: Iterable[str]) -> list[str]:
+    """A line for each of these data directories that the process's systemd unit makes read-only."""
+    if "INVOCATION_ID" not in os.environ:  # systemd sets it
+        return []
+    text = "{0} is read-only for this service. Run `systemctl edit {1}`, and add to [Service]: {2}"
+    return [
+        text.format(path, unit, f"ReadWritePaths={path}" + " and ProtectHome=no" * _is_home(path))
+        for path in directories
+        if _is_read_only(os.path.abspath(path))
+    ]
+
+
+def _is_home(path: str) -> bool:
+    return f"{path}/".startswith(("/home/", "/root/"))
+
+
+def _is_read_only(path: str) -> bool:
+    """Whether the path, or the nearest directory above it that can be seen, is mounted so."""
+    try:
+        return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+    except OSError:
+        return path != "/" and _is_read_only(os.path.dirname(path))
 
 
 def log_to_stderr(

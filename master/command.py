@@ -44,7 +44,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     """
     from dfs.config import Master, load
     from dfs.errors import Failure
-    from dfs.process import EXIT_CONFIG, log_as, run_process
+    from dfs.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
     from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.manager import Ready
@@ -57,6 +57,9 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
         click.echo(f"dfs: {error.message}", err=True)
         sys.exit(EXIT_CONFIG)
     config = reloading.config
+    for problem in sandbox_problems("dfs-master", [config.data_dir]):
+        click.echo(f"dfs: {problem}", err=True)
+        sys.exit(EXIT_CONFIG)
     node = f"master-{config.id}"
     log_as(node, config)
     env = RealEnv(node, sync_delay_s=config.debug_sync_delay_ms / 1000)

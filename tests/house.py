@@ -110,6 +110,9 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("chunkserver/command.py", "sys.exit"): "the process's exit code",
     ("fuse/keeping.py", ""): "replaces the mount's own process: fork, signals, rests",
     ("fuse/command.py", ""): "makes the mount's own process: fork, log file, exit code",
+    ("fuse/unmounting.py", ""): "waits for the mount's process: signals, umount(8), exit code",
+    ("fuse/systemd.py", ""): "the machine's service manager and its programs",
+    ("dfs/process.py", "os.statvfs"): "whether a unit's sandbox has made a directory read-only",
     ("fuse/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
     ("dfs/mountinfo.py", "builtins.open"): "the kernel's mount table",
     (
