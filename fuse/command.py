@@ -1,12 +1,8 @@
-"""`dfs mount`, `dfs umount` and `dfs sync`.
+"""`dfs mount`. `fuse.unmounting` has `dfs umount` and `dfs sync`.
 
 `mount` checks what it can, and forks. It waits until the child reports through a pipe that the
 mount answers. Until then the child writes errors to the user's standard error, so a failure is one
 clear line. Afterwards the child writes to its log file only.
-
-`umount` asks the mount for its process, unmounts, and waits until that process has ended. By then
-everything is flushed. A process that cannot be seen from here (from within another container) is
-neither waited for nor signalled.
 
 With `--keep` the child stays as a keeper (`fuse.keeping`), and starts the mount's processes as its
 own children.
@@ -14,19 +10,19 @@ own children.
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
-import select
 import signal
 import sys
-from contextlib import suppress
 from functools import partial
 from typing import IO, TYPE_CHECKING, NoReturn
 
 import click
 
 from dfs import hangups
+from fuse.unmounting import EXIT_FAILED, dfs_at, fail
+from fuse.unmounting import sync as sync
+from fuse.unmounting import umount as umount
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,11 +33,8 @@ if TYPE_CHECKING:
     from fuse.mounting import Place
     from fuse.options import Options
 
-EXIT_FAILED = 1
 EXIT_CONFIG = 2
 READY = b"ready"
-FORCED_TIMES = 20  # for so many seconds the process is told again and again to end at once
-SILENT_S = 5.0  # seconds that a command waits without printing anything
 # Options that the mount's process implements, not the kernel.
 OF_THE_PROCESS = frozenset({"noatime", "nodiratime"})
 
@@ -128,169 +121,6 @@ def mount(
     sys.exit(_start_in_background(reloading, place, log_path, keep=keep))
 
 
-@click.command()
-@click.argument("directory", metavar="DIR")
-@click.option("--lazy", is_flag=True, help="Hide it now, end it when nothing uses it any more.")
-@click.option("--force", is_flag=True, help="End it at once. Data that is not written out is lost.")
-def umount(directory: str, lazy: bool, force: bool) -> None:
-    """Unmount DIR, and wait until everything is flushed and its process has ended.
-
-    If servers are away, this waits until they are back. If you interrupt it, DIR stays mounted.
-    """
-    from dfs.errors import Failure
-
-    mounted = _mounted(directory)
-    _step_out_of(mounted.mountpoint)
-    try:
-        if force:
-            _end_at_once(mounted)
-        else:
-            _unmount(mounted, lazy=lazy)
-    except Failure as failure:
-        if failure.errno == errno.EBUSY:
-            _fail(f"{directory} is in use{_by_whom(mounted.mountpoint)}; --lazy does not wait")
-        _fail(failure.message)
-
-
-def _end_at_once(mounted: Mounted) -> None:
-    """Abort the mount, and tell its process not to write what it still has."""
-    from dfs.process import AGAIN_S
-    from fuse import mountpoints, processes
-
-    about = _describe_quickly(mounted.mountpoint)
-    process = processes.watch(about) if about else None
-    mountpoints.abort(mounted)
-    if about is None:
-        return
-    unwritten = about.get("unwritten")
-    if process is None:
-        if unwritten:
-            text = "its process cannot be seen from here, and still tries for a while to write"
-            click.echo(f"dfs: {mounted.mountpoint}: {text}: {unwritten}", err=True)
-        return
-    with suppress(ProcessLookupError):
-        for _ in range(FORCED_TIMES):
-            if unwritten:  # the second signal ends the process, if it sees both
-                signal.pidfd_send_signal(process, signal.SIGTERM)
-            if select.select([process], [], [], 2 * AGAIN_S)[0]:
-                break
-        else:
-            click.echo(f"dfs: its process {about['pid']} has not ended yet", err=True)
-    if unwritten:
-        click.echo(f"dfs: {mounted.mountpoint}: lost: {unwritten}", err=True)
-
-
-def _describe_quickly(mountpoint: str) -> dict[str, str | int] | None:
-    """The mount's description of itself; None if it does not answer in time."""
-    from threading import Thread
-
-    from fuse import mountpoints
-
-    found: list[dict[str, str | int] | None] = []
-
-    def ask() -> None:
-        with suppress(OSError):
-            found.append(mountpoints.describe(mountpoint))
-
-    asking = Thread(target=ask, daemon=True)
-    asking.start()
-    asking.join(SILENT_S)
-    return found[0] if found else None
-
-
-def _step_out_of(mountpoint: str) -> None:
-    """Leave the mount's directories, or this process itself would keep the mount busy."""
-    try:
-        is_inside = os.path.commonpath((os.getcwd(), mountpoint)) == mountpoint
-    except OSError:  # the directory was removed, or its mount is dead
-        is_inside = True
-    if is_inside:
-        os.chdir("/")
-
-
-def _by_whom(mountpoint: str) -> str:
-    from fuse import mountpoints
-
-    users = mountpoints.users_of(mountpoint)
-    return " by " + ", ".join(f"{name} ({pid})" for pid, name in users) if users else ""
-
-
-@click.command()
-@click.argument("directory", metavar="DIR")
-def sync(directory: str) -> None:
-    """Make everything durable that was written through the mount at DIR.
-
-    sync(1) does not do this: the kernel does not tell the mount about it.
-    """
-    lost = _sync(_mounted(directory).mountpoint)
-    if lost is not None:
-        _fail(f"{directory}: {lost}")
-
-
-def _mounted(directory: str) -> Mounted:
-    from fuse import mountpoints
-
-    mounted = mountpoints.mounted_at(mountpoints.resolved(directory))
-    if mounted is None or mounted.kind != mountpoints.FILE_SYSTEM_TYPE:
-        _fail(f"{directory}: no dfs is mounted here")
-    return mounted
-
-
-def _unmount(mounted: Mounted, *, lazy: bool) -> None:
-    from fuse import mountpoints, processes
-
-    mountpoint = mounted.mountpoint
-    about = mountpoints.describe(mountpoint)
-    process = processes.watch(about) if about else None
-    lost = None if about is None or lazy else _sync(mountpoint)
-    mountpoints.unmount(mountpoint, lazy=lazy or about is None)
-    if process is not None and not lazy:
-        _wait_for_end(process, mounted)
-    if lost is not None:
-        _fail(f"{mountpoint}: unmounted, but {lost}")
-
-
-def _wait_for_end(process: int, mounted: Mounted) -> None:
-    """Wait for the mount's process. If that takes a while, tell why."""
-    from fuse import mountpoints
-
-    if select.select([process], [], [], SILENT_S)[0]:
-        return
-    keepers = mountpoints.kept_by(mounted.device)
-    names = ", ".join(f"{name} ({pid})" for pid, name in keepers)
-    why = f": other mount namespaces still have it, those of {names}" if keepers else ""
-    text = f"{mounted.mountpoint} is unmounted here; waiting for its process to end{why}"
-    click.echo(f"dfs: {text}. It can be interrupted", err=True)
-    select.select([process], [], [])
-
-
-def _sync(mountpoint: str) -> str | None:
-    """Make everything durable. Returns what to tell the user if that fails, else None.
-
-    The mount does this again when it ends, but can report no errors then.
-    """
-    from threading import Timer
-
-    from fuse import mountpoints
-
-    text = (
-        f"dfs: waiting for the cluster to take what was written at {mountpoint}; see `dfs status`."
-        " It can be interrupted"
-    )
-    told = Timer(SILENT_S, click.echo, (text,), {"err": True})
-    told.start()
-    # Python's own handler would run only after the call that it is meant to interrupt.
-    before = signal.signal(signal.SIGINT, signal.SIG_DFL)
-    try:
-        mountpoints.sync_all(mountpoint)
-    except OSError as error:
-        return f"not everything is durable: {error.strerror}; see the mount's log"
-    finally:
-        signal.signal(signal.SIGINT, before)
-        told.cancel()
-    return None
-
-
 def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
     """The configuration file, with options of the command line in place of its values."""
     from dfs.cli.target import default_config
@@ -305,7 +135,7 @@ def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
         path = os.path.abspath(config_path or default_config())
         return Reloading(partial(load, Client, path, **instead))
     except Failure as failure:
-        _fail(failure.message, EXIT_CONFIG)
+        fail(failure.message, EXIT_CONFIG)
 
 
 def _refuse_to_hide(key_file: str, mountpoint: str) -> None:
@@ -316,7 +146,7 @@ def _refuse_to_hide(key_file: str, mountpoint: str) -> None:
     """
     if os.path.commonpath((os.path.realpath(key_file), mountpoint)) == mountpoint:
         text = f"{mountpoint} would hide {key_file}, and what else the cluster has there"
-        _fail(f"{text}; choose another directory", EXIT_CONFIG)
+        fail(f"{text}; choose another directory", EXIT_CONFIG)
 
 
 def _options(
@@ -335,7 +165,7 @@ def _options(
     try:
         found = parse(texts)
     except Failure as failure:
-        _fail(failure.message, EXIT_CONFIG)
+        fail(failure.message, EXIT_CONFIG)
     if allow_other is not None:
         found = replace(found, allow_other=allow_other)
     return replace(
@@ -351,7 +181,7 @@ def _place(directory: str, cluster: str, asked: Options) -> Place:
     try:
         from fuse.mounting import Place
     except ImportError as error:
-        _fail(f"{error}: install the package fuse3, and then dfs anew if that does not help")
+        fail(f"{error}: install the package fuse3, and then dfs anew if that does not help")
     everybody = os.geteuid() == 0 if asked.allow_other is None else asked.allow_other
     mountpoint = mountpoints.resolved(directory)
     return Place(
@@ -373,17 +203,17 @@ def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     from fuse import mountpoints
     from fuse.options import parse
 
-    mounted = _mounted(directory)
+    mounted = dfs_at(directory)
     kernel = parse(texts, mounted.options & mountpoints.FLAGS.keys()).kernel
     about = mountpoints.describe(mounted.mountpoint) or {}
     if (kernel ^ mounted.options) & OF_THE_PROCESS or (sync and not about.get("sync")):
-        _fail(f"{directory}: sync and access times stay as they were mounted: unmount it first")
+        fail(f"{directory}: sync and access times stay as they were mounted: unmount it first")
     if "snapshots=" in ",".join(texts):
         _check_snapshots(directory, parse(texts).snapshots, about)
     try:
         mountpoints.remount(mounted.mountpoint, kernel)
     except Failure as failure:
-        _fail(failure.message)
+        fail(failure.message)
 
 
 def _is_mounted(place: Place) -> bool:
@@ -398,9 +228,9 @@ def _is_mounted(place: Place) -> bool:
         return False
     about = mountpoints.describe(place.mountpoint)
     if about is not None and about["cluster"] != place.cluster:
-        _fail(f"{place.mountpoint}: the cluster {about['cluster']} is mounted here already")
+        fail(f"{place.mountpoint}: the cluster {about['cluster']} is mounted here already")
     if about is not None and bool(about.get("sync")) != place.sync:
-        _fail(f"{place.mountpoint}: mounted already, {'without' if place.sync else 'with'} --sync")
+        fail(f"{place.mountpoint}: mounted already, {'without' if place.sync else 'with'} --sync")
     if about is not None:
         _check_snapshots(place.mountpoint, place.snapshots, about)
         _check_options(place, mounted)
@@ -411,7 +241,7 @@ def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int])
     """Fail if the existing mount has another name for the snapshots. Older mounts tell none."""
     name = about.get("snapshots")
     if name is not None and name != os.fsdecode(asked):
-        _fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")
+        fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")
 
 
 def _check_options(place: Place, mounted: Mounted) -> None:
@@ -422,7 +252,7 @@ def _check_options(place: Place, mounted: Mounted) -> None:
     if lacking:
         asked = ",".join(sorted(place.kernel_options) or ["rw"])
         text = f"{place.mountpoint}: mounted already, without {','.join(lacking)}"
-        _fail(f"{text}; `-o remount,{asked}` changes that")
+        fail(f"{text}; `-o remount,{asked}` changes that")
 
 
 def _serve(
@@ -522,6 +352,7 @@ def _be_the_process(
     try:
         os.setsid()
         os.chdir("/")
+        _leave_the_session(reloading.config, place)
         code = _kept(place, serve_kept, on_ready) if keep else serve(on_ready)
     except BaseException:
         import traceback
@@ -535,12 +366,23 @@ def _be_the_process(
         os._exit(code)
 
 
+def _leave_the_session(config: Client, place: Place) -> None:
+    from dfs.errors import Failure
+    from fuse import systemd
+
+    try:
+        systemd.enter_scope(place.mountpoint, config.mount.sync_timeout_s)
+    except Failure as failure:
+        text = f"a shutdown may not wait for its data: {failure.message}"
+        click.echo(f"dfs: warning: {place.mountpoint}: {text}", err=True)
+
+
 def _open_log(path: str) -> IO[str]:
     try:
         os.makedirs(os.path.dirname(os.path.abspath(path)), exist_ok=True)
         return open(path, "a", buffering=1, encoding="utf-8", errors="backslashreplace")
     except OSError as error:
-        _fail(f"log file {path}: {error.strerror}", EXIT_CONFIG)
+        fail(f"log file {path}: {error.strerror}", EXIT_CONFIG)
 
 
 def _default_log_path(mountpoint: str) -> str:
@@ -549,8 +391,3 @@ def _default_log_path(mountpoint: str) -> str:
         return os.path.join("/var/log/dfs", name)
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     return os.path.join(state, "dfs", name)
-
-
-def _fail(text: str, code: int = EXIT_FAILED) -> NoReturn:
-    click.echo(f"dfs: {text}", err=True)
-    sys.exit(code)

@@ -38,7 +38,7 @@ from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.namespace import history
 from dfs.runtime import Env
-from fuse import mountpoints, waiter
+from fuse import mountpoints, systemd, waiter
 from fuse.backend import Backend
 from fuse.calls import Calls
 from fuse.invalidation import MountedKernel
@@ -314,6 +314,7 @@ class Mounting:
         if mounted is not None:
             self._device = mounted.device
             self._raise_read_ahead()
+            await self._env.run_blocking(partial(systemd.mark_as_network, mounted), LANE)
         if known is not None:
             text = "is mounted, but no master answers yet. Programs wait there until one does"
             print(f"dfs: {mountpoint} {text}", file=sys.stderr)

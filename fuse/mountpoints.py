@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from dfs.errors import Code, Failure, os_failure
-from dfs.mountinfo import Mounted, parse
+from dfs.mountinfo import Mounted, mount_table, parse
 from dfs.mountinfo import mounted_at as mounted_at
 from fuse.xattrs import MOUNT_NAME, SYNC_NAME
 
@@ -136,6 +136,11 @@ def kept_by(device: str) -> list[tuple[int, str]]:
             if any(entry.device == device for entry in parse(table)):
                 found.append((pid, Path(f"/proc/{pid}/comm").read_text().strip()))
     return found[:USERS_TOLD]
+
+
+def is_anywhere(device: str) -> bool:
+    """Whether the device is still mounted: bound to another place, or in another namespace."""
+    return any(entry.device == device for entry in mount_table()) or bool(kept_by(device))
 
 
 def look_at(mountpoint: str) -> None:

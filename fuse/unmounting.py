@@ -1,0 +1,222 @@
+"""`dfs umount`, `dfs sync`, and the helper that umount(8) runs.
+
+The kernel does not tell a FUSE file system about umount(2) until it is over. So these commands have
+the mount make everything durable first, then unmount it, and then wait until its process has ended.
+A process that cannot be seen from here (from within another container) is neither waited for nor
+signalled.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, NoReturn
+
+import click
+
+if TYPE_CHECKING:
+    from dfs.mountinfo import Mounted
+
+EXIT_FAILED = 1
+EXIT_UMOUNT_FAILED = 32  # of umount(8)
+FORCED_TIMES = 20  # for so many seconds the process is told again and again to end at once
+SILENT_S = 5.0  # seconds that a command waits without printing anything
+HELPER_WAIT_S = 75.0  # for the process to end: more than `mount.sync_timeout_s`
+
+
+@click.command()
+@click.argument("directory", metavar="DIR")
+@click.option("--lazy", is_flag=True, help="Hide it now, end it when nothing uses it any more.")
+@click.option("--force", is_flag=True, help="End it at once. Data that is not written out is lost.")
+def umount(directory: str, lazy: bool, force: bool) -> None:
+    """Unmount DIR, and wait until everything is flushed and its process has ended.
+
+    If servers are away, this waits until they are back. If you interrupt it, DIR stays mounted.
+    """
+    from dfs.errors import Failure
+
+    mounted = dfs_at(directory)
+    _step_out_of(mounted.mountpoint)
+    try:
+        if force:
+            _end_at_once(mounted)
+        else:
+            _unmount(mounted, lazy=lazy)
+    except Failure as failure:
+        if failure.errno == errno.EBUSY:
+            fail(f"{directory} is in use{_by_whom(mounted.mountpoint)}; --lazy does not wait")
+        fail(failure.message)
+
+
+def _end_at_once(mounted: Mounted) -> None:
+    """Abort the mount, and tell its process not to write what it still has."""
+    from dfs.process import AGAIN_S
+    from fuse import mountpoints, processes
+
+    about = _describe_quickly(mounted.mountpoint)
+    process = processes.watch(about) if about else None
+    mountpoints.abort(mounted)
+    if about is None:
+        return
+    unwritten = about.get("unwritten")
+    if process is None:
+        if unwritten:
+            text = "its process cannot be seen from here, and still tries for a while to write"
+            click.echo(f"dfs: {mounted.mountpoint}: {text}: {unwritten}", err=True)
+        return
+    with suppress(ProcessLookupError):
+        for _ in range(FORCED_TIMES):
+            if unwritten:  # the second signal ends the process, if it sees both
+                signal.pidfd_send_signal(process, signal.SIGTERM)
+            if select.select([process], [], [], 2 * AGAIN_S)[0]:
+                break
+        else:
+            click.echo(f"dfs: its process {about['pid']} has not ended yet", err=True)
+    if unwritten:
+        click.echo(f"dfs: {mounted.mountpoint}: lost: {unwritten}", err=True)
+
+
+def _describe_quickly(mountpoint: str) -> dict[str, str | int] | None:
+    """The mount's description of itself; None if it does not answer in time."""
+    from threading import Thread
+
+    from fuse import mountpoints
+
+    found: list[dict[str, str | int] | None] = []
+
+    def ask() -> None:
+        with suppress(OSError):
+            found.append(mountpoints.describe(mountpoint))
+
+    asking = Thread(target=ask, daemon=True)
+    asking.start()
+    asking.join(SILENT_S)
+    return found[0] if found else None
+
+
+def _step_out_of(mountpoint: str) -> None:
+    """Leave the mount's directories, or this process itself would keep the mount busy."""
+    try:
+        is_inside = os.path.commonpath((os.getcwd(), mountpoint)) == mountpoint
+    except OSError:  # the directory was removed, or its mount is dead
+        is_inside = True
+    if is_inside:
+        os.chdir("/")
+
+
+def _by_whom(mountpoint: str) -> str:
+    from fuse import mountpoints
+
+    users = mountpoints.users_of(mountpoint)
+    return " by " + ", ".join(f"{name} ({pid})" for pid, name in users) if users else ""
+
+
+@click.command()
+@click.argument("directory", metavar="DIR")
+def sync(directory: str) -> None:
+    """Make everything durable that was written through the mount at DIR.
+
+    sync(1) does not do this: the kernel does not tell the mount about it.
+    """
+    lost = _sync(dfs_at(directory).mountpoint)
+    if lost is not None:
+        fail(f"{directory}: {lost}")
+
+
+def dfs_at(directory: str) -> Mounted:
+    from fuse import mountpoints
+
+    mounted = mountpoints.mounted_at(mountpoints.resolved(directory))
+    if mounted is None or mounted.kind != mountpoints.FILE_SYSTEM_TYPE:
+        fail(f"{directory}: no dfs is mounted here")
+    return mounted
+
+
+def _unmount(mounted: Mounted, *, lazy: bool) -> None:
+    from fuse import mountpoints, processes
+
+    mountpoint = mounted.mountpoint
+    about = mountpoints.describe(mountpoint)
+    process = processes.watch(about) if about else None
+    lost = None if about is None or lazy else _sync(mountpoint)
+    mountpoints.unmount(mountpoint, lazy=lazy or about is None)
+    if process is not None and not lazy:
+        _wait_for_end(process, mounted)
+    if lost is not None:
+        fail(f"{mountpoint}: unmounted, but {lost}")
+
+
+def _wait_for_end(process: int, mounted: Mounted) -> None:
+    """Wait for the mount's process. If that takes a while, tell why."""
+    from fuse import mountpoints
+
+    if select.select([process], [], [], SILENT_S)[0]:
+        return
+    keepers = mountpoints.kept_by(mounted.device)
+    names = ", ".join(f"{name} ({pid})" for pid, name in keepers)
+    why = f": other mount namespaces still have it, those of {names}" if keepers else ""
+    text = f"{mounted.mountpoint} is unmounted here; waiting for its process to end{why}"
+    click.echo(f"dfs: {text}. It can be interrupted", err=True)
+    select.select([process], [], [])
+
+
+def _sync(mountpoint: str) -> str | None:
+    """Make everything durable. Returns what to tell the user if that fails, else None.
+
+    The mount does this again when it ends, but can report no errors then.
+    """
+    from threading import Timer
+
+    from fuse import mountpoints
+
+    text = (
+        f"dfs: waiting for the cluster to take what was written at {mountpoint}; see `dfs status`."
+        " It can be interrupted"
+    )
+    told = Timer(SILENT_S, click.echo, (text,), {"err": True})
+    told.start()
+    # Python's own handler would run only after the call that it is meant to interrupt.
+    before = signal.signal(signal.SIGINT, signal.SIG_DFL)
+    try:
+        mountpoints.sync_all(mountpoint)
+    except OSError as error:
+        return f"not everything is durable: {error.strerror}; see the mount's log"
+    finally:
+        signal.signal(signal.SIGINT, before)
+        told.cancel()
+    return None
+
+
+def helper() -> NoReturn:
+    """umount.fuse.dfs DIR [-flnrv] [-N NAMESPACE] [-t TYPE]: umount(8) runs this.
+
+    umount(8) itself still does the unmounting, so its options, messages and permissions apply.
+    """
+    from fuse import mountpoints, processes
+
+    arguments = sys.argv[1:]
+    if not arguments or arguments[0].startswith("-"):
+        fail("umount(8) runs this program: use `umount DIR`", 2)
+    plain = ["umount", "--internal-only", "--no-canonicalize", *arguments]
+    mounted = mountpoints.mounted_at(arguments[0])
+    if mounted is None or not {"-f", "-l", "-N"}.isdisjoint(arguments[1:]):
+        os.execvp(plain[0], plain)
+    about = _describe_quickly(mounted.mountpoint)
+    process = processes.watch(about) if about else None
+    lost = _sync(mounted.mountpoint) if about else None
+    code = subprocess.run(plain, check=False).returncode
+    if process is not None and not code and not mountpoints.is_anywhere(mounted.device):
+        select.select([process], [], [], HELPER_WAIT_S)
+    if lost is not None:
+        fail(f"{mounted.mountpoint}: {lost}", EXIT_UMOUNT_FAILED)
+    sys.exit(code)
+
+
+def fail(text: str, code: int = EXIT_FAILED) -> NoReturn:
+    click.echo(f"dfs: {text}", err=True)
+    sys.exit(code)
