@@ -376,6 +376,15 @@ class Mount:
 
 
 @dataclass(frozen=True)
+class Gateway:
+    """Settings of the web and S3 gateways."""
+
+    memory_bytes: int = 1 << 30  # for connections, requests and jobs together
+    # Names and extended attributes that are cached with the rows of `limits.leased_inodes`.
+    names_bytes: int = 64 << 20
+
+
+@dataclass(frozen=True)
 class Watch:
     """The settings of `dfs status --watch`, and of its notices to a webhook (`--notify`)."""
 
@@ -408,6 +417,7 @@ class Client:
     watch: Watch = field(default_factory=Watch)
     encrypt: bool = True  # encrypt the connections that this process makes to other machines
     people: str = "dfs"  # or "system": names and groups of accounts come from this machine
+    gateway: Gateway = field(default_factory=Gateway)
 
 
 def load_key(path: str) -> bytes:

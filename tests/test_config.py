@@ -111,7 +111,7 @@ def test_a_directory_is_given_once(tmp_path: Path) -> None:
         (CLIENT + "master = 1\n", "unknown key 'master': is 'masters' meant?"),
         (
             CLIENT + "colour = 1\n",
-            "unknown key 'colour'; known are cluster, encrypt, key_file, limits, ",
+            "unknown key 'colour'; known are cluster, encrypt, gateway, key_file, ",
         ),
         (CLIENT + "retry_for_s = 1\n", "'retry_for_s': it belongs under [limits]"),
         (

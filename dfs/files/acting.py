@@ -18,6 +18,7 @@ import trio
 from dfs.client import Client, OpenFile
 from dfs.client.tree import require
 from dfs.errors import Code, Failure, os_failure
+from dfs.http import memory
 from dfs.http.connection import Refusal
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
@@ -57,6 +58,34 @@ def stamp_of(attributes: Attributes) -> Stamp:
 def is_errno(failure: Failure, *numbers: int) -> bool:
     """Whether the file system has answered with this errno. A lost session may look the same."""
     return failure.code is Code.ERRNO and failure.errno in numbers
+
+
+async def listed(
+    client: Client,
+    directory: int,
+    after: bytes = b"",
+    *,
+    prefix: bytes = b"",
+    page: int = PAGE,
+    xattr: bytes = b"",
+) -> AsyncIterator[Listed]:
+    """Yield the entries behind a name while they have the prefix, each with that attribute."""
+    ends = False
+    while not ends:
+        with memory.holding(page * memory.ENTRY_BYTES // 2):  # on its way it is still encoded
+            entries, ends = await client.entries_after(directory, after, page, xattr)
+        with memory.holding(sum(map(weight_of, entries))):
+            for entry in entries:
+                if not entry.name.startswith(prefix):
+                    return
+                after = entry.name
+                yield entry
+        del entries
+
+
+def weight_of(entry: Listed) -> int:
+    """Return about how much memory an entry takes."""
+    return memory.ENTRY_BYTES + len(entry.name) + len(entry.attributes.acl) + len(entry.xattr)
 
 
 async def attribute_of(
@@ -134,18 +163,11 @@ class Files:
                 return None
             raise
 
-    async def listed(
+    def listed(
         self, directory: int, prefix: bytes = b"", page: int = PAGE
     ) -> AsyncIterator[Listed]:
         """Yield the entries whose names are longer than the prefix. No permission is checked."""
-        after, ends = prefix, False
-        while not ends:
-            entries, ends = await self.client.entries_after(directory, after, page, b"")
-            for entry in entries:
-                if not entry.name.startswith(prefix):
-                    return
-                after = entry.name
-                yield entry
+        return listed(self.client, directory, prefix, prefix=prefix, page=page)
 
     async def empty(self, directory: int, but: bytes = b"") -> None:
         """Remove all that is in a directory, at any depth, except the name `but`."""

@@ -20,6 +20,7 @@ from dfs.client import OpenFile
 from dfs.errors import Code, Failure
 from dfs.files import encrypted
 from dfs.files.acting import READ_BYTES, Files, pieces, stamp_of
+from dfs.http import memory
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
@@ -45,6 +46,11 @@ class ChangedError(Failure):
 def whole(file: Attributes) -> tuple[int, int]:
     """The `Span` of all bytes."""
     return 0, file.size_bytes
+
+
+def claim_reading(length_bytes: int) -> None:
+    """Claim the memory for reading so many bytes, piece by piece. Raises OverloadedError."""
+    memory.keep("reading", min(length_bytes, READ_BYTES) * 3 // 2)
 
 
 class Version:
@@ -132,6 +138,7 @@ class Version:
 
     async def _settle(self, span: Span) -> None:
         start, stop = span(self.attributes)
+        claim_reading(stop - start)
         if stop - start > READ_BYTES:
             if not self._is_written_lately():
                 return
@@ -177,6 +184,7 @@ class Version:
         """Returns whether the clone has the version."""
         self.attributes = await self._files.attributes(self.file.inode)
         (start, stop), size_bytes = span(self.attributes), self.attributes.size_bytes
+        claim_reading(stop - start)
         if stop - start <= READ_BYTES:
             await self._read_short(start, stop)
             return False

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import errno
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -22,6 +22,7 @@ from dfs.client import Client
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.files.replacing import PRIVATE, NewFile
+from dfs.http import memory
 from dfs.messages.common import ROOT, Attributes
 from dfs.runtime import Env
 
@@ -30,7 +31,9 @@ T = TypeVar("T")
 ATTEMPTS = 50  # attempts to change a document that others change, too
 BUSY = "others change this all the time; try again"
 KEPT = 10_000  # decoded documents that are kept
-KEPT_BYTES = 64 << 20  # of their JSON
+KEPT_BYTES = 16 << 20  # of memory, for one type
+ENTRY_BYTES = 1000  # what a decoded document takes in any case
+DECODED = 4  # how many times its length it takes besides, if its type is not `Any`
 
 
 @dataclass(slots=True)
@@ -44,11 +47,23 @@ class _Read(Generic[T]):
 
 
 class Documents(Generic[T]):
-    """Documents of one type. Each is a file `NAME` in a directory, or `NAME/leaf`."""
+    """Documents of one type. Each is a file `NAME` in a directory, or `NAME/leaf`.
+
+    The cache holds `kept_bytes`. A document takes `decoded` times its length.
+    """
 
     def __init__(
-        self, env: Env, client: Client, kind: type[T], folder: str, leaf: str = ""
+        self,
+        env: Env,
+        client: Client,
+        kind: type[T],
+        folder: str,
+        leaf: str = "",
+        *,
+        kept_bytes: int = KEPT_BYTES,
+        decoded: int = DECODED,
     ) -> None:
+        self._kept_bytes, self._decoded = kept_bytes, decoded
         self._files = Files(env, client, ROOT, lasts=True)
         self._decoder = msgspec.json.Decoder(kind)
         self._folder, self._leaf = tuple(folder.split("/")), leaf
@@ -75,6 +90,7 @@ class Documents(Generic[T]):
         """The document, or None. Do not modify it: use `change`."""
         known = self.known(name)
         if known is not None:
+            memory.keep(self._folder[0], self._known[name].size_bytes)  # it may outlast the cache
             return known
         found = await self._find(name)
         return None if found is None else (await self._parse(name, found))
@@ -158,8 +174,27 @@ class Documents(Generic[T]):
         folder = await self._path(self._folder, make=False)
         if folder is None:
             return []
-        listed = self._files.listed(folder, prefix.encode())
-        return [entry.name.decode() async for entry in listed if not entry.name.startswith(HIDDEN)]
+        found = []
+        async for entry in self._files.listed(folder, prefix.encode()):
+            if not entry.name.startswith(HIDDEN):
+                found.append(entry.name.decode())
+                memory.keep(f"names of {self._folder[0]}", len(found) * (100 + len(entry.name)))
+        return found
+
+    async def each(self, prefix: str = "") -> AsyncIterator[tuple[str, T]]:
+        """Yield the documents with their names. Only one page of names is held at a time."""
+        folder = await self._path(self._folder, make=False)
+        if folder is not None:
+            async for entry in self._files.listed(folder, prefix.encode()):
+                name = entry.name.decode()
+                value = None if entry.name.startswith(HIDDEN) else await self.read(name)
+                if value is not None:
+                    yield name, value
+
+    def claim(self, name: str) -> None:
+        """Claim the memory of a document that was just read, and is held beside others."""
+        known = self._known.get(name)
+        memory.take(self._kept_bytes if known is None else known.size_bytes)
 
     async def directory(self, name: str, *below: str) -> int:
         """The inode of a directory beside a document. It is made if it is missing."""
@@ -198,7 +233,7 @@ class Documents(Generic[T]):
         folder = await self._directory(name, make=False)
         if folder is None:
             return None
-        if len(self._places) > KEPT:
+        if len(self._places) > min(KEPT, self._kept_bytes // ENTRY_BYTES):
             self._places.clear()
         self._places[place] = folder
         return await self._child(folder, name)
@@ -208,6 +243,8 @@ class Documents(Generic[T]):
 
     async def _parse(self, name: str, found: Attributes) -> T:
         stamp, known = stamp_of(found), self._known.get(name)
+        size_bytes = ENTRY_BYTES + self._decoded * found.size_bytes
+        memory.keep(self._folder[0], size_bytes)
         row = self._files.client.known_row(found.inode)
         if row is not None and (stamp_of(row) != stamp or not row.nlink):
             row = None  # the row was just changed or replaced
@@ -216,14 +253,14 @@ class Documents(Generic[T]):
             known.row = row
             return known.value
         value = self._decoder.decode(await self._files.read_all(found.inode))
-        self._keep(name, _Read(stamp, value, row, found.size_bytes))
+        self._keep(name, _Read(stamp, value, row, size_bytes))
         return value
 
     def _keep(self, name: str, read: _Read[T]) -> None:
         old = self._known.pop(name, None)
         self._known[name] = read
         self._known_bytes += read.size_bytes - (old.size_bytes if old else 0)
-        while len(self._known) > KEPT or self._known_bytes > KEPT_BYTES:
+        while len(self._known) > KEPT or self._known_bytes > self._kept_bytes:
             self._known_bytes -= self._known.popitem(last=False)[1].size_bytes
 
     async def _write(self, name: str, value: T, expects: Stamp | None) -> None:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from dfs.client import Client
 from dfs.errors import Failure
 from dfs.files.acting import is_errno
+from dfs.http import memory
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.messages.names import GetNames, Names
@@ -66,6 +67,7 @@ class Ways:
                 return ()
             inode = found[0]
             steps.append(found[1])
+            memory.keep("way", len(steps) * memory.ENTRY_BYTES)
         return (Step(b"", await self._client.attributes(inode)), *reversed(steps))
 
     async def _first_name(self, inode: int) -> tuple[int, Step] | None:

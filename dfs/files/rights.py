@@ -21,6 +21,7 @@ from dfs.client import Client
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import CHANGE, HIDDEN, is_errno
 from dfs.files.names import Step, Way, Ways
+from dfs.http import memory
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.names import GetNames, Names
@@ -80,6 +81,11 @@ class Node:
         tops = [right.top for right in self.rights]
         first = next(at for at, step in enumerate(self.way) if step.attributes.inode in tops)
         return b"/".join(step.name for step in self.way[first:])
+
+    @property
+    def weight(self) -> int:
+        """About how much memory it takes as an entry of a folder."""
+        return memory.ENTRY_BYTES + len(self.name) + len(self.attributes.acl) + 8 * len(self.way)
 
     def right_to(self, want: int) -> Right | None:
         """Return a right with these permissions (READ, WRITE, EXECUTE) on it, or None."""
@@ -223,4 +229,7 @@ class Finder:
             and not (own and right.loan)
             and all(may(step.attributes, right.caller, EXECUTE) for step in way[:-1])
         )
-        return Node(way, rights) if rights else None
+        if not rights:
+            return None
+        memory.take(len(way) * memory.ENTRY_BYTES)
+        return Node(way, rights)

@@ -19,6 +19,7 @@ from dfs.client.tree import require
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import CHANGE, HIDDEN, Files, is_errno, stamp_of
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, Unlink
 from dfs.namespace import flags
@@ -89,6 +90,7 @@ async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[It
                 raise os_failure(errno.E2BIG)
             if item.is_folder and not item.is_hidden:
                 waiting.append(item)
+                memory.keep("walk", len(waiting) * memory.ENTRY_BYTES)
             yield item
 
 
@@ -100,6 +102,7 @@ async def survey(
     async with aclosing(walk(files, top, progress)) as found:
         async for item in found:
             admit()
+            memory.take(memory.ENTRY_BYTES + len(item.name) + len(item.attributes.acl))
             items.append(item)
     return items
 

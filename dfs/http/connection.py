@@ -2,7 +2,8 @@
 
 h11 reads heads and chunked bodies, so its rules decide what is malformed. Programs mostly send
 simple heads. Those are read without h11, at a tenth of the cost. Bodies of a known length bypass
-h11, too, and arrive in buffers that are passed on without a copy.
+h11, too, and arrive in buffers that are passed on without a copy. Heads and pieces are claimed
+from the gateway's budget (`dfs.http.memory`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from urllib.parse import unquote, unquote_plus
 import h11
 import trio
 
+from dfs.http import memory
 from dfs.http.proxies import SIGNATURE, address_of
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import remaining
@@ -31,6 +33,8 @@ HEAD_BYTES = 8 << 10  # enough for most heads and small bodies; a silent client 
 RECEIVE_BYTES = 64 << 10
 PIECE_BYTES = 1 << 20  # size of the pieces of a body
 FIRST_BYTES = 64 << 10  # size of the first piece, and of those from slow clients
+COPIES = 3  # of a piece: the last one, the next one, and one that is decoded or encrypted
+FIELD_BYTES = 400  # what a parsed header or parameter takes besides its text
 QUICK_S = 1.0
 IDLE_S = 75.0  # seconds without a byte in either direction, after which the connection ends
 # An unread body up to this size is skipped; beyond it a new connection is cheaper.
@@ -171,6 +175,7 @@ class Connection:
         plain = plain_head(received)
         if plain is not None:
             method, target, headers, end = plain
+            _claim_head(received[:end])
             self.pending = received[end:]
             request = self._requested(method, target, headers, None)
             request.head = b"" if self.pending else received
@@ -207,9 +212,16 @@ class Connection:
     async def _read_by_h11(self, received: bytes) -> Request | None:
         reader = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_MAX_BYTES)
         reader.receive_data(received)
+        claimed, head = 0, bytearray(received)
         try:
             while (event := reader.next_event()) is h11.NEED_DATA:
-                reader.receive_data(await self.receive(RECEIVE_BYTES))
+                memory.take(3 * len(head) + HEAD_BYTES - claimed)
+                claimed, more = 3 * len(head) + HEAD_BYTES, await self.receive(HEAD_BYTES)
+                head += more
+                reader.receive_data(more)
+            del head[len(head) - len(reader.trailing_data[0]) :]
+            if len(head) > HEAD_MAX_BYTES:  # h11 looks only at incomplete heads
+                raise h11.RemoteProtocolError("", HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
         except h11.RemoteProtocolError as error:
             if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
                 text = f"the head of a request has {HEAD_MAX_BYTES} bytes at most"
@@ -220,6 +232,7 @@ class Connection:
             raise self.refusal("InvalidRequest", f"this is no HTTP/1.1 request: {error}") from None
         if not isinstance(event, h11.Request):
             return None
+        _claim_head(head)
         headers: dict[str, str] = {}
         for name_bytes, value_bytes in event.headers:
             name, value = name_bytes.decode("latin-1"), _text(value_bytes)
@@ -236,8 +249,8 @@ class Connection:
         answer.
         """
         if self._body is not None and not self._body.waits:
-            with self._env.clock.move_on_after(LINGER_S), suppress(Refusal):
-                while len(await self._body.read()):
+            with self._env.clock.move_on_after(LINGER_S), suppress(Refusal, memory.OverloadedError):
+                while len(await self._body.read(FIRST_BYTES)):
                     pass
 
     def _requested(
@@ -256,7 +269,9 @@ class Connection:
         else:
             self._body = _Counted(self, waits, int(headers.get("content-length", "0")))
         closes = "close" in headers.get("connection", "").lower()
-        self._keeps = is_new and not closes
+        # With both, a proxy may have seen another end of the body (RFC 9112, section 6.1).
+        is_ambiguous = "transfer-encoding" in headers and "content-length" in headers
+        self._keeps = is_new and not closes and not is_ambiguous
         self._is_head = method == "HEAD"
         self._takes_chunks = is_new
         return Request(method, _in_server(target), headers, self._body, self.stream.peer)
@@ -280,6 +295,7 @@ class Connection:
             async for piece in response.pieces:
                 await self.send(head, piece) if head else await self.send(piece)
                 head, response.sent_bytes = b"", response.sent_bytes + len(piece)
+                del piece  # before the next one is read
         if head:
             await self.send(head)
         # Not all promised bytes are available; the closed connection tells the client.
@@ -379,6 +395,9 @@ class _Counted(_Body):
         length, pending = min(most_bytes, self._pace, self._left), self._connection.pending
         if not length:
             return b""
+        if length > FIRST_BYTES and not memory.try_keep("body", COPIES * length):
+            length = FIRST_BYTES
+        memory.keep("body", COPIES * length)
         if len(pending) >= length:
             self._connection.pending = pending[length:]
             self._left -= length
@@ -401,7 +420,7 @@ class _Counted(_Body):
         if not self.can_finish:
             return False
         while self._left:
-            await self.read()
+            await self.read(HEAD_BYTES)
         return True
 
 
@@ -423,6 +442,7 @@ class _Chunked(_Body):
         return piece
 
     async def _next(self) -> bytes:
+        memory.keep("body", (COPIES + 2) * RECEIVE_BYTES)  # h11 has a buffer, too
         try:
             while (event := self._reader.next_event()) is h11.NEED_DATA:
                 self._reader.receive_data(await self._connection.receive(RECEIVE_BYTES))
@@ -442,6 +462,12 @@ class _Chunked(_Body):
 
     async def finish(self) -> bool:
         return self._ended
+
+
+def _claim_head(head: Buffer) -> None:
+    """Claim what a head takes when it is parsed. Raises OverloadedError."""
+    text = bytes(head)
+    memory.take(8 * len(text) + FIELD_BYTES * (text.count(b"\n") + text.count(b"&")))
 
 
 def chunk(data: bytes) -> bytes:

@@ -54,6 +54,8 @@ async def serve(
     description = f"{kind} gateway, pid {os.getpid()}, {listening.listen}"
     async with open_client(env, settings, description, sync=False) as client:
         service = make(client, certificate)
+        service.server.budget.limit_bytes = settings.gateway.memory_bytes
+        client.shared.leases.held.most_bytes = settings.gateway.names_bytes
         meters = (service.meter,)
         monitor = Monitor(env, listening.metrics_listen, settings.metrics, meters, lambda: ())
         async with trio.open_nursery() as nursery:

@@ -19,7 +19,7 @@ import logging
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
 from dfs.runtime import Stream
 from dfs.runtime.network import recv_exactly
@@ -61,6 +61,14 @@ def address_of(peer: str) -> str:
     except ValueError:
         return host
     return str(found.ipv4_mapped or found)
+
+
+def network_of(address: str) -> str:
+    """Return what counts as one client. With IPv6 it has a whole /64 to choose from."""
+    try:
+        return str(ip_network((address, 64), strict=False)) if ":" in address else address
+    except ValueError:
+        return address
 
 
 def _said(text: str) -> str:

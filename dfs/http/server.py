@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import logging
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import NoReturn
 
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.http import memory
 from dfs.http.access_log import AccessLog
 from dfs.http.connection import IDLE_S, Connection, Refusal, Request, Response, about_of
-from dfs.http.proxies import Arrival, Proxies
+from dfs.http.memory import Budget, Claim, OverloadedError
+from dfs.http.proxies import Arrival, Proxies, network_of
 from dfs.http.tls import Certificate
-from dfs.runtime import Env, Stream
+from dfs.runtime import Env, Stream, tls
 from dfs.runtime.tls import TlsStream
 
 log = logging.getLogger(__name__)
@@ -22,13 +25,17 @@ log = logging.getLogger(__name__)
 CONNECTIONS_MAX = 10_000
 HANDSHAKE_S = 15.0
 WATCH_S = 5.0
+CONNECTION_BYTES = 32 << 10  # its task and buffers
+REQUEST_BYTES = 32 << 10  # that each connection has for a request, so most need no claim
+LINE_MAX = 8192  # characters of a line of the access log
+OVERLOADED = "SlowDown"  # the code of a `Refusal` for lack of memory
 
 
 class Server:
     """Serves one address.
 
-    Beyond the limit a new connection replaces the one that was idle longest. A subclass has
-    the answers.
+    Beyond the limits on connections and on memory, those connections are ended that were idle
+    longest. A subclass has the answers.
     """
 
     connection: type[Connection] = Connection
@@ -45,6 +52,8 @@ class Server:
         self._max, self._proxies = connections_max, proxies or Proxies()
         # Connections between two requests, with the time since when. The longest comes first.
         self._idle: dict[int, tuple[Stream, float]] = {}
+        self._claims: dict[Stream, list[Claim]] = {}  # of each connection, and of its request
+        self.budget = Budget(shed=self._shed)
         self._numbers = count()
         self._open = 0
         # Whether it was logged that a proxy does not use the PROXY protocol.
@@ -66,36 +75,48 @@ class Server:
                 task_status.started(listener.address)
                 while True:
                     stream = await listener.accept()
-                    if self._open >= self._max and not self._idle:
+                    own = Claim(self.budget, partial(str, stream.peer), step_bytes=0)
+                    is_welcome = self._open < self._max or self._shed()
+                    if is_welcome and own.try_take(self._connection_bytes()):
+                        nursery.start_soon(self._serve, stream, own)
+                    else:
                         stream.close()  # all connections are busy
-                        continue
-                    if self._open >= self._max:
-                        self._idle.pop(next(iter(self._idle)))[0].close()
-                    nursery.start_soon(self._serve, stream)
         finally:
             listener.close()
             self._log.write()
 
     async def _end_silent(self) -> NoReturn:
         """Close idle connections. One task for all costs less than a timeout for each."""
-        clock = self._env.clock
         while True:
-            await clock.sleep(WATCH_S)
-            for number, (stream, since_s) in list(self._idle.items()):
-                if since_s > clock.monotonic() - IDLE_S:
-                    break
-                del self._idle[number]
-                stream.close()
+            await self._env.clock.sleep(WATCH_S)
+            while self._shed(IDLE_S):
+                pass
 
-    async def _serve(self, stream: Stream) -> None:
+    def _connection_bytes(self) -> int:
+        plain = CONNECTION_BYTES + REQUEST_BYTES
+        return plain if self._certificate is None else plain + tls.STREAM_BYTES
+
+    def _shed(self, idle_s: float = 0.0) -> bool:
+        """End the connection that was idle longest. Returns False if none was for that long."""
+        number = next(iter(self._idle), None)
+        if number is None or self._idle[number][1] > self._env.clock.monotonic() - idle_s:
+            return False
+        stream = self._idle.pop(number)[0]
+        stream.close()
+        for claim in self._claims.get(stream, ()):
+            claim.release()
+        return True
+
+    async def _serve(self, stream: Stream, own: Claim) -> None:
         self._open += 1
         try:
             arrival = await self._greet(stream)
             if self._certificate is not None:
-                stream = secured = await self._secured(stream, self._certificate)
+                stream = secured = await self._secured(stream, self._certificate, own)
                 arrival = replace(arrival, is_secure=True, tls_version=secured.version)
+            self._claims[stream] = [own]
             await self._serve_requests(self.connection(self._env, stream), arrival)
-        except (OSError, EOFError) as error:
+        except (OSError, EOFError, OverloadedError) as error:
             log.debug("%s: %s has left: %s", self._env.name, stream.peer, error)
         except Failure as failure:  # the short answer tells the client
             level = logging.INFO if failure.code is Code.ERRNO else logging.WARNING
@@ -105,6 +126,8 @@ class Server:
             log.exception("%s: serving %s", self._env.name, stream.peer)
         finally:
             self._open -= 1
+            self._claims.pop(stream, None)
+            own.release()
             stream.close()
 
     async def _greet(self, stream: Stream) -> Arrival:
@@ -120,27 +143,49 @@ class Server:
                 raise OSError(f"no PROXY protocol: {error}") from None
         raise OSError("a trusted proxy did not say in time for whom it asks")
 
-    async def _secured(self, stream: Stream, certificate: Certificate) -> TlsStream:
-        secured = TlsStream(stream, certificate.context(), accepts=True)
+    async def _secured(self, stream: Stream, certificate: Certificate, own: Claim) -> TlsStream:
+        def may_grow() -> bool:
+            """Large buffers are only faster, so they leave half of the budget to requests."""
+            is_grown = own.held_bytes > tls.GROWTH_BYTES
+            is_spare = self.budget.used_bytes + 2 * tls.GROWTH_BYTES < self.budget.limit_bytes // 2
+            return is_grown or (is_spare and own.try_take(tls.GROWTH_BYTES))
+
+        secured = TlsStream(stream, certificate.context(), accepts=True, may_grow=may_grow)
         with self._env.clock.move_on_after(HANDSHAKE_S):
             await secured.begin()
             return secured
         raise OSError("no keys were agreed on in time")
 
     async def _serve_requests(self, connection: Connection, arrival: Arrival) -> None:
-        while True:
-            request = await self._next(connection, arrival)
-            if request is None:
-                return
-            asked = self._proxies.requested(arrival, request.headers)
-            request.is_secure, request.tls_version = asked.is_secure, asked.tls_version
-            request.client, request.is_forwarded = asked.address, asked.is_forwarded
-            response = await self._answer(request)
-            try:
-                await connection.answer(response)
-            finally:
-                about = f"{asked.shown} {self._about(request)} {response.status}"
-                self._note(about, response.sent_bytes, request.id)
+        goes_on = True
+        while goes_on:
+            claim = Claim(self.budget, partial(network_of, arrival.address), REQUEST_BYTES)
+            self._claims[connection.stream][1:] = [claim]
+            with memory.claiming(claim):
+                goes_on = await self._serve_request(connection, arrival, claim)
+
+    async def _serve_request(self, connection: Connection, arrival: Arrival, claim: Claim) -> bool:
+        """Returns False at the end of the connection."""
+        request = await self._next(connection, arrival)
+        if request is None:
+            return False
+        asked = self._proxies.requested(arrival, request.headers)
+        request.is_secure, request.tls_version = asked.is_secure, asked.tls_version
+        request.client, request.is_forwarded = asked.address, asked.is_forwarded
+        claim.owner, of_head = partial(_owner_of, request), claim.held_bytes
+        response = await self._answer(request)
+        # The work is done, but the client may take the answer slowly.
+        if response.pieces is None and not claim.release(of_head + len(response.body)):
+            response = self._overloaded()
+        try:
+            await connection.answer(response)
+        finally:
+            about = f"{asked.shown} {self._about(request)[:LINE_MAX]} {response.status}"
+            self._note(about, response.sent_bytes, request.id)
+        return True
+
+    def _overloaded(self) -> Response:
+        return self._refused(Refusal(OVERLOADED, OverloadedError().message))
 
     async def _next(self, connection: Connection, arrival: Arrival) -> Request | None:
         number = next(self._numbers)
@@ -150,6 +195,8 @@ class Server:
             return await connection.request()
         except Refusal as error:
             await connection.answer(self._refused(error))
+        except OverloadedError:
+            await connection.answer(self._overloaded())
         finally:
             self._idle.pop(number, None)
         return None
@@ -172,3 +219,8 @@ class Server:
     def _note(self, about: str, sent_bytes: int, id_: str) -> None:
         """Add a line to the access log. Paths contain no secrets."""
         self._log.add(f"{self._env.name}: {about} {sent_bytes} {id_}")
+
+
+def _owner_of(request: Request) -> str:
+    """Return the user, or the client's network while the user is not known."""
+    return network_of(request.address) if request.who == "-" else request.who.partition(",")[0]

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.files.documents import Documents
+from dfs.http import memory
 from dfs.messages.common import Credentials
 from dfs.people.groups import Groups
 from dfs.people.machine import Machine
 from dfs.runtime import Env
 
 Role = Literal["admin", "user", "guest"]
+ACCOUNT_BYTES = 1500
 
 
 class Account(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -79,7 +81,9 @@ class Accounts:
 
     async def all(self) -> list[Account]:
         """Return all accounts."""
-        found = [await self.find(int(name)) for name in await self.documents.names()]
+        names = await self.documents.names()
+        memory.keep("accounts", len(names) * ACCOUNT_BYTES)
+        found = [await self.find(int(name)) for name in names]
         return [account for account in found if account is not None]
 
     async def by_name(self, name: str) -> Account | None:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from ipaddress import ip_network
 
+from dfs.http.proxies import network_of as network_of
 from dfs.runtime import Clock
 
 KEPT = 100_000
@@ -109,11 +109,3 @@ class Attempts:
             return Attempt((self._each, key))
         shared = f"{'first' if self._first.is_free(key) else 'later'} {name}"
         return Attempt((self._each, key), (self._first, key), (self._together, shared))
-
-
-def network_of(address: str) -> str:
-    """Return what counts as one client. With IPv6 it has a whole /64 to choose from."""
-    try:
-        return str(ip_network((address, 64), strict=False)) if ":" in address else address
-    except ValueError:
-        return address

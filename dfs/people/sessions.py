@@ -64,11 +64,10 @@ class Sessions:
     async def of(self, uid: int) -> dict[str, Session]:
         """Return a person's sessions by name, the latest first. Ended ones are removed."""
         found = {}
-        for name in await self.documents.names():
-            session = await self.documents.read(name) if name.startswith(f"{uid}-") else None
-            if session is not None and self._has_ended(session):
+        async for name, session in self.documents.each(f"{uid}-"):
+            if self._has_ended(session):
                 await self.documents.remove(name)
-            elif session is not None:
+            else:
                 found[name] = session
         return dict(sorted(found.items(), key=lambda item: -item[1].seen_ns))
 

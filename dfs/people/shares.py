@@ -16,6 +16,7 @@ import msgspec
 
 from dfs.client import Client
 from dfs.files.documents import Documents
+from dfs.http import memory
 from dfs.people.accounts import Account
 from dfs.people.tokens import digest_of
 from dfs.runtime import Env
@@ -23,6 +24,7 @@ from dfs.runtime import Env
 ID_BYTES = 8
 TOKEN_BYTES = 16
 GIVEN_MAX = 1000  # shares of one person
+SHARE_BYTES = 5000  # of memory, with the longest message
 
 
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -133,7 +135,9 @@ class Shares:
                 await self.remove(share)
 
     async def _listed(self, key: str) -> list[Share]:
-        found = [await self.find(id) for id in await self._lists.read(key) or ()]
+        ids = await self._lists.read(key) or ()
+        memory.keep(key, len(ids) * SHARE_BYTES)
+        found = [await self.find(id) for id in ids]
         return [share for share in found if share is not None]
 
     def _has_ended(self, share: Share) -> bool:

@@ -56,6 +56,5 @@ class Tokens:
 
     async def of(self, uid: int) -> dict[str, Token]:
         """Return a person's tokens by digest, the oldest first. Ended ones are among them."""
-        found = [(name, await self.documents.read(name)) for name in await self.documents.names()]
-        his = [(name, token) for name, token in found if token is not None and token.uid == uid]
+        his = [(name, token) async for name, token in self.documents.each() if token.uid == uid]
         return dict(sorted(his, key=lambda item: item[1].created_ns))

@@ -17,7 +17,8 @@ replaced.
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 
 import trio
 
@@ -27,19 +28,32 @@ RECORD_BYTES = 16 << 10  # the largest payload of a TLS record
 _PORTION_BYTES = 128 << 10  # encrypted before the next send on the stream below
 _RECEIVE_MIN_BYTES = 16 << 10  # received at a time from the stream below; grows with use
 _RECEIVE_MAX_BYTES = 256 << 10
+# The memory of a stream with the smallest buffers, and how much more it takes with the largest.
+STREAM_BYTES, GROWTH_BYTES = 160 << 10, 896 << 10
 
 
 class TlsStream:
-    """A `Stream` through another stream, which it owns. Call `begin` first."""
+    """A `Stream` through another stream, which it owns. Call `begin` first.
 
-    def __init__(self, stream: Stream, context: ssl.SSLContext, *, accepts: bool) -> None:
-        self._stream = stream
+    `may_grow` is asked before the buffers become larger than one record.
+    """
+
+    def __init__(
+        self,
+        stream: Stream,
+        context: ssl.SSLContext,
+        *,
+        accepts: bool,
+        may_grow: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._stream, self._may_grow = stream, may_grow
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=accepts)
         self._received = memoryview(bytearray(_RECEIVE_MIN_BYTES))
         self._is_dry = False  # the last receive emptied the stream
         self._is_full = False  # the last reader's buffer was filled, so there may be more data
         self._end: OSError | None = None  # why the stream below has ended; errno 0: in order
+        self._is_notified = False  # the peer has ended it by TLS, and may wait for the same
         self._waiting = memoryview(b"")  # encrypted, and not accepted yet by the stream below
         self._owes_byte = False  # the last byte of `_waiting` was not reported as sent
         self._sent_bytes = self._received_bytes = 0
@@ -94,7 +108,7 @@ class TlsStream:
             if not self._push():
                 return 0
             self._owes_byte, sent = False, 1
-        for portion in _portions(buffers, sent):
+        for portion in _portions(buffers, sent, self._may_grow):
             self._encrypt(portion)
             sent += len(portion)
             if not self._push():
@@ -141,13 +155,13 @@ class TlsStream:
             while filled < len(buffer):
                 # With a buffer, `read` returns the number of bytes.
                 got = int(self._tls.read(len(buffer) - filled, buffer[filled:]))
-                if not got:
-                    break
+                if not got:  # how CPython reports the peer's close_notify
+                    raise ssl.SSLZeroReturnError
                 filled += got
         except ssl.SSLWantReadError:
             return filled
         except ssl.SSLZeroReturnError:  # the peer has ended the stream
-            self._end = OSError()
+            self._end, self._is_notified = OSError(), True
         return filled
 
     def _fetch(self) -> bool:
@@ -167,7 +181,7 @@ class TlsStream:
             return False
         self._incoming.write(self._received[:got])
         self._is_dry = got < len(self._received)
-        if not self._is_dry and got < _RECEIVE_MAX_BYTES:
+        if not self._is_dry and got < _RECEIVE_MAX_BYTES and self._may_grow():
             self._received = memoryview(bytearray(4 * got))
         return True
 
@@ -178,16 +192,27 @@ class TlsStream:
             await self._stream.wait_readable()
 
     def close(self) -> None:
+        if self._is_notified and not self._waiting:
+            self._is_notified = False
+            with suppress(OSError):
+                self._tls.unwrap()
+            with suppress(OSError):
+                self._push()
         self._stream.close()
 
 
-def _portions(buffers: Sequence[Buffer], skipped: int) -> Iterator[memoryview]:
+def _portions(
+    buffers: Sequence[Buffer], skipped: int, may_grow: Callable[[], bool]
+) -> Iterator[memoryview]:
     """Yield the buffers without the `skipped` first bytes, in portions. Small ones are joined."""
+    size_bytes = RECORD_BYTES
     if sum(map(len, buffers)) <= RECORD_BYTES:
         buffers = [b"".join(buffers)]
+    elif may_grow():
+        size_bytes = _PORTION_BYTES
     for buffer in buffers:
         view = memoryview(buffer)[skipped:]
         skipped = max(0, skipped - len(buffer))
         while view:
-            yield view[:_PORTION_BYTES]
-            view = view[_PORTION_BYTES:]
+            yield view[:size_bytes]
+            view = view[size_bytes:]

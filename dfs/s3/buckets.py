@@ -35,6 +35,7 @@ from dfs.s3.documents import Documents
 from dfs.s3.errors import S3Error
 from dfs.s3.files import HIDDEN, Files
 from dfs.s3.keys import Identity, Keys
+from dfs.s3.payload import DECODED
 from dfs.s3.record import Grant
 
 log = logging.getLogger(__name__)
@@ -77,7 +78,7 @@ class Buckets:
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, umask=0, lasts=True)
         self._keys = Keys(env, client)
-        self.documents = Documents(env, client, Bucket, "buckets", "settings")
+        self.documents = Documents(env, client, Bucket, "buckets", "settings", decoded=DECODED)
 
     async def find(self, name: str) -> Bucket:
         """The bucket. Raises S3Error NoSuchBucket."""
@@ -129,8 +130,13 @@ class Buckets:
 
     async def owned_by(self, identity: Identity) -> list[Bucket]:
         """The buckets of a user, by name; all buckets for root."""
-        found = [await self._known(name) for name in await self.documents.names()]
-        return [b for b in found if b is not None and identity.uid in (0, b.owner)]
+        found = []
+        for name in await self.documents.names():
+            bucket = await self._known(name)
+            if bucket is not None and identity.uid in (0, bucket.owner):
+                self.documents.claim(name)
+                found.append(bucket)
+        return found
 
     async def create(
         self, name: str, identity: Identity, acl: tuple[Grant, ...], *, locks: bool = False

@@ -169,8 +169,7 @@ def items(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-@lru_cache(maxsize=4096)
-def _pattern(pattern: str, fold: bool) -> re.Pattern[str]:
+def _compiled(pattern: str, fold: bool) -> re.Pattern[str]:
     first, *rest = (
         "".join("." if c == "?" else re.escape(c) for c in p) for p in pattern.split("*")
     )
@@ -180,6 +179,11 @@ def _pattern(pattern: str, fold: bool) -> re.Pattern[str]:
     return re.compile(first + middle + last, re.DOTALL | (re.IGNORECASE if fold else 0))
 
 
+_pattern = lru_cache(maxsize=4096)(_compiled)
+_long_pattern = lru_cache(maxsize=16)(_compiled)
+
+
 def matches(pattern: str, text: str, *, fold: bool = False) -> bool:
     """Whether the text matches a pattern with * and ?. With `fold` the case does not count."""
-    return _pattern(pattern, fold).fullmatch(text) is not None
+    compiled = _pattern if len(pattern) <= 256 else _long_pattern  # the caches stay small
+    return compiled(pattern, fold).fullmatch(text) is not None

@@ -137,11 +137,6 @@ async def clear(files: Files, directory: int) -> None:
             await files.unlink(directory, entry.name)
 
 
-async def entries(files: Files, directory: int) -> AsyncIterator[Listed]:
+def entries(files: Files, directory: int) -> AsyncIterator[Listed]:
     """All entries of a directory, with their records."""
-    after, ends = b"", False
-    while not ends:
-        page, ends = await files.entries_after(directory, after, 1000)
-        for entry in page:
-            yield entry
-        after = page[-1].name if page else after
+    return files.entries(directory)

@@ -6,6 +6,7 @@ import errno
 
 from dfs.errors import Code, Failure
 from dfs.http.connection import Refusal
+from dfs.http.memory import OverloadedError
 
 _STATUS = {
     "AccessDenied": 403,
@@ -109,6 +110,8 @@ class S3Error(Refusal):
 
 def of_failure(failure: Failure) -> S3Error:
     """The S3 error for a failure of the cluster."""
+    if isinstance(failure, OverloadedError):
+        return S3Error("SlowDown", failure.message)
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
         return S3Error(*_OF_ERRNO[failure.errno])
     if failure.retryable or failure.code in (Code.UNAVAILABLE, Code.NO_SESSION, Code.TIMEOUT):

@@ -159,13 +159,10 @@ class Expiry:
         Directories that were made for objects which never came are removed, too.
         """
         files = self._parts.objects.files(Identity(ROOT, NAME))
-        after, ends, is_empty = b"", False, True
-        while not ends:
-            page, ends = await files.entries_after(directory, after, 1000)
-            for entry in page:
-                is_gone = await self._remove_if_left(files, directory, entry, known)
-                is_empty = is_empty and is_gone
-            after = page[-1].name if page else after
+        is_empty = True
+        async for entry in files.entries(directory):
+            is_gone = await self._remove_if_left(files, directory, entry, known)
+            is_empty = is_empty and is_gone
         return is_empty
 
     async def _remove_if_left(

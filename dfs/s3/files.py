@@ -9,6 +9,7 @@ of the files themselves still count.
 from __future__ import annotations
 
 import errno
+from collections.abc import AsyncIterator
 
 from dfs.client.tree import require
 from dfs.errors import Failure, os_failure
@@ -16,6 +17,7 @@ from dfs.files import acting
 from dfs.files.acting import CHANGE as CHANGE
 from dfs.files.acting import DISCARD_S as DISCARD_S
 from dfs.files.acting import HIDDEN as HIDDEN
+from dfs.files.acting import PAGE, listed
 from dfs.files.acting import READ_BYTES as READ_BYTES
 from dfs.files.acting import TOKEN_BYTES as TOKEN_BYTES
 from dfs.files.acting import is_errno as is_errno
@@ -66,6 +68,14 @@ class Files(acting.Files):
         """The entries after that name, and whether these are all. Raises EACCES."""
         await self.acting(directory, READ | EXECUTE)
         return await self.client.entries_after(directory, after, limit, RECORD)
+
+    async def entries(
+        self, directory: int, after: bytes = b"", page: int = PAGE
+    ) -> AsyncIterator[Listed]:
+        """Yield the entries after that name, with their records. Raises EACCES."""
+        await self.acting(directory, READ | EXECUTE)
+        async for entry in listed(self.client, directory, after, page=page, xattr=RECORD):
+            yield entry
 
     async def record(self, inode: int) -> bytes:
         """The record that S3 has stored with the inode; b"" for none."""

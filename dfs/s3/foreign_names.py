@@ -14,7 +14,6 @@ from dfs.s3.files import Files
 from dfs.s3.paths import split
 
 LOST = "\N{REPLACEMENT CHARACTER}"
-_PAGE = 1000
 
 
 async def meant(files: Files, bucket: Bucket, key: str) -> str:
@@ -41,11 +40,11 @@ async def meant(files: Files, bucket: Bucket, key: str) -> str:
 async def _shown_as(files: Files, directory: int, shown: str) -> bytes:
     """The only name that is shown like that; b"" if there are none or several."""
     begin = shown.partition(LOST)[0].encode("utf-8", "surrogateescape")
-    found, after, ends = list[bytes](), begin, LOST not in shown
-    while not ends:
-        page, ends = await files.entries_after(directory, after, _PAGE)
-        names = [entry.name for entry in page]
-        found += [name for name in names if name.decode("utf-8", "replace") == shown]
-        after = names[-1] if names else after
-        ends = ends or not after.startswith(begin)
+    found = list[bytes]()
+    if LOST in shown:
+        async for entry in files.entries(directory, begin):
+            if not entry.name.startswith(begin) or len(found) > 1:
+                break
+            if entry.name.decode("utf-8", "replace") == shown:
+                found.append(entry.name)
     return found[0] if len(found) == 1 else b""

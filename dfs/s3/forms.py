@@ -20,9 +20,11 @@ from typing import TYPE_CHECKING, Any
 from python_multipart.exceptions import FormParserError
 from python_multipart.multipart import MultipartParser, parse_options_header
 
+from dfs.http import memory
 from dfs.runtime import Buffer
 from dfs.s3 import signing
 from dfs.s3.errors import S3Error
+from dfs.s3.payload import DECODED
 from dfs.s3.times import seconds_of
 
 if TYPE_CHECKING:
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
 
 FIELDS_MAX_BYTES = 64 << 10  # limit for one field
 FORM_MAX_BYTES = 2 << 20  # limit for all that comes before the file
+HEAD_MAX_BYTES = 8 << 10  # of one part
 FILE = "file"
 _NOT_COVERED = ("awsaccesskeyid", "signature", "policy", "x-amz-signature", FILE)
 _NEVER_COVERED = "x-ignore-", "x-amz-checksum-"
@@ -68,6 +71,7 @@ class _Parts:
     _header: bytes = b""
     _value: bytes = b""
     _headers: dict[str, bytes] = field(default_factory=dict)
+    _head_bytes: int = 0
     _name: str = ""
     _data: bytes = b""
 
@@ -84,13 +88,21 @@ class _Parts:
         }
 
     def _begin(self) -> None:
-        self._headers, self._name, self._data = {}, "", b""
+        self._headers, self._name, self._data, self._head_bytes = {}, "", b"", 0
 
     def _on_header(self, data: bytes, start: int, end: int) -> None:
         self._header += data[start:end]
+        self._must_be_short(end - start)
 
     def _on_value(self, data: bytes, start: int, end: int) -> None:
         self._value += data[start:end]
+        self._must_be_short(end - start)
+
+    def _must_be_short(self, more_bytes: int) -> None:
+        """This also bounds parts behind the file, which no other limit concerns."""
+        self._head_bytes += more_bytes
+        if self._head_bytes > HEAD_MAX_BYTES:
+            raise S3Error("MalformedPOSTRequest", "the head of a part is too long")
 
     def _on_header_end(self) -> None:
         self._headers[self._header.decode("latin-1").lower()] = self._value
@@ -131,6 +143,8 @@ async def read(content_type: str, body: AsyncIterator[Buffer]) -> Form:
         if piece is None:
             return False
         parts.seen_bytes += len(piece)
+        if not parts.has_file:
+            memory.keep("fields", DECODED * parts.seen_bytes)
         try:
             parser.write(bytes(piece))
         except FormParserError as error:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from dfs.client import Client
 from dfs.errors import Failure
+from dfs.http.memory import OverloadedError
 from dfs.runtime import Env
 from dfs.s3 import calls, cors, foreign_names, signing, signing_v2, xml
 from dfs.s3.buckets import Buckets
@@ -111,7 +112,8 @@ class Gateway:
         except S3Error as error:
             response = _refusal(request, error)
         except Failure as failure:
-            log.info("%s: %s %s: %s", self._env.name, request.method, request.path, failure)
+            level = logging.WARNING if isinstance(failure, OverloadedError) else logging.INFO
+            log.log(level, "%s: %s %s: %s", self._env.name, request.method, request.path, failure)
             response = _refusal(request, of_failure(failure))
         except OSError:
             raise  # the client has disconnected

@@ -80,6 +80,7 @@ class Connection(connection.Connection):
 
     async def answer(self, response: Response) -> None:
         """Send an answer, or the rest of one that is begun. Raises OSError."""
+        self._request = None  # an idle connection holds nothing of it
         if not self._is_begun:
             await super().answer(response)
             return

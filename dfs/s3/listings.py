@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 from dfs.s3 import grants, xml
+from dfs.s3 import record as records
 from dfs.s3.call import Call
 from dfs.s3.errors import S3Error
 from dfs.s3.http import Response, number_in
@@ -89,6 +90,8 @@ async def page_of(wanted: Asked, keys: AsyncIterator[tuple[bytes, Any]]) -> Page
             page.is_truncated = True
             break
         page.last = text(common or key)
+        found = getattr(item, "found", item)
+        records.claim(b"" if common else found.record.encode(), page.last)
         if common:
             page.prefixes.append(page.last)
         else:

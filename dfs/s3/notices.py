@@ -144,7 +144,7 @@ class Delivery:
         while True:
             await self._env.clock.sleep(POLL_S)
             try:
-                for id_ in await self._notices.events.names():
+                async for id_, _ in self._notices.events.each():
                     if not await self._turn.take():
                         break
                     await self._tell(id_)

@@ -13,6 +13,7 @@ import re
 from collections.abc import AsyncIterator
 from functools import partial
 
+from dfs.http import memory
 from dfs.runtime import Buffer, Env
 from dfs.s3 import checksums, signing
 from dfs.s3.checksums import HEADER, KINDS, Sums
@@ -22,6 +23,8 @@ from dfs.s3.signing import ChunkSigner
 
 INLINE_BYTES = 64 << 10  # pieces up to this size are hashed without a thread
 LINE_MAX_BYTES = 1024
+DECODED = 16  # how many times its length a document or a form takes at most when it is read
+SCRAP_BYTES = 4096
 TRAILER_LINES = 16
 _LENGTH = re.compile(r"[0-9a-fA-F]{1,15}")
 
@@ -124,11 +127,15 @@ class Payload:
     async def whole(self, most_bytes: int) -> bytes:
         """All bytes of a small body. Raises S3Error if a check fails or the body is too large."""
         found = bytearray()
+        too_long = S3Error("MaxMessageLengthExceeded", f"{most_bytes} bytes are enough for this")
+        if (self.length_bytes or 0) > most_bytes:
+            raise too_long
+        memory.keep("whole", DECODED * (self.length_bytes or 0))
         async for piece in self.pieces():
+            if len(found) + len(piece) > most_bytes:
+                raise too_long
+            memory.keep("whole", DECODED * (len(found) + len(piece)))
             found += piece
-            if len(found) > most_bytes:
-                text = f"{most_bytes} bytes are enough for this"
-                raise S3Error("MaxMessageLengthExceeded", text)
         return bytes(found)
 
 
@@ -171,7 +178,8 @@ class _Framing:
         self._left -= len(piece)
         if self._signer is not None:
             self._hash.update(piece)
-        return piece
+        # A scrap that waits to be written must not keep its whole buffer alive.
+        return bytes(piece) if len(piece) < SCRAP_BYTES else piece
 
     async def _next_chunk(self) -> None:
         if self._begun:

@@ -39,6 +39,8 @@ from dfs.s3.times import http_time
 
 KEPT = 10_000  # answers that are kept, without their bodies
 FORMS = 1000  # recent forms of requests that are kept
+# Larger requests and answers take the usual way. So the tables hold about 100 MiB at most.
+HEAD_MAX_BYTES, HEADERS_MAX, DEPTH_MAX = 2048, 32, 16
 # The parts that differ between requests, besides the target: time, signature and number.
 _VARYING = (
     (b"\r\nX-Amz-Date: ", 16),
@@ -185,6 +187,7 @@ class ReadyAnswers:
         self._payload = Payload.none(parts.env)
         self._programs: OrderedDict[tuple[bytes, ...], Program] = OrderedDict()
         self._known: OrderedDict[tuple[Program, bytes], Known] = OrderedDict()
+        self._met = 0
         self._seen = set[tuple[bytes, ...]]()  # constant parts of requests that came once
 
     def find(self, head: bytes) -> tuple[Known, bytes] | None:
@@ -256,7 +259,8 @@ class ReadyAnswers:
         head, about = _unstamped(response), f"{about_of(request)} 200"
         owner = _owner(bucket)
         known = Known(steps, owner, row, found.attributes, request.operation, head, about)
-        self._known[program, target] = known
+        if len(steps) <= DEPTH_MAX and len(target) + sum(map(len, head)) <= HEAD_MAX_BYTES:
+            self._known[program, target] = known
         if len(self._known) > KEPT:
             self._known.popitem(last=False)
         return known
@@ -334,6 +338,9 @@ class ReadyAnswers:
             self._programs[same] = program
             if len(self._programs) > FORMS:
                 self._programs.popitem(last=False)
+            self._met += 1
+            if self._met % FORMS == 0:  # answers keep programs alive that are forgotten
+                self._known.clear()
 
     def _program(self, call: Call) -> Program | None:
         """The sender of a request; None if something has changed since, or is not at hand."""
@@ -380,7 +387,8 @@ def _is_plain(request: Request) -> bool:
     is_from_page = "origin" in headers
     # An error for objects that are not encrypted.
     has_key = any(name.startswith(encryption.HEADER) for name in headers)
-    is_odd = is_last or is_from_page or has_key
+    is_long = len(request.head) > HEAD_MAX_BYTES or len(headers) > HEADERS_MAX
+    is_odd = is_last or is_from_page or has_key or is_long
     return bool(request.head) and is_signed and is_bare and not is_odd
 
 

@@ -21,6 +21,7 @@ import msgspec
 from dfs.files.acting import Stamp as Stamp
 from dfs.files.acting import stamp_of as stamp_of
 from dfs.files.encrypted import is_as_recorded
+from dfs.http import memory
 from dfs.messages.common import Attributes
 from dfs.s3.sealing import Sealed
 
@@ -99,7 +100,13 @@ class Record(msgspec.Struct, omit_defaults=True):
         raise IndexError(number)
 
 
+DECODED = 10  # how many times its length a record or a key takes at most, with its XML
 _DECODER = msgspec.json.Decoder(Record)
+
+
+def claim(value: bytes, key: str = "") -> None:
+    """Claim the memory of an object with that record, which is held beside others."""
+    memory.take(2 * memory.ENTRY_BYTES + DECODED * (len(value) + len(key)))
 
 
 def decode(value: bytes) -> Record:

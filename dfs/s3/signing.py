@@ -181,7 +181,8 @@ def signature_by(canonical: bytes, at: str, scope: str, secret: str) -> str:
 
 def sign(text: str, secret: str, scope: str) -> str:
     """The signature of a text, in hexadecimal."""
-    begun = _begun(secret, scope)
+    # Anybody chooses the scope, so long ones stay out of the cache.
+    begun = (_begun if len(scope) <= 128 else _begun.__wrapped__)(secret, scope)
     inner, outer = begun[0].copy(), begun[1].copy()
     inner.update(text.encode("utf-8", "surrogateescape"))
     outer.update(inner.digest())

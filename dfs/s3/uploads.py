@@ -29,6 +29,9 @@ import msgspec
 
 from dfs.client import Client, OpenFile
 from dfs.errors import Failure, os_failure
+from dfs.files.acting import listed
+from dfs.files.content import claim_reading
+from dfs.http import memory
 from dfs.messages.common import ROOT
 from dfs.runtime import Buffer, Env
 from dfs.s3 import checksums, directories
@@ -52,6 +55,8 @@ COMPLETING = b"completing"
 TERM_S = 30.0  # seconds for which a request has the upload to complete it, unless it renews that
 ATTEMPTS = 5  # attempts to copy parts together that are sent again meanwhile
 BUCKETS_KEPT = 100  # buckets whose uploads are remembered
+KEPT_BYTES = 512 << 10  # for the uploads of each
+PART_BYTES = 1500  # of memory for one part
 WAIT_S = 0.25  # seconds between two looks whether another request has completed the upload
 
 
@@ -122,7 +127,9 @@ class Uploads:
             if len(self._of_buckets) >= BUCKETS_KEPT:
                 self._of_buckets.clear()
             folder = f"buckets/{bucket.name}/uploads"
-            found = Documents(self._env, self._client, Upload, folder, "meta")
+            found = Documents(
+                self._env, self._client, Upload, folder, "meta", kept_bytes=KEPT_BYTES
+            )
             self._of_buckets[bucket.name] = found
         return found
 
@@ -144,9 +151,10 @@ class Uploads:
 
     async def all(self, bucket: Bucket) -> list[Upload]:
         """All uploads of a bucket, by key and then by their beginning."""
-        documents = self._documents(bucket)
-        found = [(name, await documents.read(name)) for name in await documents.names()]
-        uploads = [msgspec.structs.replace(u, id=name) for name, u in found if u is not None]
+        documents, uploads = self._documents(bucket), []
+        async for name, upload in documents.each():
+            documents.claim(name)
+            uploads.append(msgspec.structs.replace(upload, id=name))
         return sorted(uploads, key=lambda u: (u.key.encode("utf-8", "replace"), u.begun_ns))
 
     # -- parts
@@ -249,15 +257,10 @@ class Uploads:
     async def parts(self, bucket: Bucket, upload: Upload, after: int = 0) -> list[Part]:
         """The uploaded parts with higher numbers than `after`, in order."""
         folder, found = await self._folder(bucket, upload), list[Part]()
-        last, ends = _name(after), False
-        while not ends:
-            page, ends = await self._client.entries_after(folder, last, 1000, RECORD)
-            found += [
-                msgspec.json.decode(entry.xattr, type=Part)
-                for entry in page
-                if entry.name.startswith(b"part-")
-            ]
-            last = page[-1].name if page else last
+        async for entry in listed(self._client, folder, _name(after), xattr=RECORD):
+            if entry.name.startswith(b"part-"):
+                found.append(msgspec.json.decode(entry.xattr, type=Part))
+                memory.keep("parts", len(found) * PART_BYTES)
         return found
 
     async def _folder(self, bucket: Bucket, upload: Upload) -> int:
@@ -404,12 +407,7 @@ class Uploads:
         folder, files = await self._folder(bucket, upload), self._files.anew()
         await files.touch(folder, COMPLETING)
         await files.commit()
-        claimed: set[int] = set()
-        after, ends = b"claim-", False
-        while not ends:
-            page, ends = await files.entries_after(folder, after, 1000)
-            claimed |= {int(e.name[6:]) for e in page if e.name.startswith(b"claim-")}
-            after = page[-1].name if page else after
+        claimed = {int(entry.name[6:]) async for entry in files.listed(folder, b"claim-")}
         offset = 0
         for part in parts:
             if part.file or part.offset != offset:
@@ -467,6 +465,7 @@ class Uploads:
         return name
 
     async def _of_parts(self, upload: Upload, parts: list[Part]) -> AsyncIterator[Buffer]:
+        claim_reading(sum(part.size_bytes for part in parts))
         for part in parts:
             async for piece in self._of_part(upload, part):
                 yield piece

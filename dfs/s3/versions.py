@@ -20,7 +20,9 @@ from dataclasses import dataclass
 
 from dfs.client import Client
 from dfs.errors import Failure
+from dfs.files.acting import listed
 from dfs.files.replacing import NewFile
+from dfs.http import memory
 from dfs.messages.common import ROOT
 from dfs.runtime import Env
 from dfs.s3 import record as records
@@ -175,21 +177,17 @@ class Versions:
         return [] if directory is None else await self._in(directory, key)
 
     async def _in(self, directory: int, key: str) -> list[Version]:
-        found: list[Version] = []
-        after, ends = MARK, False
-        while not ends:
-            page, ends = await self._client.entries_after(directory, after, 1000, RECORD)
-            for entry in page:
-                if not entry.name.startswith(MARK):
-                    return found
-                if stat.S_ISDIR(entry.attributes.mode):
-                    continue  # a directory for longer keys
-                record = records.decode(entry.xattr)
-                letter = entry.name[-1:]
-                id_ = entry.name[1:-1].decode() if letter in b"od" else NULL
-                old = Found(key, directory, entry.name, entry.attributes, record)
-                found.append(Version(id_, letter in b"de", old))
-            after = page[-1].name if page else after
+        found, size_bytes = list[Version](), 0
+        async for entry in listed(self._client, directory, MARK, prefix=MARK, xattr=RECORD):
+            if stat.S_ISDIR(entry.attributes.mode):
+                continue  # a directory for longer keys
+            size_bytes += 2 * memory.ENTRY_BYTES + records.DECODED * len(entry.xattr)
+            memory.keep("versions", size_bytes)
+            record = records.decode(entry.xattr)
+            letter = entry.name[-1:]
+            id_ = entry.name[1:-1].decode() if letter in b"od" else NULL
+            old = Found(key, directory, entry.name, entry.attributes, record)
+            found.append(Version(id_, letter in b"de", old))
         return found
 
     async def keys(self, bucket: Bucket, start: bytes) -> AsyncIterator[str]:
@@ -202,21 +200,17 @@ class Versions:
     async def _keys(self, directory: int, path: bytes, start: bytes) -> AsyncIterator[bytes]:
         """Sorted by keys: `a` comes before `a-b`, and that before `a/x` (see `walk`)."""
         waiting: list[tuple[bytes, int]] = []
-        after, ends = b"", False
-        while not ends:
-            page, ends = await self._client.entries_after(directory, after, 1000, b"")
-            for entry in page:
-                while waiting and waiting[0][0] < entry.name:
-                    name, inode = waiting.pop(0)
-                    async for key in self._keys(inode, path + name, start):
-                        yield key
-                if not stat.S_ISDIR(entry.attributes.mode):
-                    continue
-                if path + entry.name >= start:
-                    yield path + entry.name
-                waiting.append((entry.name + b"/", entry.attributes.inode))
-                waiting.sort()
-            after = page[-1].name if page else after
+        async for entry in listed(self._client, directory):
+            while waiting and waiting[0][0] < entry.name:
+                name, inode = waiting.pop(0)
+                async for key in self._keys(inode, path + name, start):
+                    yield key
+            if not stat.S_ISDIR(entry.attributes.mode):
+                continue
+            if path + entry.name >= start:
+                yield path + entry.name
+            waiting.append((entry.name + b"/", entry.attributes.inode))
+            waiting.sort()
         for name, inode in waiting:
             async for key in self._keys(inode, path + name, start):
                 yield key

@@ -90,10 +90,6 @@ class Walk:
                 continue
             if found is not None and (length == len(first) or stat.S_ISDIR(found.mode)):
                 yield Listed(first[:length], found, await self._files.record(found.inode))
-        after, ends = first, False
-        while not ends:
-            page, ends = await self._files.entries_after(directory, after, self._page)
-            for entry in page:
-                if not entry.name.startswith(HIDDEN):
-                    yield entry
-            after = page[-1].name if page else after
+        async for entry in self._files.entries(directory, first, self._page):
+            if not entry.name.startswith(HIDDEN):
+                yield entry

@@ -18,6 +18,7 @@ from dfs.s3.errors import S3Error
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 DECLARATION = b'<?xml version="1.0" encoding="UTF-8"?>\n'
+ITEMS_MAX = 200_000  # tags and attributes; 10,000 parts with checksums have 120,000
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffe\uffff]")
 
 
@@ -61,6 +62,8 @@ def read(body: bytes, root: str) -> dict[str, Any]:
     """
     if b"<!" in body or b"\0" in body:  # the second check is for UTF-16, which could hide "<!"
         raise S3Error("MalformedXML", "documents with declarations or comments are not read")
+    if body.count(b"<") + body.count(b"=") > ITEMS_MAX:  # the tree takes far more than its text
+        raise S3Error("MalformedXML", f"a document has {ITEMS_MAX} tags at most")
     try:
         element = ElementTree.fromstring(body)
         found = _value(element)

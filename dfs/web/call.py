@@ -15,7 +15,8 @@ import msgspec
 from dfs.errors import Failure
 from dfs.files.acting import Files, is_errno
 from dfs.files.rights import Finder, Node
-from dfs.http.connection import Request, Response
+from dfs.http import memory
+from dfs.http.connection import FIRST_BYTES, Request, Response
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
 from dfs.people.visitor import Visitor
@@ -28,6 +29,7 @@ T = TypeVar("T")
 
 API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
+DECODED = 4  # how many times its length a body takes, with its copies and checked values
 ID_DIGITS = 19
 WHO_MAX = 200  # characters that name the visitor and his shares in the access log
 OPERATION_MAX = 2000  # characters up to which files are added to the log's line
@@ -133,7 +135,10 @@ class Call:
         """Return the whole body of a small request."""
         body, found = self.request.body, bytearray()
         is_too_long = (body.length_bytes or 0) > most_bytes
-        while not is_too_long and len(piece := await body.read()):
+        if not is_too_long:
+            memory.keep("whole", DECODED * (body.length_bytes or 0))
+        while not is_too_long and len(piece := await body.read(FIRST_BYTES)):
+            memory.keep("whole", DECODED * (len(found) + len(piece)))
             found += piece
             is_too_long = len(found) > most_bytes
         if is_too_long:

@@ -7,6 +7,8 @@ import errno
 from dfs.errors import Code, Failure
 from dfs.files.encrypted import EncryptedError
 from dfs.http.connection import Refusal
+from dfs.http.memory import OverloadedError
+from dfs.http.server import OVERLOADED
 
 RETRY = {"Retry-After": "2"}
 
@@ -68,6 +70,8 @@ def not_found() -> WebError:
 
 def of_failure(failure: Failure) -> WebError:
     """Return the error for a failure of the cluster. It names no path and no server."""
+    if isinstance(failure, OverloadedError):
+        return _overloaded()
     if isinstance(failure, EncryptedError):
         return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
@@ -87,7 +91,14 @@ def of_refusal(refusal: Refusal) -> WebError:
     """Return the error for a request that cannot be read."""
     if isinstance(refusal, WebError):
         return refusal
+    if refusal.code == OVERLOADED:
+        return _overloaded()
     return WebError(_OF_HTTP.get(refusal.code, 400), "invalid", refusal.message, "Send it again.")
+
+
+def _overloaded() -> WebError:
+    text = "The server has no memory left for this request."
+    return WebError(429, "too_many", text, "Try again in a moment, or ask for less.", headers=RETRY)
 
 
 def internal() -> WebError:

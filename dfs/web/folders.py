@@ -10,7 +10,9 @@ from contextlib import aclosing
 import trio
 
 from dfs.errors import os_failure
+from dfs.files.acting import listed
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.layout import NAME_MAX_BYTES
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.web.call import Call, number_of
@@ -49,24 +51,27 @@ async def by_meant_name(call: Call, node: Node, folder: str | None) -> Node:
 
 async def page(call: Call, folder: Node, after: bytes, limit: int) -> tuple[list[Node], bool]:
     """Return up to `limit` entries behind a name, and whether they are the last. Raises EACCES."""
-    must_be_folder(folder).caller_for(READ | EXECUTE)
-    found, ends = list[Node](), False
-    while not ends and len(found) < limit:
-        wanted = min(PAGE, limit - len(found))
-        listed, ends = await call.parts.client.entries_after(folder.inode, after, wanted, b"")
-        after = listed[-1].name if listed else after
-        found += filter(None, (folder.below(one.name, one.attributes) for one in listed))
-        await trio.lowlevel.checkpoint()
-    return found, ends
+    found = list[Node]()
+    async for node in entries(call, folder, after, min(PAGE, limit + 1)):
+        if len(found) == limit:
+            return found, False
+        memory.take(node.weight)
+        found.append(node)
+    return found, True
 
 
-async def entries(call: Call, folder: Node) -> AsyncIterator[Node]:
+async def entries(
+    call: Call, folder: Node, after: bytes = b"", page: int = PAGE
+) -> AsyncIterator[Node]:
     """Yield all entries in the order of their names' bytes. Raises EACCES."""
-    found, ends = list[Node](), False
-    while not ends:
-        found, ends = await page(call, folder, found[-1].name if found else b"", PAGE)
-        for node in found:
+    must_be_folder(folder).caller_for(READ | EXECUTE)
+    count = 0
+    async for one in listed(call.parts.client, folder.inode, after, page=page):
+        if (node := folder.below(one.name, one.attributes)) is not None:
             yield node
+        if (count := count + 1) % PAGE == 0:
+            await trio.lowlevel.checkpoint()
+    await trio.lowlevel.checkpoint()
 
 
 def numbered(name: bytes, number: int) -> bytes:

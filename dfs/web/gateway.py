@@ -7,6 +7,7 @@ chosen another one.
 from __future__ import annotations
 
 import logging
+from email.utils import formatdate
 
 from dfs.client import Client
 from dfs.errors import Failure
@@ -109,10 +110,14 @@ class Server(server.Server):
     async def _answer(self, request: Request) -> Response:
         began_s = self._env.clock.monotonic()
         response = await self._gateway.answer(request)
+        response.headers |= self._date()
         took_s = self._env.clock.monotonic() - began_s
         route = " ".join(request.operation.split(" ", 2)[:2])  # names of files follow, for the log
         self._gateway.meter.answered(route, response.status, took_s)
         return response
+
+    def _date(self) -> dict[str, str]:
+        return {"Date": formatdate(self._env.clock.wall_ns() // 10**9, usegmt=True)}
 
     def _note(self, about: str, sent_bytes: int, id_: str) -> None:
         self._gateway.meter.sent_bytes += sent_bytes
@@ -120,7 +125,7 @@ class Server(server.Server):
 
     def _refused(self, error: Refusal) -> Response:
         response = refused(errors.of_refusal(error))
-        response.headers = ALWAYS | response.headers
+        response.headers = ALWAYS | self._date() | response.headers
         return response
 
     def _about(self, request: Request) -> str:

@@ -132,8 +132,8 @@ class Jobs:
         self.budget = Budget()
 
     def of(self, uid: int) -> Documents[Record]:
-        """Return a user's records."""
-        return Documents(self._env, self._client, Record, f"jobs/{uid}")
+        """Return a user's records, without a cache: they may be large."""
+        return Documents(self._env, self._client, Record, f"jobs/{uid}", kept_bytes=0)
 
     def shown(self, record: Record) -> Job:
         """Return a job as it is now."""
@@ -148,7 +148,7 @@ class Jobs:
         if len(names) < KEPT:
             return
         for name in names:
-            record = await self.of(uid).read(name)  # without a cache: records may be large
+            record = await records.read(name)
             if record is not None and self.shown(record).state != "running":
                 ended.append((record.at_ns, name))
         for _, name in sorted(ended)[: len(names) - KEPT // 2]:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from dfs.errors import Failure
 from dfs.files.rights import Node
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
+from dfs.http import memory
 from dfs.http.connection import Refusal
 from dfs.namespace.permissions import READ
 from dfs.runtime import Env
@@ -30,6 +31,7 @@ log = logging.getLogger(__name__)
 
 REPORT_S = 0.5
 LAST_REPORTS = 5  # attempts to record the end
+FILE_BYTES = 10_000  # of memory for each file: its id, its result, and their copies in a record
 CLASHES = "exists", "folder_exists"  # are all listed, because the client orders these again
 
 
@@ -65,6 +67,7 @@ class Run:
         self._job = Job("running", 0, len(order.files), [], [], 0)
         self._file_name = ""  # of the file that is worked on, once it is found
         self._loans: dict[str, None] = {}  # the shares that count for that file
+        self._claim = memory.separate()  # it outlasts the request
         self._worked, self.ended = trio.Event(), trio.Event()
 
     def record(self) -> Record:
@@ -74,12 +77,29 @@ class Run:
         top, now_ns = self._call.visitor.top, self._env.clock.wall_ns()
         return Record(self._order.do, self._digest, top, job, now_ns)
 
+    def claim(self) -> None:
+        """Claim the memory for the order and its results. Raises OverloadedError."""
+        if self._claim and not self._claim.try_take(len(self._order.files) * FILE_BYTES):
+            raise memory.OverloadedError
+
+    def give_up(self) -> None:
+        """Release that memory."""
+        if self._claim is not None:
+            self._claim.release()
+
     def start(self) -> None:
         """Begin. The job lasts as long as the gateway's client at most."""
         self._call.parts.jobs.running.append(self._uid)
         self._call.parts.client.shared.nursery.start_soon(self._run)
 
     async def _run(self) -> None:
+        with memory.claiming(None):  # the claim has room for the reports
+            try:
+                await self._run_and_report()
+            finally:
+                self.give_up()
+
+    async def _run_and_report(self) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._do_all)
@@ -142,7 +162,11 @@ class Run:
         self._file_name, self._loans = "", {}
         self._call.begin_line(f"job:{self._name} {self._order.do}")
         try:
-            with Work(self._call, self._order.on_conflict, self._progress) as work:
+            claim = self._claim and memory.Claim(self._claim.budget, self._claim.owner)
+            with (
+                memory.claiming(claim),
+                Work(self._call, self._order.on_conflict, self._progress) as work,
+            ):
                 result = await self._do(work, id)
         except HalfRemovedError:
             text = "A part of the folder is deleted, and the rest stays."

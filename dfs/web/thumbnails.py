@@ -15,6 +15,7 @@ import trio
 
 from dfs.files.acting import Files, Stamp, stamp_of
 from dfs.files.content import Version
+from dfs.http import memory
 from dfs.messages.common import Attributes
 from dfs.runtime import Env
 from dfs.runtime.programs import filtered
@@ -86,6 +87,7 @@ async def start_of(files: Files, inode: int, most_bytes: int) -> bytearray:
 
     version = await Version.of(files, await files.open(inode), span)
     async with aclosing(version.content(*span(version.attributes))) as content:
+        memory.take(span(version.attributes)[1] * 9 // 8)
         found = bytearray()
         async for piece in content:
             found += piece

@@ -24,6 +24,7 @@ from dfs.errors import Failure
 from dfs.files.acting import HIDDEN, Files, is_errno
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
+from dfs.http import memory
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename
 from dfs.namespace.queries import Listed
@@ -201,8 +202,7 @@ class Uploads:
     async def remove_leftovers(self, now_ns: int) -> None:
         """Remove the old hidden files that belong to no upload."""
         notes = await self.leftovers.due(now_ns)
-        uploads = [await self.open.read(id) for id in await self.open.names()] if notes else []
-        in_use = {upload.hidden for upload in uploads if upload is not None}
+        in_use = {upload.hidden async for _, upload in self.open.each()} if notes else set()
         for note in notes:
             await self.leftovers.remove(note, in_use)
 
@@ -222,4 +222,9 @@ class Uploads:
         return at
 
     async def _listed(self, directory: int, prefix: bytes) -> list[Listed]:
-        return [entry async for entry in self._files.listed(directory, prefix)] if directory else []
+        found = list[Listed]()
+        if directory:
+            async for entry in self._files.listed(directory, prefix):
+                found.append(entry)
+                memory.keep("upload", len(found) * memory.ENTRY_BYTES)
+        return found

@@ -20,9 +20,10 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.files.acting import READ_BYTES
-from dfs.files.content import ChangedError, Version
+from dfs.files.content import ChangedError, Version, claim_reading
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.http.connection import Response
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -42,6 +43,7 @@ ENTRIES_MAX = 200_000
 ALL_ENTRIES_MAX = 2 * ENTRIES_MAX  # of all zips that a gateway is sending
 SMALL_ENTRIES = 500  # a zip with no more than these is always sent
 NAMES_MAX_BYTES = 32 << 20  # of all paths together
+ENTRY_BYTES = 500  # of memory, besides its path
 NOTE = "left out.txt"
 _NOTE_HEAD = (
     "These were left out. They are links or special files, or encrypted by S3, "
@@ -55,6 +57,8 @@ Source = tuple[int, Credentials] | bytes  # an inode and its reader, or the byte
 async def send_zip(call: Call, nodes: Sequence[Node], name: bytes) -> Response:
     """Return the answer with these files and folders as an archive, called `name` and ".zip"."""
     archive = _Archive(call)
+    claim_reading(READ_BYTES)  # now, so that the answer does not end halfway for lack of memory
+    memory.take(READ_BYTES // 2)
     await archive.plan(nodes)
     headers = headers_for((name or b"files") + b".zip")
     return Response(200, headers, pieces=archive.pieces(), length_bytes=archive.length_bytes)
@@ -107,6 +111,7 @@ class _Archive:
         """Add an entry. Returns it with its path if it is a folder."""
         path, found = above + _free_name(text_of(node.name), taken), node.attributes
         self._count(path)
+        memory.take(2 * len(path.encode()) + (node.weight if node.is_folder else 0) + ENTRY_BYTES)
         right = node.right_to(READ | EXECUTE if node.is_folder else READ)
         mode = stat.S_IFMT(found.mode) | found.mode & 0o777
         if right is None or not (node.is_folder or await self._is_plain(found, right.caller)):

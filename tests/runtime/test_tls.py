@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
@@ -166,5 +167,24 @@ def test_a_peer_without_tls_is_refused(place: Place) -> None:
             await far.begin()
         for each in (near, far, listener):
             each.close()
+
+    place.run(main)
+
+
+def test_close_notify_is_the_end_and_is_answered(place: Place) -> None:
+    async def main(env: Env) -> None:
+        async with encrypted(env) as (near, far):
+            await send_all(near, [b"last"])
+            with pytest.raises(ssl.SSLWantReadError):
+                near._tls.unwrap()
+            await send_all(near._stream, [near._outgoing.read()])
+            await recv_exactly(far, memoryview(bytearray(4)))
+            with env.clock.move_on_after(10), pytest.raises(EOFError):
+                await recv_exactly(far, memoryview(bytearray(1)))
+            assert far.recv_nowait(memoryview(bytearray(1))) == 0
+            far.close()
+            with pytest.raises(EOFError):
+                await recv_exactly(near, memoryview(bytearray(1)))
+            near._tls.unwrap()
 
     place.run(main)

@@ -15,8 +15,9 @@ from __future__ import annotations
 import stat
 from bisect import bisect_left
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from heapq import nlargest
 from types import MappingProxyType
 
 from msgspec.structs import replace
@@ -52,6 +53,7 @@ SORTED_MAX = 4096  # names of a directory that are sorted to list them by name
 FEW = 256  # names that are sorted faster than a request is answered
 SHOWN_MAX = 16_384  # inodes that keep their decoded attributes, which take more than their rows
 NEAR = 16  # names among which the next directory is looked for
+NAME_BYTES = 200  # of memory for a name or an extended attribute, besides its text
 NO_NAME = b""  # in place of a dentry: there is no such name
 NO_XATTRS: Mapping[bytes, bytes] = MappingProxyType({})  # most inodes share it
 
@@ -211,6 +213,8 @@ class Known:
     xattrs: Mapping[bytes, bytes] | None = None
     names: Names | None = None
     contents: bytes | None = None  # a small file's, as a record; None: not known
+    names_bytes: int = 0  # about what all names take that were ever learned here
+    xattrs_bytes: int = 0
 
     def learn(self, row: bytes | Inode | None) -> None:
         """Replace the row."""
@@ -232,6 +236,8 @@ class HeldRows:
     def __init__(self) -> None:
         self._inodes: OrderedDict[int, Known] = OrderedDict()
         self._shown: deque[int] = deque()  # inodes whose attributes were decoded, in that order
+        # What names and extended attributes may take; 0: no limit, and they are not counted.
+        self.most_bytes = self._bytes = 0
         # The chunks of one file, in order, while an operation on it runs.
         self.extents: Mapping[bytes, bytes] | None = None
 
@@ -249,6 +255,8 @@ class HeldRows:
         if known is None:
             known = self._inodes[rows.inode] = Known()
         known.learn(rows.row)
+        if self.most_bytes:
+            self._weigh(known, rows.names, rows.xattrs)
         known.target = rows.target or known.target
         if rows.contents is not None:
             known.contents = rows.contents
@@ -275,6 +283,8 @@ class HeldRows:
             return
         known = self._inodes[rows.inode]
         names = known.names = known.names or Names()
+        if self.most_bytes:
+            self._weigh(known, rows.names)
         for name, entry in zip(rows.names, rows.entries, strict=True):
             if names.find(name) is None:
                 names.put(name, entry)
@@ -428,6 +438,8 @@ class HeldRows:
             names = self._inodes[key_number(row_key)].names
             assert names is not None
             names.put(row_key[8:], value or NO_NAME)
+            if self.most_bytes:
+                self._weigh(self._inodes[key_number(row_key)], (row_key,))
         for row_key, value in changes.get(SYMLINKS, {}).items():
             self._inodes[key_number(row_key)].target = value or b""
         for row_key, value in changes.get(CONTENTS, {}).items():
@@ -441,6 +453,28 @@ class HeldRows:
             else:
                 xattrs[row_key[8:]] = value
             known.xattrs = xattrs
+            if self.most_bytes:
+                self._weigh(known, (), [*xattrs, *xattrs.values()])
+
+    def _weigh(
+        self, known: Known, names: Sequence[bytes], xattrs: Sequence[bytes] | None = None
+    ) -> None:
+        """Count more names of an inode, and all of its extended attributes anew."""
+        before = known.names_bytes + known.xattrs_bytes
+        known.names_bytes += NAME_BYTES * len(names) + sum(map(len, names))
+        if xattrs is not None:
+            known.xattrs_bytes = NAME_BYTES * len(xattrs) + sum(map(len, xattrs))
+        self._bytes += known.names_bytes + known.xattrs_bytes - before
+
+    def heaviest(self, count: int) -> list[int]:
+        """Up to `count` inodes to drop while names and extended attributes take too much."""
+        found, excess = list[int](), self._bytes - self.most_bytes * 3 // 4
+        if self._bytes > self.most_bytes:
+            weights = ((one.names_bytes + one.xattrs_bytes, n) for n, one in self._inodes.items())
+            for weight, inode in nlargest(count, weights):
+                found += [inode] if excess > 0 else []
+                excess -= weight
+        return found
 
     def forget(self, inode: int, names: Iterable[bytes] = ()) -> None:
         """Forget the inode's row, and these names in it."""
@@ -464,7 +498,8 @@ class HeldRows:
 
     def drop(self, inode: int) -> None:
         """Forget all of the inode."""
-        self._inodes.pop(inode, None)
+        known = self._inodes.pop(inode, UNKNOWN)
+        self._bytes -= known.names_bytes + known.xattrs_bytes
 
     def oldest(self, count: int) -> list[int]:
         """The inodes that have not been used for longest."""

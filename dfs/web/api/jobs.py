@@ -33,8 +33,14 @@ async def begin(call: Call) -> Job:
         await _check(call, order)
         run = Run(call, name, order)
         with _admitted(jobs.running, uid):
-            await jobs.make_room(uid)
-            is_new = await jobs.of(uid).add(name, run.record())
+            run.claim()
+            is_new = False
+            try:
+                await jobs.make_room(uid)
+                is_new = await jobs.of(uid).add(name, run.record())
+            finally:
+                if not is_new:
+                    run.give_up()
         if is_new:
             run.start()
             await call.parts.env.clock.wait(run.ended, WAIT_S)

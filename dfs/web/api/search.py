@@ -14,6 +14,7 @@ from msgspec import Struct
 from dfs.errors import Failure
 from dfs.files.acting import is_errno
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.web import folders
 from dfs.web.api.files import described
 from dfs.web.api.shapes import File, kind_of, text_of, type_of
@@ -60,6 +61,7 @@ async def search(call: Call) -> Found:
                     found.files.append(await described(call, node))
                 if node.is_folder and node.inode not in seen and len(seen) < FOLDERS_MAX:
                     seen.add(node.inode)
+                    memory.take(node.weight)
                     pending.append(node)
         found.complete = len(seen) < FOLDERS_MAX
     return found

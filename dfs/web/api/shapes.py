@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from dfs.files.acting import CHANGE
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.messages.common import Attributes
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
 
@@ -94,14 +95,21 @@ def type_of(name: bytes) -> str:
     return _TYPES.get(text_of(dot + ending).lower(), "application/octet-stream")
 
 
+def claimed_for(path: bytes) -> int:
+    """Return the memory for describing a file: as text of up to four bytes a letter, and JSON."""
+    return 2 * memory.ENTRY_BYTES + 10 * len(path)
+
+
 def shown(node: Node, owner: str, now_ns: int = 0) -> File:
     """Return a file as JSON has it. `owner` is the name of its uid (`Accounts.shown`)."""
+    path = node.path
+    memory.take(claimed_for(path))
     found, parent, kind = node.attributes, node.parent, kind_of(node.attributes.mode)
     return File(
         str(found.inode),
         None if parent is None else str(parent.inode),
         text_of(node.name),
-        text_of(node.path),
+        text_of(path),
         kind,
         0 if node.is_folder else found.size_bytes,
         time_of(found.btime_ns),

@@ -14,10 +14,11 @@ from msgspec import Struct
 from dfs.client.feed import Cursor
 from dfs.errors import Code, Failure
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.web import admission
 from dfs.web.api.files import described
-from dfs.web.api.shapes import File, text_of
+from dfs.web.api.shapes import File, claimed_for, text_of
 from dfs.web.call import API, Call, Route
 from dfs.web.errors import WebError, invalid
 from dfs.web.loans import reached
@@ -53,15 +54,24 @@ async def delta(call: Call) -> Delta:
     top = (await call.node(query["under"])).inode if query.get("under") else 0
     if not query.get("cursor"):
         return Delta([], str(await feed.end()), False)
-    answer = await _next(call, query["cursor"], top, limit)
+    answer = await _claimed(call, query["cursor"], top, limit)
     with call.parts.env.clock.move_on_after(wait_s):
         while not answer.changes:
             cursor = Cursor.parse(answer.next_cursor)
             cursor = cursor if answer.has_more else await feed.wait_past(cursor)
             await _confirm(call)
-            answer = await _next(call, str(cursor), top, limit)
+            answer = await _claimed(call, str(cursor), top, limit)
     if not answer.has_more and answer.next_cursor != query["cursor"]:  # the page may be an old one
         answer.has_more = answer.next_cursor != str(await feed.end())
+    return answer
+
+
+async def _claimed(call: Call, cursor: str, top: int, limit: int) -> Delta:
+    """Like `_next`. Only the result stays claimed: most rounds of a wait find nothing."""
+    with memory.claiming(memory.separate()):
+        answer = await _next(call, cursor, top, limit)
+    paths = (one.file.path if one.file else one.file_name for one in answer.changes)
+    memory.take(sum(claimed_for(path.encode()) for path in paths))
     return answer
 
 

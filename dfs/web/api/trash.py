@@ -14,12 +14,13 @@ from dfs.errors import Failure
 from dfs.files.acting import is_errno
 from dfs.files.history import InTrash, Version, right_to_history
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.http.connection import Response
 from dfs.messages.trash import FindLosses, GetKeep, How, Losses
 from dfs.web import kept
 from dfs.web.api.content import CONTENT, INLINE
 from dfs.web.api.files import FILE, IN, described
-from dfs.web.api.shapes import File
+from dfs.web.api.shapes import File, claimed_for
 from dfs.web.call import API, Call, Route, bytes_of
 from dfs.web.conditions import Conditions
 from dfs.web.download import send_open
@@ -31,6 +32,7 @@ from dfs.web.work import Work
 LISTED, LISTED_MAX = 1000, 5000
 LOOKED_AT_MAX = 100_000  # lost names, for one listing
 LOOK_S = 10.0
+LOST_PAGE_BYTES = 1 << 20  # of memory for one answer of the masters
 
 
 class Deleted(Struct):
@@ -96,6 +98,7 @@ async def trash(call: Call) -> Trash:
     with call.parts.env.clock.move_on_after(LOOK_S):
         complete = await _collect(call, top, found)
     newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
+    memory.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
     told = [await kept.described(call, *one) for one in newest]
     return Trash(told, complete and len(found) <= limit)
 
@@ -113,6 +116,7 @@ async def _top(call: Call) -> Node | None:
 
 async def _collect(call: Call, top: Node, found: list[tuple[Node, InTrash]]) -> bool:
     """Add the names that were removed below a folder. Returns whether these are all."""
+    memory.take(LOST_PAGE_BYTES)
     async with aclosing(_folders(call, top)) as folders:
         async for folder in folders:
             async with aclosing(kept.history_of(call, folder).lost()) as names:
@@ -120,6 +124,7 @@ async def _collect(call: Call, top: Node, found: list[tuple[Node, InTrash]]) -> 
                     if len(found) >= LOOKED_AT_MAX:
                         return False
                     if one.lost.how == How.REMOVED:
+                        memory.take(memory.ENTRY_BYTES)
                         found.append((folder, one))
     return True
 
@@ -148,6 +153,7 @@ async def versions(call: Call) -> Versions:
         return Versions([])
     history = kept.history_of(call, folder)
     lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
+    memory.take(claimed_for(node.path) * (len(lost) + len(frozen)))
     told = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
     earlier = [one for one in told if one.kind == "file"]
     return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))

@@ -18,8 +18,9 @@ from msgspec.structs import replace
 from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import pieces
-from dfs.files.content import transfer
+from dfs.files.content import claim_reading, transfer
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.http.connection import Body, number_in
 from dfs.namespace.permissions import READ, may
 from dfs.runtime import Buffer
@@ -36,6 +37,7 @@ from dfs.web.uploads import CHUNKS_MAX, Completed, Upload
 UPLOADS = f"{API}/files/upload"
 UPLOADS_MAX = 1000  # that one person has in progress
 SIZE_MAX_BYTES = 1 << 50
+URL_BYTES = 300  # of memory, for each piece that an answer names
 
 
 class Chunk(Struct, forbid_unknown_fields=True):
@@ -121,6 +123,7 @@ async def _take_from_present(call: Call, upload: Upload, to: Destination) -> Non
 
 async def _hash_of(file: OpenFile, upload: Upload, index: int) -> str:
     found = hashlib.sha256()
+    claim_reading(upload.chunk_bytes)
     async for piece in pieces(file, *upload.span(index)):
         found.update(piece)
     return found.hexdigest()
@@ -128,6 +131,7 @@ async def _hash_of(file: OpenFile, upload: Upload, index: int) -> str:
 
 async def _state(call: Call, upload: Upload) -> UploadState:
     needed = await call.parts.uploads.needed(upload)
+    memory.take(len(needed) * URL_BYTES)
     urls = [f"{UPLOADS}/{upload.id}/{index}" for index in needed]
     return UploadState(str(upload.inode), upload.id, upload.chunk_bytes, needed, urls)
 
