@@ -27,7 +27,6 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
-from fuse import mountpoints
 
 log = logging.getLogger(__name__)
 
@@ -161,6 +160,8 @@ class MountedKernel:
 
     def ask_size(self, inode: int) -> None:
         try:
+            from fuse import mountpoints  # it imports this module, through others
+
             mountpoints.look_at_inode(self._mountpoint, inode)
         except OSError as error:  # only root may do this
             log.debug("inode %d: the kernel does not ask for its size: %s", inode, error)
