@@ -58,6 +58,7 @@ STALE_AGAIN = 0.125  # of the timeout, for versions after the first that does no
 MEND_AGAIN_S = 1.0  # in a long outage, for each chunk
 KEPT_WHEN_FULL = 2  # replicas that must remain when one leaves for want of space
 
+FULL_FOR_S = 2.0  # after so long a refusal for lack of space is out of date
 _LINK_FAILED = (*SILENT, Code.DISK, Code.UNAUTHENTICATED)
 _NOT_NOW = (Code.UNAVAILABLE, Code.OVERLOADED)
 _AWAY = (Code.CHAIN_BROKEN, Code.UNAUTHENTICATED)  # a server is away, though not `retryable`
@@ -304,12 +305,16 @@ class ChunkWriter:
 
     async def _recover(self, request: _Request, failure: Failure) -> None:
         """Return when another attempt makes sense; raise a Failure when none does."""
-        location = request.location
+        location, clock = request.location, self._shared.env.clock
+        failed_at = clock.monotonic()
         try:
             if location is None:
                 raise failure  # a master's answer
             mended = await self._mend_in_turn(location, failure, request)
         except Failure as last:
+            is_full = last is failure and last.errno == errno.ENOSPC
+            if is_full and clock.monotonic() > failed_at + FULL_FOR_S:
+                return  # it has waited while the masters freed space
             if not self._excuse(last, request):
                 if location is not None and request.changes:
                     await self._settle(location)
