@@ -13,7 +13,7 @@ import re
 from dataclasses import dataclass, field
 
 _MOUNTINFO = "/proc/self/mountinfo"
-_DEVICE, _MOUNTPOINT, _OPTIONS = 2, 4, 5
+_DEVICE, _ROOT, _MOUNTPOINT, _OPTIONS = 2, 3, 4, 5
 _ESCAPE = re.compile(r"\\([0-7]{3})")
 
 
@@ -27,6 +27,7 @@ class Mounted:
     source: str
     # Of the mount and of its file system.
     options: frozenset[str] = field(default_factory=frozenset)
+    root: str = "/"  # the directory of its file system that it shows; another one in a bind mount
 
 
 def mount_table() -> list[Mounted]:
@@ -41,6 +42,11 @@ def mounted_at(path: str) -> Mounted | None:
     return found[-1] if found else None
 
 
+def source_of(cluster: str) -> str:
+    """Return the source that the table shows for a mount of the cluster with that name."""
+    return "dfs#" + re.sub(r"[^\w.:@+-]", "_", cluster, flags=re.ASCII)
+
+
 def parse(text: str) -> list[Mounted]:
     """Parse the text of a mountinfo file. The mounts are in the order in which they were made."""
     return [_parse_line(line) for line in text.split("\n") if line]
@@ -51,7 +57,8 @@ def _parse_line(line: str) -> Mounted:
     fields, kind_and_source = before.split(" "), after.split(" ")
     mountpoint, source = _unescaped(fields[_MOUNTPOINT]), _unescaped(kind_and_source[1])
     options = f"{fields[_OPTIONS]},{kind_and_source[2]}".split(",")
-    return Mounted(fields[_DEVICE], mountpoint, kind_and_source[0], source, frozenset(options))
+    about = kind_and_source[0], source, frozenset(options), _unescaped(fields[_ROOT])
+    return Mounted(fields[_DEVICE], mountpoint, *about)
 
 
 def _unescaped(text: str) -> str:

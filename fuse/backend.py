@@ -153,6 +153,10 @@ class Backend(Protocol):
     @property
     def access_times(self) -> AccessTimes: ...
 
+    def now_ns(self) -> int:
+        """The time that changes get."""
+        ...
+
     def known_name(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to; 0 if the name does not exist; None if only `lookup` can
         tell."""

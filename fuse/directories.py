@@ -23,6 +23,7 @@ from dfs.messages.metadata import DirectoryEntry
 from fuse.backend import Backend
 from fuse.entries import entry_of
 from fuse.kernel_cache import KernelCache
+from fuse.removals import Removals
 
 # Entries fetched for the first request of an open directory. So many fit the 32 KiB in which glibc
 # asks (152 bytes each, and the name). How many really fit turns out then: older kernels take no
@@ -36,7 +37,15 @@ SPARE = 8  # entries fetched beyond what fitted last time, since names differ in
 class Directory:
     """An open directory. The kernel sends one request at a time for it."""
 
-    def __init__(self, backend: Backend, kernel_cache: KernelCache, inode: int) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        kernel_cache: KernelCache,
+        inode: int,
+        removals: Removals | None = None,
+        thread: int = 0,
+    ) -> None:
+        self._removals, self._thread = removals, thread  # which has opened it
         self._backend, self._kernel_cache = backend, kernel_cache
         self.inode = inode
         self.opener: Credentials | None = None  # if `fuse.root` still has to check that user
@@ -50,8 +59,12 @@ class Directory:
         ended, self._end = self._end, None
         if after_cookie and after_cookie == ended:
             return  # this saves the request that would only confirm the end
+        began_ns = 0 if after_cookie else self._backend.now_ns()
         page = await self._backend.read_directory(self.inode, after_cookie, self._limit)
         if not after_cookie:
+            if self._removals is not None:
+                is_empty = len(page.entries) <= len(DOTS)
+                self._removals.listed(self._thread, self.inode, began_ns, is_empty=is_empty)
             self._newer = page.newer_cookie
         entries, complete = page.entries, page.complete
         if self._newer and entries and entries[-1].cookie >= self._newer:

@@ -19,7 +19,6 @@ import errno
 import logging
 import math
 import os
-import re
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -36,6 +35,7 @@ from dfs.client.metrics import ClientMetrics, reasons
 from dfs.errors import Code, Failure, os_failure
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
+from dfs.mountinfo import source_of
 from dfs.namespace import history
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
@@ -72,8 +72,7 @@ class Place:
     @property
     def options(self) -> set[str]:
         """The options for libfuse. `df` and `mount` show the cluster as the source."""
-        source = re.sub(r"[^\w.:@+-]", "_", self.cluster, flags=re.ASCII)
-        options = {"default_permissions", f"fsname=dfs#{source}", "subtype=dfs"}
+        options = {"default_permissions", f"fsname={source_of(self.cluster)}", "subtype=dfs"}
         options |= self.kernel_options
         # Libfuse would set the opposites; fusermount3 insists on them for other users.
         if os.geteuid() == 0:

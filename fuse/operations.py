@@ -70,6 +70,7 @@ from fuse.kernel_cache import KernelCache
 from fuse.killed import Waiting, killable
 from fuse.locks import MountLocks
 from fuse.pages import Pages
+from fuse.removals import Removals
 from fuse.root import Root
 from fuse.space import MountSpace
 from fuse.tasks import describe_tasks
@@ -119,6 +120,7 @@ class Operations(pyfuse3.Operations):
         self.space = MountSpace(self._handles, kernel_cache, self._changers, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
         self._directories: dict[int, Directory] = {}
+        self._removals = Removals(backend.now_ns)
         self._next_directory = 1
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
@@ -237,6 +239,7 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
+        self._removals.removing(ctx.pid)
         await self._perform(Unlink(parent_inode, name, callers.caller_of(ctx)), ctx)
 
     @handler
@@ -244,7 +247,12 @@ class Operations(pyfuse3.Operations):
     async def rmdir(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         if name == self._snapshots:
             await self._must_be_real(parent_inode, name)
-        await self._perform(RemoveDirectory(parent_inode, name, callers.caller_of(ctx)), ctx)
+        known = self._backend.known_name(parent_inode, name)
+        inode = known or (await self._backend.lookup(parent_inode, name)).inode
+        self._removals.removing(ctx.pid)
+        began_ns, caller = self._removals.began_ns(ctx.pid, inode), callers.caller_of(ctx)
+        await self._perform(RemoveDirectory(parent_inode, name, caller, began_ns=began_ns), ctx)
+        self._removals.removed(ctx.pid, inode)
 
     @handler
     @killable
@@ -526,7 +534,8 @@ class Operations(pyfuse3.Operations):
     async def opendir(self, inode: InodeT, ctx: Ctx) -> FileHandleT:
         number = self._next_directory
         self._next_directory += 1
-        opened = self._directories[number] = Directory(self._backend, self._kernel_cache, inode)
+        opened = Directory(self._backend, self._kernel_cache, inode, self._removals, ctx.pid)
+        self._directories[number] = opened
         if self.root.checks and inode == pyfuse3.ROOT_INODE:
             opened.opener = callers.full_caller_of(ctx)
         return FileHandleT(number)

@@ -62,6 +62,17 @@ def groups_of(pid: int, uid: int, gid: int) -> frozenset[int] | None:
     return frozenset(map(int, _field(status, "Groups").split())) if acts_as == (uid, gid) else None
 
 
+def process_of(thread: int) -> int:
+    """The process to which a thread belongs; 0 if it cannot be seen, or is the kernel's own."""
+    if not thread or not shows_own_pids():
+        return 0
+    try:
+        status = Path(f"/proc/{thread}/status").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return 0
+    return int(_field(status, "Tgid")) if _field(status, "VmSize") else 0
+
+
 def own_identity() -> Identity:
     """The identity of this process.
 

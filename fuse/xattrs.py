@@ -72,7 +72,9 @@ class Xattrs:
     ) -> bytes:
         """The value of an attribute. `written`: this mount has the inode open for writing."""
         if name == MOUNT_NAME:
-            return json.dumps(self._about | {"unwritten": self._backend.unwritten()}).encode()
+            born_ns = 0 if self._root.last is None else self._root.last.btime_ns
+            now = {"unwritten": self._backend.unwritten(), "born_ns": born_ns}
+            return json.dumps(self._about | now).encode()
         if self._root.is_unknown:
             raise refusal(errno.ENODATA)
         try:

@@ -119,7 +119,6 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.settling
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self.trash.limits.snapshots_give_way = self.snapshots.has_scheduled
         self.upkeep = Upkeep(shared, self.chunkservers, self.settling, self.repair, self.deletions)
         self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)

@@ -8,6 +8,7 @@ reads the configuration, opens a session and returns the exit code that the work
 from __future__ import annotations
 
 import dataclasses
+import errno
 import functools
 import os
 from collections.abc import Awaitable, Callable
@@ -32,6 +33,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 MACHINE_CONFIG = "/etc/dfs/client.toml"  # the path used by the package and by docs/install.md
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
+WITHOUT_KEY = (
+    "this command needs the cluster's key. Without it, earlier files are in .snapshots on a mount,"
+    " and in the trash of the web gateway"
+)
 
 
 @dataclass(frozen=True)
@@ -68,9 +73,13 @@ class Target:
 
         from dfs.runtime.real import RealEnv
 
-        settings = self.settings()
         _quiet_logs()
-        return trio.run(_in_session, RealEnv("cli"), settings, work)
+        try:
+            return trio.run(_in_session, RealEnv("cli"), self.settings(), work)
+        except Failure as failure:
+            if failure.code is Code.CONFIG and failure.message.endswith(os.strerror(errno.EACCES)):
+                raise Failure(Code.CONFIG, f"{failure.message}; {WITHOUT_KEY}") from None
+            raise
 
 
 def _quiet_logs() -> None:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import trio
+from msgspec.structs import replace
 
 from dfs import config as configuration
 from dfs.client.chunks.locations import ChunkLocations
@@ -36,7 +37,16 @@ from dfs.messages.metadata import (
     GetChunks,
     StatFs,
 )
-from dfs.messages.operations import Create, MakeLink, Operation, Rename, SetAttributes
+from dfs.messages.operations import (
+    ALL_LISTED,
+    Create,
+    MakeLink,
+    Operation,
+    RemoveDirectory,
+    Rename,
+    SetAttributes,
+    Unlink,
+)
 from dfs.messages.rows import Wanted
 from dfs.namespace import history, queries, read_only
 from dfs.rpc import Endpoint, Identity
@@ -63,6 +73,10 @@ class Client(Files):
     def session(self) -> int:
         """The session's id; changes when an expired session had to be replaced."""
         return self.shared.sessions.id
+
+    def now_ns(self) -> int:
+        """The cluster's time, as this client gives it to changes. It rises with each call."""
+        return self.shared.leases.now_ns()
 
     # -- names and attributes. The `known_` methods answer at once, or None if only the masters can.
 
@@ -155,6 +169,7 @@ class Client(Files):
             return await self.shared.rows.ask(question, wanted)
 
         found, ends = await by_halves(limit, ask)
+        self.shared.listings.note_shown(inode, ALL_LISTED)
         if self._files:
             found = [entry._replace(attributes=self._shown(entry.attributes)) for entry in found]
         return found, ends
@@ -236,6 +251,9 @@ class Client(Files):
         if type(operation) is SetAttributes:
             return await self.set_attributes(operation)
         read_only.check(operation)
+        if type(operation) is Unlink or type(operation) is RemoveDirectory:
+            listed = max(operation.listed, self.shared.listings.shown(operation.parent))
+            operation = replace(operation, listed=listed, called_ns=self.now_ns())
         if isinstance(session, int):  # as older programs name it
             if session not in (0, self.session):
                 raise expired()

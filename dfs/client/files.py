@@ -104,8 +104,6 @@ class Files:
         if self._files.get(file.inode) is not file:
             return
         del self._files[file.inode]
-        if file.is_removed:
-            return
         if not self.shared.leases.knows(file.inode):  # nobody will tell us when it changes
             file.history.version = None
         self._remembered[file.inode] = file.history

@@ -1,4 +1,8 @@
-"""What was lost under a path, and bringing it back. The masters keep it (`master.state.trash`)."""
+"""What was lost under a path. The masters keep it (`master.state.trash`).
+
+A path means all directories that have had it: the one that is there, and those that were removed.
+`dfs.client.restore` brings whole trees back.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +11,23 @@ import stat
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
 
 from dfs.client.tree import Place, Tree, join, naming, require
 from dfs.errors import Failure, os_failure, quoted
-from dfs.messages.common import Credentials, Done
+from dfs.messages.common import Attributes, Credentials, Done
+from dfs.messages.operations import Keep
 from dfs.messages.trash import (
+    LEVEL,
     BringBack,
     BroughtBack,
     EmptyTrash,
     GetKeep,
     Kept,
+    ListEmptied,
     ListLost,
     LostName,
     LostNames,
@@ -28,14 +38,27 @@ from dfs.namespace.permissions import EXECUTE, READ, may
 if TYPE_CHECKING:
     from dfs.client import Client
 
+DIRECTORIES_MAX = 1000  # that one path has had, the newest ones
+
 
 @dataclass(frozen=True)
 class LostPath:
-    """One lost name. `directory` lost it; that may be a removed directory itself."""
+    """One lost name. `directory` lost it; that may be a removed directory itself.
+
+    `above` are the removed directories on its path, from the top down.
+    """
 
     path: bytes
     directory: int
     lost: LostName
+    above: tuple[LostPath, ...] = ()
+
+
+class _Directory(NamedTuple):
+    """A directory that has a path, or had it. `removed` is as `LostPath.above`, with itself."""
+
+    inode: int
+    removed: tuple[LostPath, ...] = ()
 
 
 @contextmanager
@@ -54,46 +77,61 @@ class TrashCan:
     def __init__(self, client: Client, caller: Credentials) -> None:
         self._client, self._caller = client, caller
 
-    async def versions(self, path: bytes) -> list[LostPath]:
-        """Return what was lost at a path, the newest first: other files, and emptied contents."""
-        place = await self._place(path)
-        now = await self._present(place)  # first: so the masters hear what other clients removed
-        found = await self._of(place.parent, place.name, path)
-        files = dict.fromkeys(one.lost.inode for one in found)
+    async def versions(self, path: bytes, *, evicted: bool = False) -> list[LostPath]:
+        """Return what was lost at a path, the newest first: other files, and emptied contents.
+
+        `evicted`: also names that have left the trash early, with the inode 0.
+        """
+        above, name = _split(path)
+        directories, found = await self._directories_at(above), list[LostPath]()
+        # This comes first, so that the masters hear what other clients have removed.
+        now = await self.at(Place(directories[0].inode, name, path))
+        for directory in directories:
+            with naming(path), nullcontext() if directory is directories[0] else _unless_closed():
+                found += await self._of(directory, name, path, evicted=evicted)
+        files = {one.lost.inode: one.above for one in found if stat.S_ISREG(one.lost.mode)}
         if now is not None:
-            files[now] = None
-        for file in files:
+            files[now.inode] = ()
+        for file, removed in files.items():
             with naming(path), _unless_closed():
-                found += await self._of(file, b"", path)
-        return sorted(found, key=lambda one: -one.lost.lost_ns)
+                found += await self._of(_Directory(file, removed), b"", path, evicted=evicted)
+        return sorted(found, key=lambda one: (-one.lost.lost_ns, -one.lost.id))
 
     async def below(self, path: bytes, *, recursive: bool) -> AsyncIterator[LostPath]:
         """Yield what a directory has lost; with `recursive` also directories below, if they are
-        there or not."""
-        top = await self._directory(path)
+        there or not. The emptied contents of a file come after the directory's names."""
+        tops = [directory.inode for directory in await self._directories_at(path)]
         with suppress(Failure):  # a removed directory is absent
-            await self._client.attributes(top)  # so the masters hear what other clients removed
-        pending = [(path, top)]
+            await self._client.attributes(tops[0])  # so the masters hear what other clients removed
+        pending = [(path, top) for top in reversed(tops)]
         while pending:
             at, directory = pending.pop()
-            async for lost in self._lost_in(directory, at, must=directory == top):
+            asked = ListLost(directory, self._caller, moved=True)
+            async for lost in self._listed(asked, at, must=directory == tops[0]):
                 yield LostPath(join(at, lost.name), directory, lost)
                 if recursive and stat.S_ISDIR(lost.mode):
                     pending.append((join(at, lost.name), lost.inode))
+            if self._client.shared.sessions.level >= LEVEL:
+                async for lost in self._listed(
+                    ListEmptied(directory, self._caller), at, must=False
+                ):
+                    yield LostPath(join(at, lost.name), lost.file, replace(lost, name=b""))
             if recursive:
                 pending += [found async for found in self._directories(directory, at)]
 
-    async def _lost_in(self, directory: int, path: bytes, *, must: bool) -> AsyncIterator[LostName]:
-        """Yield what one directory has lost. A closed one has nothing, unless it `must` be read."""
-        after, complete = b"", False
+    async def _listed(
+        self, asked: ListLost | ListEmptied, path: bytes, *, must: bool
+    ) -> AsyncIterator[LostName]:
+        """Yield all pages of one directory. A closed one has nothing, unless it `must` be read."""
+        complete = False
         while not complete:
-            page, asked = LostNames((), True), ListLost(directory, self._caller, None, after)
+            page = LostNames((), True)
             with naming(path), nullcontext() if must else _unless_closed():
                 page = await self._client.cluster_call(asked)
-            complete = page.complete
             for lost in page.lost:
-                after = lost.name
                 yield lost
+            if not (complete := page.complete):
+                asked = replace(asked, after=page.after or page.lost[-1].name)
 
     async def _directories(self, directory: int, path: bytes) -> AsyncIterator[tuple[bytes, int]]:
         """Yield the directories that are in a directory, as far as the user may look there."""
@@ -110,37 +148,46 @@ class TrashCan:
                 raise
 
     async def bring_back(
-        self, found: LostPath, to: Place | None = None, *, replaces: bool = False
+        self,
+        found: LostPath,
+        to: Place | None = None,
+        *,
+        replaces: bool = False,
+        only_top: bool = False,
     ) -> BroughtBack:
-        """Bring one back, to its old place or another one. Raises EEXIST, EACCES, ..."""
-        place = to or await self._place(found.path)
-        asked = BringBack(
-            found.directory,
-            found.lost.name,
-            found.lost.id,
-            place.parent,
-            place.name,
-            self._caller,
-            replaces,
-            found.lost.inode,
-            found.lost.lost_ns,
-        )
+        """Bring one back, to its old place or another one. Raises EEXIST, EACCES, ...
+
+        A file that is replaced stays in the trash for the full time. Emptied contents go back into
+        their file. `only_top`: a directory comes back empty.
+        """
+        place = to or await self.place_of(found.path)
+        if place is None:
+            raise os_failure(errno.ENOENT, f"{quoted(found.path)}: its directory")
+        lost = found.lost
+        names = found.directory, lost.name, lost.id, place.parent, place.name
+        asked = BringBack(*names, self._caller, replaces, lost.inode, lost.lost_ns, int(Keep.ALONE))
+        asked = replace(asked, only_top=only_top, in_place=True)
+        ask = partial(self._client.cluster_call, asked, may_last=True)
         with naming(place.path):
-            answer: BroughtBack = await self._client.cluster_call(asked, may_last=True)
+            answer: BroughtBack = await self._client.shared.quotas.patiently(ask)
             return answer
 
     async def empty(self, path: bytes | None) -> BroughtBack:
         """Forget what was lost in a directory for good; None: all that the trash has."""
-        directory = 0 if path is None else await self._directory(path)
-        with naming(path or b"/"):
-            answer: BroughtBack = await self._client.cluster_call(
-                EmptyTrash(directory, self._caller), may_last=True
-            )
-            return answer
+        directories = [0] if path is None else [d.inode for d in await self._directories_at(path)]
+        forgotten = 0
+        for directory in directories:
+            with (
+                naming(path or b"/"),
+                nullcontext() if directory == directories[0] else _unless_closed(),
+            ):
+                asked = EmptyTrash(directory, self._caller)
+                forgotten += (await self._client.cluster_call(asked, may_last=True)).names
+        return BroughtBack(forgotten)
 
     async def keep(self, path: bytes, days: int | None = None) -> Kept:
         """Return for how long names of a directory are kept. `days` changes that first."""
-        directory = await self._directory(path)
+        directory = (await self._directories_at(path))[0].inode
         with naming(path):
             if days is not None:
                 answer = await self._client.cluster_call(SetKeep(directory, days, self._caller))
@@ -150,43 +197,57 @@ class TrashCan:
 
     # -- paths, which may lead through removed directories
 
-    async def _place(self, path: bytes) -> Place:
-        above, _, name = path.rstrip(b"/").rpartition(b"/")
-        if name in (b"", b".", b".."):
-            raise os_failure(errno.EINVAL, quoted(path) or "/")
-        return Place(await self._directory(above), name, path)
+    async def place_of(self, path: bytes) -> Place | None:
+        """Return the place of a path's last name; None if its directory is gone."""
+        above, name = _split(path)
+        directory = (await self._directories_at(above))[0]
+        return None if directory.removed else Place(directory.inode, name, path)
 
-    async def _directory(self, path: bytes) -> int:
-        at = self._client.root_inode
-        for name in filter(None, path.split(b"/")):
-            with naming(path):
-                at = await self._step(at, name)
-        return at
-
-    async def _step(self, directory: int, name: bytes) -> int:
-        """Return the directory of that name, or else the last one that was removed there."""
+    async def at(self, place: Place) -> Attributes | None:
+        """Return what has that name now."""
         try:
-            found = await self._client.lookup(directory, name)
-            if stat.S_ISDIR(found.mode):
-                require(found, self._caller, EXECUTE, name)
-                return found.inode
-        except Failure as failure:
-            if failure.errno != errno.ENOENT:
-                raise
-        lost = await self._of(directory, name, name)
-        removed = [one.lost for one in lost if stat.S_ISDIR(one.lost.mode)]
-        if not removed:
-            raise os_failure(errno.ENOENT, quoted(name))
-        return removed[-1].inode
-
-    async def _of(self, directory: int, name: bytes, path: bytes) -> list[LostPath]:
-        answer: LostNames = await self._client.cluster_call(ListLost(directory, self._caller, name))
-        return [LostPath(path, directory, lost) for lost in answer.lost]
-
-    async def _present(self, place: Place) -> int | None:
-        try:
-            return (await self._client.lookup(place.parent, place.name)).inode
+            return await self._client.lookup(place.parent, place.name)
         except Failure as failure:
             if failure.errno not in (errno.ENOENT, errno.ENOTDIR):
                 raise
             return None
+
+    async def _directories_at(self, path: bytes) -> list[_Directory]:
+        """Return the directory that has a path, if any, and then the removed ones that had it."""
+        found, at = [_Directory(self._client.root_inode)], b""
+        for name in path.split(b"/"):
+            if name not in (b"", b"."):
+                at = join(at, name)
+                with naming(path):
+                    found = await self._step(found, name, at)
+        return found
+
+    async def _step(self, above: list[_Directory], name: bytes, path: bytes) -> list[_Directory]:
+        now = None if above[0].removed else await self.at(Place(above[0].inode, name, path))
+        found, lost = list[_Directory](), list[LostPath]()
+        if now is not None and stat.S_ISDIR(now.mode):
+            require(now, self._caller, EXECUTE, name)
+            found.append(_Directory(now.inode))
+        for directory in above:
+            with _unless_closed() if found or directory is not above[0] else nullcontext():
+                lost += await self._of(directory, name, path)
+        lost.sort(key=lambda one: -one.lost.id)
+        removed = (one for one in lost if stat.S_ISDIR(one.lost.mode))
+        found += (_Directory(one.lost.inode, (*one.above, one)) for one in removed)
+        if not found:
+            raise os_failure(errno.ENOENT if now is None else errno.ENOTDIR, quoted(name))
+        return found[:DIRECTORIES_MAX]
+
+    async def _of(
+        self, directory: _Directory, name: bytes, path: bytes, *, evicted: bool = False
+    ) -> list[LostPath]:
+        asked = ListLost(directory.inode, self._caller, name, evicted=evicted, moved=True)
+        answer: LostNames = await self._client.cluster_call(asked)
+        return [LostPath(path, directory.inode, lost, directory.removed) for lost in answer.lost]
+
+
+def _split(path: bytes) -> tuple[bytes, bytes]:
+    above, _, name = path.rstrip(b"/").rpartition(b"/")
+    if name in (b"", b".", b".."):
+        raise os_failure(errno.EINVAL, quoted(path) or "/")
+    return above, name

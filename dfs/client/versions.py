@@ -1,19 +1,36 @@
-"""The earlier states of a file that snapshots have. `dfs.client.trash` has the other ones."""
+"""The earlier states of a file that snapshots have. `dfs.client.trash` has the other ones.
+
+A file is looked for by its path. If a snapshot has none there, the file or a directory above it may
+have been renamed since, and it is looked for by its inode. That passes over the permissions of the
+directories in which it was, so it is only for the file's owner, and root.
+"""
 
 from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from dfs.client import Client, snapshots
+from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.errors import Failure
-from dfs.messages.common import Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
+from dfs.messages.trash import How
 from dfs.namespace import history
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
+
+
+class Trail(NamedTuple):
+    """An inode; with `name`, that name in it."""
+
+    inode: int
+    name: bytes = b""
 
 
 @dataclass(frozen=True)
@@ -28,8 +45,9 @@ async def in_snapshots(client: Client, caller: Credentials, path: bytes) -> list
     """Return the file's states but the present one, each from the newest snapshot that has it."""
     now = await _file(Tree(client, caller), path)
     states: dict[tuple[int, int], Frozen | None] = {} if now is None else {_state(now): None}
+    trails = await trails_of(client, caller, path)
     for snapshot in await open_to(client, caller):
-        if (found := await in_snapshot(client, caller, snapshot, path)) is not None:
+        if (found := await in_snapshot(client, caller, snapshot, path, trails)) is not None:
             states.setdefault(_state(found.attributes), found)
     return list(filter(None, states.values()))
 
@@ -40,12 +58,45 @@ async def open_to(client: Client, caller: Credentials) -> tuple[Snapshot, ...]:
     return () if found.root_only and caller.uid != 0 else found.snapshots
 
 
+async def trails_of(client: Client, caller: Credentials, path: bytes) -> list[Trail]:
+    """Return where else snapshots may have the file at a path, or those that it has replaced."""
+    tree, trails = Tree(client, caller), list[Trail]()
+    if (now := await _file(tree, path)) is None:
+        return trails
+    with suppress(Failure):
+        lost = await TrashCan(client, caller).versions(path)
+        trails += (Trail(one.lost.inode) for one in lost if one.lost.how == How.REPLACED)
+    place = await tree.place(path)
+    return [Trail(now.inode), *trails, Trail(place.parent, place.name)]
+
+
 async def in_snapshot(
-    client: Client, caller: Credentials, snapshot: Snapshot, path: bytes
+    client: Client,
+    caller: Credentials,
+    snapshot: Snapshot,
+    path: bytes,
+    trails: Iterable[Trail] = (),
 ) -> Frozen | None:
-    """Return the regular file at that path, if the caller could reach it then."""
+    """Return the regular file at that path, if the caller could reach it then; or else his own at
+    one of the `trails`."""
     found = await _file(Tree(client, caller, snapshot.root), path)
-    return None if found is None else Frozen(snapshot, found)
+    return (
+        await by_trails(client, caller, snapshot, trails)
+        if found is None
+        else Frozen(snapshot, found)
+    )
+
+
+async def by_trails(
+    client: Client, caller: Credentials, snapshot: Snapshot, trails: Iterable[Trail]
+) -> Frozen | None:
+    """Return the first regular file at one of the trails that belongs to the caller."""
+    for inode, name in trails:
+        then = history.in_slot(history.slot_of(snapshot.root), history.present_of(inode))
+        found = await _file(Tree(client, ROOT, then), name)
+        if found is not None and caller.uid in (0, found.uid):
+            return Frozen(snapshot, found)
+    return None
 
 
 async def _file(tree: Tree, path: bytes) -> Attributes | None:

@@ -17,6 +17,8 @@ import enum
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
 
+ALL_LISTED = 2**63 - 1  # as `Unlink.listed`: the name may have been found in any client's listing
+
 
 class RenameFlags(enum.IntFlag):
     """renameat2(2)."""
@@ -103,7 +105,9 @@ class MakeLink(Message, tag=24):
 class Unlink(Message, tag=25):
     """unlink(2). An inode without links becomes an orphan until no session has it open.
 
-    `expects`: as in `Rename`.
+    `expects`: as in `Rename`. The client fills in the last two fields, for the trash. `listed`: the
+    highest cookie that it has shown in a listing of the directory, or a higher one; -1 stands for
+    all. `called_ns`: its time of the call.
     """
 
     parent: int
@@ -111,12 +115,16 @@ class Unlink(Message, tag=25):
     caller: Credentials
     expects: tuple[int, int] | None = None
     keep: int = 0  # a `Keep`
+    listed: int = -1
+    called_ns: int = 0
 
 
 class RemoveDirectory(Message, tag=26):
     """rmdir(2); ENOTEMPTY.
 
-    With `expects` the name must lead to that inode, with that ctime (ESTALE).
+    With `expects` the name must lead to that inode, with that ctime (ESTALE). `listed` and
+    `called_ns` are as in `Unlink`. `began_ns`: when the caller began to remove what was in the
+    directory, by the same clock; 0 if that is unknown.
     """
 
     parent: int
@@ -124,6 +132,9 @@ class RemoveDirectory(Message, tag=26):
     caller: Credentials
     expects: tuple[int, int] | None = None
     keep: int = 0  # a `Keep`
+    listed: int = -1
+    called_ns: int = 0
+    began_ns: int = 0
 
 
 class Rename(Message, tag=27):

@@ -71,3 +71,4 @@ class RecoveryStatus(Message, tag=194):
     chunks: int = 0
     missing_chunks: int = 0
     missing: tuple[tuple[int, ...], ...] = ()
+    damaged_snapshots: tuple[str, ...] = ()  # those that have such a chunk

@@ -1,5 +1,6 @@
-"""The trash: what users ask the leader about lost names. Wire ids 260 to 269, 335, 337 and 338.
+"""The trash: what users ask the leader about lost names.
 
+Wire ids 260 to 269, 335, 337, 338 and 400 to 409.
 `master.state.trash` explains what is kept, and for how long.
 """
 
@@ -9,6 +10,8 @@ import enum
 
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
+
+LEVEL = 3  # of the state (`dfs.levels`), from which on the leader knows the ids from 400 on
 
 
 class How(enum.IntEnum):
@@ -25,11 +28,30 @@ class ListLost(Message, tag=260):
     `after`: only names that follow this one. `name`: only this one; the empty name means the lost
     contents of a file, whose inode is `directory` then. Raises EACCES unless the caller may read
     and search the directory, or read the file.
+
+    `evicted`: also names that are not kept any more, with the inode 0. `moved`: also versions that
+    have followed their file from another directory, if the caller owns them or has lost them.
+    `below`: only what was lost while the directory was below that one, and from `since_ns` on.
     """
 
     directory: int
     caller: Credentials
     name: bytes | None = None
+    after: bytes = b""
+    evicted: bool = False
+    moved: bool = False
+    below: int = 0
+    since_ns: int = 0
+
+
+class ListEmptied(Message, tag=400):
+    """List the lost contents of a directory's files, from level 3 on. Answers `LostNames`.
+
+    The page may be empty although more follow. Raises as `ListLost`.
+    """
+
+    directory: int
+    caller: Credentials
     after: bytes = b""
 
 
@@ -47,6 +69,7 @@ class LostName(Message, tag=261):
     ends_ns: int  # it is kept until then
     uid: int  # who has lost it
     since_ns: int = 0  # the directory had the name since then, with one file or another
+    file: int = 0  # in an answer to `ListEmptied`: the file that has lost these contents
 
 
 class LostNames(Message, tag=262):
@@ -54,6 +77,7 @@ class LostNames(Message, tag=262):
 
     lost: tuple[LostName, ...]
     complete: bool
+    after: bytes = b""  # for the next page; an older leader leaves it to the last name
 
 
 class FindLosses(Message, tag=337):
@@ -76,11 +100,12 @@ class Losses(Message, tag=338):
 class BringBack(Message, tag=263):
     """Bring a lost name back, at another place if wanted. Answers `BroughtBack`.
 
-    A directory comes back with what it lost in the hour before, and so on down. `replaces`: an
-    existing file at that place is lost in turn; otherwise that is EEXIST. The caller needs the
-    rights to remove and create names in both directories. Raises ENOENT if nothing is kept under
-    `id`. `inode` and `lost_ns` are those of the `LostName`. So a new leader recognizes a request
-    that another one has begun to carry out, and goes on with it.
+    A directory comes back with the tree that it had, unless `only_top` leaves that to
+    `RestorePage`. `replaces`: an existing file at that place is lost in turn; otherwise that is
+    EEXIST. `in_place`: lost contents go back into their file, if that is the one to be replaced.
+    The caller needs the rights to remove and create names in both directories. Raises ENOENT if
+    nothing is kept under `id`. `inode` and `lost_ns` are those of the `LostName`. So a new leader
+    recognizes a request that another one has begun to carry out, and goes on with it.
     """
 
     directory: int
@@ -93,6 +118,8 @@ class BringBack(Message, tag=263):
     inode: int = 0
     lost_ns: int = 0
     keep: int = 0  # an `operations.Keep`, for the file that is replaced
+    only_top: bool = False
+    in_place: bool = False
 
 
 class BroughtBack(Message, tag=264):
@@ -100,6 +127,109 @@ class BroughtBack(Message, tag=264):
 
     names: int
     failed: int = 0
+
+
+class Phase(enum.IntEnum):
+    """What a step of a restore goes through."""
+
+    NAMES = 0  # the names that the directory has lost
+    ENTRIES = 1  # the names that it has: its files' lost contents, and the directories below
+
+
+class RestoreStep(Message, tag=401):
+    """One page of a restore. A client makes the first step, and gets the others from the leader.
+
+    `name`: that of `directory` in the directory of the step before; b"" if it is the same one.
+    `tree`: which names the directory had when it was removed, in the leader's terms. `source`: a
+    removed directory whose names go to this one, which has taken its place. Such a step has to wait
+    until no other one is left. `only`: the step concerns this name alone, and what is below it.
+    """
+
+    directory: int
+    name: bytes = b""
+    tree: tuple[int, ...] = ()
+    source: int = 0
+    only: bytes = b""
+    phase: Phase = Phase.NAMES
+    after: bytes = b""
+
+
+class RestorePage(Message, tag=402):
+    """Take one step of a restore, from level 3 on. Answers `StepTaken`.
+
+    It brings back what restored directories still lack. With `since_ns` it also undoes all losses
+    from then on; with `removed_only` not those of files that exist.
+    """
+
+    step: RestoreStep
+    caller: Credentials
+    since_ns: int = 0
+    removed_only: bool = False
+
+
+class Why(enum.IntEnum):
+    """Why something is not back."""
+
+    REFUSED = 0  # with an errno; another attempt may succeed
+    EVICTED = 1
+    NOT_KEPT = 2  # the directory keeps names for fewer days than have passed
+    SLOW = 3  # the removal took so long that new files may have expired meanwhile
+    THINNED = 4  # the version of that time is gone, and the next one is back
+
+
+class Missing(Message, tag=403):
+    """A name that is not back. The empty name stands for any number of the directory's names."""
+
+    name: bytes
+    why: Why
+    errno: int = 0
+
+
+class StepTaken(Message, tag=404):
+    """`names` are back, and `reverted` files have earlier contents.
+
+    `before` names were removed shortly before the tree, from `before_ns` on, and stay in the trash.
+    `waits_for_quota`: clients have reserved the space that is missing, and may give it back.
+    """
+
+    names: int
+    reverted: int
+    missing: tuple[Missing, ...]
+    following: tuple[RestoreStep, ...]
+    before: int = 0
+    before_ns: int = 0
+    waits_for_quota: bool = False
+
+
+class Eviction(enum.IntEnum):
+    """Why something is removed from the trash or the snapshots before its time."""
+
+    TOO_MANY_NAMES = 1
+    TOO_MANY_SMALL_FILES = 2
+    MASTERS_FULL = 3
+    CHUNKSERVERS_FULL = 4
+
+    @property
+    def text(self) -> str:
+        return _REASONS[self - 1]
+
+
+_REASONS = (
+    "the trash had too many names",
+    "the trash had too many small files",
+    "the masters' disks were full",
+    "the chunkservers were nearly full",
+)
+
+
+class Evicted(Message, tag=405):
+    """What was removed early on one day, for one `Eviction`. `snapshot` is the last of them."""
+
+    reason: int
+    last_ns: int
+    names: int
+    snapshots: int
+    snapshot: bytes
 
 
 class ShowLost(Message, tag=335):

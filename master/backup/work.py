@@ -333,6 +333,9 @@ def recovery_report(status: RecoveryStatus) -> list[str]:
         known = "" if not unreported(status) else " so far"
         lines.append(f"{status.missing_chunks} chunks have no replica{known}:")
         lines += [f"  inode {i} chunk {at} (handle {h:x})" for i, at, h in status.missing]
+    if status.damaged_snapshots:
+        lines.append("these snapshots have such chunks, and give read errors there:")
+        lines += [f"  {name}" for name in status.damaged_snapshots]
     waiting = unreported(status)
     if waiting:
         names = ", ".join(map(str, waiting))

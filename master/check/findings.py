@@ -73,6 +73,8 @@ class Kind(enum.StrEnum):
     SNAPSHOT_CATALOG = "snapshot-catalog"
     SNAPSHOT_INDEX = "snapshot-index"
     DAMAGED_SNAPSHOT = "damaged-snapshot"
+    TRASH_RECORD = "trash-record"
+    TRASH_INDEX = "trash-index"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"

@@ -25,6 +25,7 @@ from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
 from master.check.rows import Rows
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
+from master.check.trash import TrashRecords
 from master.state import records
 from master.state.commands import AdjustCounts, MendRecords
 from master.state.records import Counters
@@ -87,6 +88,7 @@ class _Pass:
         yield from self._deletions(chunks)
         yield from self._modes()
         yield from self.quotas.check()
+        yield from TrashRecords(tables).check()
         yield from self._sessions()
         yield from check_answers(tables, self.left)
         yield from self._replica_sets(chunks)

@@ -35,7 +35,7 @@ from typing import Any
 
 import trio
 
-from dfs.errors import LEADS, Code, Failure
+from dfs.errors import LEADS, Code, Failure, quoted
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import (
     DiskState,
@@ -50,6 +50,7 @@ from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
 from master.chunks.servers import Chunkservers
 from master.shared import Shared
+from master.snapshots import damage
 from master.state import queries
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.records import Chunk
@@ -218,7 +219,9 @@ class Recovery:
         state = recovering(self._tables)
         if state is None:
             return RecoveryStatus(False)
-        missing, count = await self._missing()
+        lacking = Handles()
+        missing, count = await self._missing(lacking)
+        damaged = await self._snapshots_with(lacking) if count else ()
         return RecoveryStatus(
             True,
             state.source,
@@ -228,7 +231,15 @@ class Recovery:
             queries.counts(self._tables).chunks,
             count,
             tuple(missing),
+            damaged,
         )
+
+    async def _snapshots_with(self, handles: Handles) -> tuple[str, ...]:
+        found, steps = list[bytes](), damage.having(self._tables, handles.__contains__)
+        while page := list(islice(steps, _SCANNED_AT_ONCE)):
+            found += filter(None, page)
+            await trio.lowlevel.checkpoint()
+        return tuple(sorted(map(quoted, found)))
 
     def _row(self, server: int) -> tuple[int, ...]:
         tally = self._learned.tallies.get(server)
@@ -238,8 +249,8 @@ class Recovery:
         counts = (tally.replicas, tally.unknown, tally.unknown_bytes, tally.behind)
         return (server, complete, *counts)
 
-    async def _missing(self) -> tuple[list[tuple[int, ...]], int]:
-        """The first chunks without a reported replica, and their number.
+    async def _missing(self, lacking: Handles) -> tuple[list[tuple[int, ...]], int]:
+        """The first chunks without a reported replica, and their number. All go to `lacking`.
 
         A fresh chunk was never written, so it needs none.
         """
@@ -251,6 +262,7 @@ class Recovery:
                 if chunk.fresh or chunk.handle in self._learned.found:
                     continue
                 count += 1
+                lacking.add(chunk.handle)
                 if len(first) < MISSING_SHOWN:
                     first.append((chunk.inode, chunk.index, chunk.handle))
             await trio.lowlevel.checkpoint()

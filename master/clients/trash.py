@@ -1,33 +1,29 @@
-"""The leader's part of the trash: it lists lost names, brings them back, and forgets them if asked.
+"""The leader's answers about the trash: it lists lost names, and forgets them if asked.
 
-`master.state.trash` has the records and says how long they are kept. `trash_limits` forgets them
-when that time is over, or earlier.
-
-Names are brought back by the leader itself. First all clients forget the rows that will change, as
-for a repair by `dfs fsck`.
+`master.state.trash` has the records and says how long they are kept. `restores` brings them back,
+and `trash_limits` forgets them when their time is over, or earlier.
 """
 
 from __future__ import annotations
 
 import errno
-from collections import deque
-from collections.abc import AsyncIterator, Container, Iterable, Sequence
-from itertools import compress, groupby, islice
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
+from itertools import groupby, islice
 
 import trio
+from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, os_failure
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
-from dfs.messages.common import ROOT, Attributes, Credentials, Done, Refused
+from dfs.messages.common import ROOT, Credentials, Done, Refused
 from dfs.messages.trash import (
-    BringBack,
     BroughtBack,
     EmptyTrash,
     FindLosses,
     GetKeep,
     How,
     Kept,
+    ListEmptied,
     ListLost,
     Losses,
     LostName,
@@ -36,29 +32,23 @@ from dfs.messages.trash import (
     ShowLost,
 )
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
-from dfs.namespace.records import (
-    NUMBER_END,
-    TIME_MAX_NS,
-    Inode,
-    decode_entry,
-    key,
-    range_of,
-)
-from dfs.namespace.tables import DENTRIES, INODES
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
+from master.clients.restore_steps import Restoring as Restoring
+from master.clients.restore_steps import entries, may_see
+from master.clients.restores import Restores
 from master.clients.trash_limits import TrashLimits
 from master.leases.leases import Leases
-from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import trash
-from master.state.commands import ForgetLost, KeepLost, RestoreName, WakeKept
-from master.state.trash import Lost
+from master.state import trash, trash_shares
+from master.state.commands import ForgetLost, KeepLost, WakeKept
+from master.state.trash import Found, Lost, Note, records, trees
 
 PAGE = 500  # names in an answer
-AT_ONCE = 256  # names that are brought back or forgotten together
-Restoring = tuple[Lost, RestoreName]
-HOUR_NS = 3600 * 10**9  # a directory comes back with what it lost in this time before
+AT_ONCE = 256  # names that are forgotten together
+HOUR_NS = trees.PART_NS
 
 
 class Trash:
@@ -67,18 +57,20 @@ class Trash:
     def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
         self._tables, self._leases = shared.tables, leases
         self.limits = TrashLimits(shared, leases, chunkservers)
+        self.restores = Restores(shared, leases)
         self.run, self.lacks_room = self.limits.run, self.limits.lacks_room
         chunkservers.makes_room = self.limits.makes_room
 
     def handlers(self) -> Handlers:
         return {
             ListLost: self._list,
+            ListEmptied: self._list_emptied,
             FindLosses: self._find_losses,
             ShowLost: self._show,
-            BringBack: self._bring_back,
             EmptyTrash: self._empty,
             SetKeep: self._set_keep,
             GetKeep: self._get_keep,
+            **self.restores.handlers(),
         }
 
     # -- looking
@@ -87,17 +79,50 @@ class Trash:
         message: ListLost = request.message
         if self._require(message.directory, message.caller, READ).parent:
             self._require(message.directory, message.caller, EXECUTE)
+        shown = self._showing(message)
         if message.name is not None:
-            found = trash.of_name(self._tables, message.directory, message.name)
-            told = [self._told(message.name, id, lost) for id, lost in found]
-            return LostNames(tuple(filter(None, told)), True)
-        names: list[LostName] = []
-        lost = trash.in_directory(self._tables, message.directory, message.after)
+            found = trash.of_name(self._tables, message.directory, message.name, notes=True)
+            return LostNames(tuple(shown(message.name, found)), True)
+        names, after, seen = list[LostName](), b"", 0
+        lost = trash.in_directory(self._tables, message.directory, message.after, notes=True)
         for name, versions in groupby(lost, key=lambda one: one[0]):
-            if len(names) >= PAGE:  # pages end between two names
-                return LostNames(tuple(names), False)
-            names += filter(None, (self._told(name, id, record) for _, id, record in versions))
+            # Pages end between two names. An older client goes on from the last name that it got.
+            if seen >= PAGE and (names or message.moved or message.below):
+                return LostNames(tuple(names), False, after)
+            found = [(id, record) for _, id, record in versions]
+            names += shown(name, found)
+            after, seen = name, seen + len(found)
         return LostNames(tuple(names), True)
+
+    def _list_emptied(self, request: Request) -> LostNames:
+        asked: ListEmptied = request.message
+        self._require(asked.directory, asked.caller, READ | EXECUTE)
+        found, page = list[LostName](), entries(self._tables, asked.directory, asked.after, PAGE)
+        for name, file in page:
+            versions = [] if file.parent else trash.of_name(self._tables, file.number, b"")
+            if versions and may(file, asked.caller, READ):
+                shown = self._showing(ListLost(file.number, asked.caller, moved=True))
+                found += (replace(one, file=file.number) for one in shown(name, versions))
+        return LostNames(tuple(found), len(page) < PAGE, page[-1][0] if page else b"")
+
+    def _showing(self, asked: ListLost) -> Callable[[bytes, list[Found]], Iterable[LostName]]:
+        """Return what picks those of a name's records that are asked for, and may be seen."""
+        extension, since_ns = trees.extension(self._tables, asked.directory), asked.since_ns
+        if asked.below:
+            since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.directory, asked.below))
+
+        def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
+            for id, lost in versions:
+                if lost.lost_ns >= since_ns and self._is_shown(asked, name, lost):
+                    yield from self._told(name, (id, lost), extension.end_of(id, lost))
+
+        return shown
+
+    def _is_shown(self, asked: ListLost, name: bytes, lost: Lost) -> bool:
+        if lost.note and not (asked.evicted and lost.note == Note.EVICTED and name != records.MANY):
+            return False
+        is_moved = lost.origin == records.Origin.OTHER_DIRECTORY
+        return not is_moved or (asked.moved and may_see(self._tables, lost, asked.caller))
 
     def _find_losses(self, request: Request) -> Losses:
         asked: FindLosses = request.message
@@ -132,17 +157,18 @@ class Trash:
             await self._leases.propose(WakeKept(lost.inode))
         return Done()
 
-    def _told(self, name: bytes, id: int, lost: Lost) -> LostName | None:
+    def _told(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
+        id, lost = found
         inode = self._inode(lost.inode)
-        if inode is None:
-            return None
-        about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
-        loss = lost.lost_ns, lost.ends_ns, lost.uid, lost.since_ns
-        return LostName(name, id, How(lost.how), *about, *loss)
+        loss = lost.lost_ns, ends_ns, lost.uid, lost.since_ns
+        if lost.note:
+            yield LostName(name, id, How(lost.how), 0, 0, 0, 0, *loss)
+        elif inode is not None:
+            about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
+            yield LostName(name, id, How(lost.how), *about, *loss)
 
     def _inode(self, number: int) -> Inode | None:
-        row = self._tables.get(INODES, key(number)) if 0 < number < NUMBER_END else None
-        return None if row is None else Inode.decode(number, row)
+        return find_inode(self._tables, number)
 
     def _require(self, number: int, caller: Credentials, access: int) -> Inode:
         inode = self._inode(number)
@@ -152,66 +178,7 @@ class Trash:
             raise os_failure(errno.EACCES, f"the trash of inode {number}")
         return inode
 
-    # -- bringing back
-
-    async def _bring_back(self, request: Request) -> BroughtBack:
-        asked: BringBack = request.message
-        lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
-        if lost is not None:
-            place = asked.to_directory, asked.to_name, asked.caller, asked.replaces
-            top = RestoreName(asked.directory, asked.name, asked.id, *place, keep=asked.keep)
-            [answer] = await self._restore([(lost, top)])
-            if isinstance(answer, Refused):
-                raise Failure(Code(answer.code), answer.message, errno=answer.errno)
-            return await self._bring_back_below(request, lost.inode, lost.lost_ns)
-        if asked.inode and self._at(asked.to_directory, asked.to_name) == asked.inode:
-            # It is back already: a leader has begun this, and then lost its office.
-            return await self._bring_back_below(request, asked.inode, asked.lost_ns, goes_on=True)
-        raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
-
-    async def _bring_back_below(
-        self, request: Request, inode: int, lost_ns: int, *, goes_on: bool = False
-    ) -> BroughtBack:
-        """Bring back what a directory, which is back itself, had in it.
-
-        `goes_on`: some of that is back already, and directories among it may lack names.
-        """
-        names, failed, back = 1, 0, deque([(inode, lost_ns)])
-        while back:
-            directory, until_ns = back.popleft()
-            async for batch in self._lost_with(directory, until_ns, request.message.caller):
-                answers = await self._restore(batch)
-                request.is_at_work()
-                done = [isinstance(answer, Attributes) for answer in answers]
-                names, failed = names + done.count(True), failed + done.count(False)
-                if not goes_on:
-                    back += [(child.inode, child.lost_ns) for child, _ in compress(batch, done)]
-            if goes_on:
-                back += [(number, until_ns) async for number in self._directories_in(directory)]
-        return BroughtBack(names, failed)
-
-    async def _lost_with(
-        self, directory: int, until_ns: int, caller: Credentials
-    ) -> AsyncIterator[list[Restoring]]:
-        """Yield what a directory lost in the hour before it was lost itself, at `until_ns`.
-
-        Of each name that is the newest, unless a person has removed it by itself. The directory
-        gets the time that it had before.
-        """
-        first_ns, directory_ns = TIME_MAX_NS, 0
-        async for page in self._pages(directory):
-            found: list[tuple[bytes, int, Lost]] = []
-            for name, versions in page:
-                within = [v for v in versions if until_ns - HOUR_NS <= v[1].lost_ns <= until_ns]
-                found += [(name, *v) for v in within[-1:] if not v[1].is_alone]
-                for _, lost in within:
-                    if lost.lost_ns < first_ns and not lost.is_alone:
-                        first_ns, directory_ns = lost.lost_ns, lost.directory_ns
-            about = caller, False, directory_ns
-            yield [
-                (lost, RestoreName(directory, name, id, directory, name, *about))
-                for name, id, lost in found
-            ]
+    # -- emptying
 
     async def _pages(self, directory: int) -> AsyncIterator[trash.Page]:
         """Yield what a directory has lost, a few names at a time."""
@@ -221,56 +188,13 @@ class Trash:
             after = page[-1][0]
             await trio.lowlevel.checkpoint()
 
-    async def _directories_in(self, directory: int) -> AsyncIterator[int]:
-        """Yield the directories that have a name in this one."""
-        async for inodes in self._inodes_in(directory):
-            for inode in inodes:
-                if inode.parent:
-                    yield inode.number
-
     async def _inodes_in(self, directory: int) -> AsyncIterator[list[Inode]]:
         """Yield the inodes that have a name in a directory, a few at a time."""
-        start, end = range_of(directory)
-        while page := list(islice(self._tables.scan(DENTRIES, start, end), AT_ONCE)):
-            found = (self._inode(decode_entry(value)[0]) for _, value in page)
-            yield [inode for inode in found if inode is not None]
-            start = page[-1][0] + b"\0"
+        after = b""
+        while page := entries(self._tables, directory, after, AT_ONCE):
+            yield [inode for _, inode in page]
+            after = page[-1][0]
             await trio.lowlevel.checkpoint()
-
-    async def _restore(self, wanted: Sequence[Restoring]) -> list[Any]:
-        """Commit commands once no client caches the rows that they change."""
-        changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
-        busy = list[int]()
-        await self._leases.until_told()
-        try:
-            await self._clear(changing, busy)
-            # Only now is it certain what is there.
-            names = [command for _, command in wanted if command.replaces]
-            replaced = {self._at(command.to_directory, command.to_name) for command in names}
-            await self._clear(replaced - changing - {0}, busy)
-            waiters = [self._submit(lost, command) for lost, command in wanted]
-            return [await waiter.wait() for waiter in waiters]
-        finally:
-            self._leases.release(busy)
-
-    def _submit(self, lost: Lost, command: RestoreName) -> Waiter:
-        replaced = self._at(command.to_directory, command.to_name) if command.replaces else 0
-        return self._leases.submit(command, {lost.inode, command.to_directory, replaced} - {0})
-
-    async def _clear(self, inodes: set[int], busy: list[int]) -> None:
-        """Have all clients forget these inodes, and add them to those that stay busy."""
-        self._leases.occupy(inodes)
-        busy += sorted(inodes)
-        await self._leases.clear(inodes)
-
-    def _at(self, directory: int, name: bytes) -> int:
-        """Return the inode that has this name; 0 for none."""
-        if not 0 < directory < NUMBER_END:
-            return 0
-        entry = self._tables.get(DENTRIES, key(directory) + name)
-        return 0 if entry is None else decode_entry(entry)[0]
-
-    # -- emptying
 
     async def _empty(self, request: Request) -> BroughtBack:
         message: EmptyTrash = request.message
@@ -279,12 +203,14 @@ class Trash:
             return BroughtBack(await self._empty_below(request))
         if message.caller.uid != ROOT.uid:
             raise os_failure(errno.EPERM, "only root empties the whole trash")
-        forgotten, most = 0, trash.count(self._tables)
-        while forgotten < most:
-            batch = trash.ending(self._tables, TIME_MAX_NS, AT_ONCE)
-            if not batch:
+        forgotten, after, left = 0, b"", trash_shares.total(self._tables)
+        while left > 0:  # names are lost meanwhile, so this might never end otherwise
+            page = list(islice(records.by_end(self._tables, TIME_MAX_NS, after), AT_ONCE))
+            if not page:
                 break
-            forgotten += await self._forget(request, batch)
+            keys = [at for _, at in page if trash.find(self._tables, at) is not None]
+            after, left = page[-1][0], left - len(keys)
+            forgotten += await self._forget(request, keys)
         return BroughtBack(forgotten)
 
     async def _empty_below(self, request: Request) -> int:
@@ -320,12 +246,12 @@ class Trash:
         inode = self._inode(file)
         if inode is None or _may_write(inode, caller):
             return True
-        records = trash.records_of(self._tables, file, AT_ONCE + 1)
-        return not inode.nlink and all(at in going for at in records)
+        names = trash.records_of(self._tables, file, AT_ONCE + 1)
+        return not inode.nlink and all(at in going for at in names)
 
     def _contents_of(self, files: Iterable[int]) -> list[bytes]:
         """Return the records of what these files had before they were emptied."""
-        found = ((file, trash.of_name(self._tables, file, b"")) for file in files)
+        found = ((file, trash.of_name(self._tables, file, b"", notes=True)) for file in files)
         return [key(file) + b"\0" + key(id) for file, versions in found for id, _ in versions]
 
     def _may_forget(self, directory: int, lost: Lost, caller: Credentials) -> bool:
@@ -337,12 +263,15 @@ class Trash:
             return False
         return not trash.holds_names(self._tables, victim.number)
 
-    async def _forget(self, request: Request, records: Sequence[bytes]) -> int:
-        for start in range(0, len(records), AT_ONCE):
-            batch = tuple(records[start : start + AT_ONCE])
+    async def _forget(self, request: Request, keys: Sequence[bytes]) -> int:
+        """Forget records. Returns how many of them were names that are kept."""
+        found = (trash.find(self._tables, at) for at in keys)
+        names = sum(lost is not None and not lost.note for lost in found)
+        for start in range(0, len(keys), AT_ONCE):
+            batch = tuple(keys[start : start + AT_ONCE])
             await self._leases.propose(ForgetLost(batch, wholly=True))
             request.is_at_work()
-        return len(records)
+        return names
 
     # -- for how long
 

@@ -5,9 +5,10 @@
     the masters' disks are full      any names go, twice as many at each look
     the chunkservers are nearly full files go whose chunks nothing else refers to
 
-Each time those go first that would have ended next, of the user who has most. If the trash has too
-little to give, scheduled snapshots go (`master.snapshots.surplus`). While either can free room, a
-full cluster is only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC.
+Each time those go first that would have ended next, of the user who has most. Every such eviction
+is logged, and recorded for `dfs status`. If the trash has too little to give, old scheduled
+snapshots go (`master.snapshots.surplus`). While either can free space, a full cluster is only busy:
+clients are asked to wait (OVERLOADED) and get no ENOSPC.
 """
 
 from __future__ import annotations
@@ -17,28 +18,31 @@ import logging
 import math
 import struct
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 import trio
 
-from dfs.errors import Failure
+from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.cluster import ServerMode
 from dfs.messages.common import Refused
+from dfs.messages.trash import Eviction
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, range_of
+from dfs.namespace.records import Extent, key2, range_of
 from dfs.namespace.tables import EXTENTS
 from master.chunks.servers import Chunkservers
 from master.clients.room import Room
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import name_ages, queries, snapshots, trash, trash_shares
-from master.state.commands import ForgetLost
+from master.state.commands import EvictLost, ForgetLost
+from master.state.level import level_at_least
 from master.state.past import Past
 from master.state.recovery import recovering
-from master.state.trash import Lost
+from master.state.trash import TREES_LEVEL, Lost, expiry, records, trees
 from master.state.trash_shares import Load
 
 log = logging.getLogger(__name__)
@@ -59,6 +63,16 @@ class Measure(NamedTuple):
 
     load: Load | None
     gain: Callable[[Lost], int]  # how much of it goes with a record; 0: the record stays
+    reason: Eviction = Eviction.TOO_MANY_NAMES
+
+
+class _Batch(NamedTuple):
+    """Records of one user."""
+
+    going: dict[bytes, None]
+    postponed: list[bytes]  # parts of trees, which end later than their places in the order say
+    gain: int
+    last: bytes  # the last place that was looked at; b"" for none
 
 
 class TrashLimits:
@@ -76,7 +90,9 @@ class TrashLimits:
         self._rests_until = -math.inf  # a search for chunks has found too few
         self.spent_at = -math.inf  # when the trash last had less to give than was needed
         self._is_spent = False  # whether that still holds
-        self.snapshots_give_way: Callable[[], bool] = lambda: False
+        self._useless_bytes = -1  # the bytes in the trash when it last had no chunks to give at all
+        self.snapshots_give_way: Callable[[Eviction], bool] = lambda _: False
+        self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
 
     # -- questions
 
@@ -93,20 +109,22 @@ class TrashLimits:
         if not self.lacks_room():
             return self._now() < self._room_until
         self._asked_at = self._now()
-        if self.snapshots_give_way():
+        if self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL):
             self._room_until = self._shown_at()
-        has_chunks = next(trash_shares.shares(self._tables, Load.CHUNKS), None) is not None
+        has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
         return has_chunks or self._now() < self._room_until
 
     def makes_room_for_names(self) -> bool:
         """Whether full masters get room soon."""
-        if trash.count(self._tables) or self.snapshots_give_way():
+        if trash.count(self._tables) or self.snapshots_give_way(Eviction.MASTERS_FULL):
             self._names_until = self._now() + 2 * LOOK_S
         return self._now() < self._names_until
 
-    def is_spent(self) -> bool:
-        """Whether room is needed that the trash cannot give."""
-        return self._is_spent and (self.lacks_room() or self._is_asked())
+    def shortage(self) -> Eviction | None:
+        """Return which space writers lack that the trash cannot give, if any."""
+        if self._is_spent and not self._room.has_for_names():
+            return Eviction.MASTERS_FULL
+        return Eviction.CHUNKSERVERS_FULL if self._is_spent and self._is_asked() else None
 
     def _now(self) -> float:
         return self._env.clock.monotonic()
@@ -135,23 +153,42 @@ class TrashLimits:
             log.info("%s: the trash is not emptied yet: %s", self._env.name, error)
 
     async def _forget_due(self) -> None:
-        now_ns, before = self._raft.clock.now_ns(), tuple[bytes, ...]()
-        while True:
-            due = trash.ending(self._tables, now_ns, AT_ONCE)
-            if due and due == before:  # a damaged entry leads to no record, and stays
-                return
-            before = due
-            if not due and not name_ages.due(self._tables, now_ns, 1):
-                return
-            if isinstance(await self._leases.propose(ForgetLost(due)), Refused):
+        """Go through what is due once. A damaged entry of the index is passed over."""
+        now_ns, after = self._raft.clock.now_ns(), b""
+        while page := list(islice(records.by_end(self._tables, now_ns, after), AT_ONCE)):
+            after = page[-1][0]
+            await self._forget([at for place, at in page if self._stands_at(place, at)])
+            await trio.lowlevel.checkpoint()
+        while name_ages.due(self._tables, now_ns, 1):
+            if isinstance(await self._leases.propose(ForgetLost(())), Refused):
                 return
 
+    def _stands_at(self, place: bytes, at: bytes) -> bool:
+        """Whether an entry of the index by time is that of a readable record."""
+        try:
+            lost = trash.find(self._tables, at)
+        except Failure:
+            return False
+        return lost is not None and place == key2(lost.ends_ns, records.id_of(at))
+
+    async def _forget(self, keys: Sequence[bytes]) -> None:
+        """Commit `ForgetLost`. A record that needs an unreadable row holds up no other one."""
+        try:
+            if keys:
+                await self._leases.propose(ForgetLost(tuple(keys)))
+        except Failure as failure:
+            if failure.code is not Code.DISK:
+                raise
+            for half in (keys[::2], keys[1::2]) if len(keys) > 1 else ():
+                await self._forget(half)
+
     async def _keep_limits(self) -> None:
-        await self._take(Measure(None, self._as_name), trash.count(self._tables) - NAMES_MAX)
+        await self._take(Measure(None, _as_one), trash_shares.total(self._tables) - NAMES_MAX)
         if self._limits.contents_bytes:  # otherwise no small files are added
-            held = sum(self._amounts(Load.CONTENTS).values())
+            held = self._amounts(Load.CONTENTS).total()
             excess = held - CONTENTS_MOST * self._limits.contents_bytes
-            await self._take(Measure(Load.CONTENTS, _load_bytes), excess)
+            measure = Measure(Load.CONTENTS, _load_bytes, Eviction.TOO_MANY_SMALL_FILES)
+            await self._take(measure, excess)
 
     async def _relieve_masters(self) -> None:
         """Forget more names at each look, since nobody knows how much room a name takes."""
@@ -160,7 +197,8 @@ class TrashLimits:
             return
         is_first = not self._names_wanted
         self._names_wanted = min(2 * self._names_wanted or AT_ONCE, NAMES_MAX)
-        forgotten = await self._take(Measure(None, self._as_name), self._names_wanted)
+        measure = Measure(None, _as_one, Eviction.MASTERS_FULL)
+        forgotten = await self._take(measure, self._names_wanted)
         if forgotten:
             self._names_until = self._now() + 2 * LOOK_S
         if forgotten < self._names_wanted and not is_first:
@@ -173,9 +211,13 @@ class TrashLimits:
         self._is_spent = self._is_spent and self._names_wanted > 0
         if need <= 0:
             return
-        freed = await self._take(Measure(Load.CHUNKS, self._own_bytes), need)
+        measure = Measure(Load.CHUNKS, self._own_bytes, Eviction.CHUNKSERVERS_FULL)
+        freed = await self._take(measure, need)
         if not freed and self._is_last_resort():
-            freed = await self._take(Measure(Load.CHUNKS, _load_bytes), need)
+            held = self._amounts(Load.CHUNKS).total()
+            gain = partial(self._unheld_bytes, self.staying_snapshots())
+            freed = await self._take(measure._replace(gain=gain), need)
+            self._useless_bytes = -1 if freed else held
         if freed:
             self._room_until = self._shown_at()
             self._freed.append((self._room_until, freed))
@@ -186,10 +228,11 @@ class TrashLimits:
     def _is_last_resort(self) -> bool:
         """Whether a writer would get ENOSPC next.
 
-        Then files with shared chunks go, too: they may share them only with each other.
+        Then files with shared chunks go, too: they may share them only with each other, or with
+        snapshots that can go next.
         """
-        is_coming = self.snapshots_give_way() or self._now() < self._room_until
-        return self._is_asked() and not is_coming
+        is_coming = self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL)
+        return self._is_asked() and not is_coming and self._now() >= self._room_until
 
     # -- how much room the chunkservers need
 
@@ -219,9 +262,14 @@ class TrashLimits:
 
     # -- what a record frees
 
-    def _as_name(self, lost: Lost) -> int:
-        """A directory stays as long as there are names that it has lost."""
-        return int(not trash.holds_names(self._tables, lost.inode))
+    def _unheld_bytes(self, staying: list[snapshots.Record], lost: Lost) -> int:
+        """The bytes of a file, unless it has a name or a snapshot that stays has its chunks."""
+        inode = find_inode(self._tables, lost.inode)
+        if inode is None or inode.nlink:
+            return 0
+        frontier = next((one.frontier for one in staying if one.taken_ns < lost.lost_ns), 0)
+        rows = islice(self._tables.scan(EXTENTS, *range_of(lost.inode)), EXTENTS_SEEN)
+        return lost.load_bytes * any(Extent.decode(value).handle >= frontier for _, value in rows)
 
     def _own_bytes(self, lost: Lost) -> int:
         """The bytes in chunks that only this file has, if only the trash has the file."""
@@ -260,36 +308,55 @@ class TrashLimits:
         if need <= 0:
             return 0
         users = sorted((-amount, uid, b"") for uid, amount in self._amounts(measure.load).items())
-        freed = 0
+        freed, evicted = 0, Counter[int]()
         while users and freed < need:
             negative, uid, after = heapq.heappop(users)
             # Going a little below the next user keeps the batches large.
             lead = -negative + (users[0][0] if users else 0) - negative // 16
-            batch, gain, after = self._batch(measure, uid, after, min(need - freed, max(1, lead)))
-            if after:
-                heapq.heappush(users, (negative + gain, uid, after))
-            if batch:
-                await self._leases.propose(ForgetLost(tuple(batch)))
-            freed += gain
+            batch = self._batch(measure, uid, after, min(need - freed, max(1, lead)))
+            if batch.last:
+                heapq.heappush(users, (negative + batch.gain, uid, batch.last))
+            await self._forget(batch.postponed)
+            if batch.going:
+                await self._evict(tuple(batch.going), measure)
+                evicted[uid] += len(batch.going)
+            freed += batch.gain
             await trio.lowlevel.checkpoint()
+        for uid, names in evicted.items():
+            text = "%s: %d names that uid %d has removed left the trash early: %s"
+            log.warning(text, self._env.name, names, uid, measure.reason.text)
         return freed
 
-    def _batch(
-        self, measure: Measure, uid: int, after: bytes, need: float
-    ) -> tuple[dict[bytes, None], int, bytes]:
-        """Choose among a user's next records. Returns them, their gain, and the last place seen."""
-        loads = Load if measure.load is None else (measure.load,)
-        batch, gained, last = dict[bytes, None](), 0, b""
-        for place, at in islice(trash_shares.of_user(self._tables, loads, uid, after), AT_ONCE):
-            if gained >= need or len(batch) >= AT_ONCE:
+    async def _evict(self, keys: tuple[bytes, ...], measure: Measure) -> None:
+        if level_at_least(self._tables, TREES_LEVEL):
+            await self._leases.propose(EvictLost(keys, measure.reason, measure.load is None))
+        else:
+            await self._leases.propose(ForgetLost(keys))
+
+    def _batch(self, measure: Measure, uid: int, after: bytes, need: float) -> _Batch:
+        """Choose among a user's next records."""
+        tables, loads = self._tables, Load if measure.load is None else (measure.load,)
+        going, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
+        has_trees = level_at_least(tables, TREES_LEVEL)
+        for place, at in islice(trash_shares.of_user(tables, loads, uid, after), AT_ONCE):
+            if gained >= need or len(going) >= AT_ONCE:
                 break
-            last, lost = place, trash.find(self._tables, at)
-            if lost is not None and at not in batch and (gain := measure.gain(lost)):
-                batch[at], gained = None, gained + gain
+            last = place
+            lost = trash.find(tables, at) if self._stands_at(place, at) else None
+            if lost is None or at in going:
+                continue
+            if has_trees and trees.kept_until(tables, at, lost) > lost.ends_ns:
+                postponed.append(at)
+            elif expiry.may_evict(tables, at, lost) and (gain := measure.gain(lost)):
+                going[at], gained = None, gained + gain
                 if measure.load == Load.CHUNKS:  # they go only with the file's last name
-                    batch |= dict.fromkeys(trash.records_of(self._tables, lost.inode, AT_ONCE))
-        return batch, gained, last
+                    going |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
+        return _Batch(going, postponed, gained, last)
 
 
 def _load_bytes(lost: Lost) -> int:
     return lost.load_bytes
+
+
+def _as_one(_: Lost) -> int:
+    return 1

@@ -101,7 +101,7 @@ def _is_plain(tables: Tables, command: ApplyOperations, now_ns: int) -> bool:
 def _concerns_chunks_or_trash(tables: Tables, operation: Operation, now_ns: int) -> bool:
     if isinstance(operation, Unlink):
         at = key(operation.parent) + operation.name
-        return bool(operation.keep) or not trash.passes_over(tables, at, now_ns)
+        return bool(operation.keep) or not trash.passes_over(tables, at, now_ns, operation.listed)
     if isinstance(operation, SetAttributes):
         return operation.size_bytes is not None
     if isinstance(operation, SetContents):

@@ -31,11 +31,13 @@ from dfs.messages.snapshots import (
     Snapshot,
     Snapshots,
 )
+from dfs.messages.trash import Eviction
 from dfs.namespace import history
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.runtime.lock import Lock
 from dfs.runtime.news import News
+from master.clients.room import Room
 from master.clients.trash import Trash
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -72,11 +74,13 @@ class SnapshotService:
         self, shared: Shared, leases: Leases, trash: Trash, taking: Callable[[], Taking]
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._limits, self._leases, self._trash, self._taking = shared.limits, leases, trash, taking
+        self._limits, self._leases, self._taking = shared.limits, leases, taking
         self._turn = Lock()  # held while a snapshot is taken
         self._jobs: dict[int, _Job] = {}  # by token
         self._news = News()  # of schedules and snapshots
-        self._surplus = Surplus(shared, trash.limits)
+        self._surplus, self._room = Surplus(shared, trash.limits), Room(shared)
+        trash.limits.snapshots_give_way = self.gives_way
+        trash.limits.staying_snapshots = self._surplus.staying
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
         self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
@@ -211,9 +215,13 @@ class SnapshotService:
         waiter.on_done = reopen  # not earlier, even if this task is cancelled
         accepted(await waiter.wait())
 
-    async def _drop(self, record: snapshots.Record) -> None:
-        await self._change_list(DropSnapshot(record.number), record.slot)
-        log.info("%s: snapshot %r is removed", self._env.name, record.name.decode(errors="replace"))
+    async def _drop(self, record: snapshots.Record, reason: Eviction | None = None) -> None:
+        await self._change_list(DropSnapshot(record.number, reason or 0), record.slot)
+        about = self._env.name, record.name.decode(errors="replace")
+        if reason is None:
+            log.info("%s: snapshot %r is removed", *about)
+        else:
+            log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
         self._news.tell()
         self.on_change()
 
@@ -255,8 +263,8 @@ class SnapshotService:
             return False
         command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
         try:
-            if self._trash.lacks_room():
-                raise busy("chunkservers or masters are nearly full")
+            if not self._room.has_for_names():
+                raise busy("the masters' disks are nearly full")
             await self._take(self._taking(), command, self._limits.session_ttl_s)
         except Failure as failure:
             self._leases.check_leading()
@@ -274,12 +282,13 @@ class SnapshotService:
         if not self._turn.locked():
             async with self._turn:
                 await self._drop_hidden()
-        surplus = self._surplus.next()
-        if surplus is not None:
+        if (surplus := self._surplus.next()) is not None:
             await self._drop(surplus)
+        elif (evicted := self._surplus.to_evict()) is not None:
+            await self._drop(*evicted)
         return surplus is not None
 
-    def has_scheduled(self) -> bool:
-        """Whether there are snapshots that go when room is short, or are going."""
+    def gives_way(self, reason: Eviction) -> bool:
+        """Whether a snapshot is being removed, or can be evicted to free that kind of space."""
         is_going = next(snapshots.going(self._tables), 0) > 0
-        return is_going or bool(self._surplus.scheduled())
+        return is_going or self._surplus.evictable(reason) is not None

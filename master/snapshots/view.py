@@ -3,6 +3,7 @@
 Clients see only snapshots that are shown. These rows differ from what was stored:
 
 - Files have no set-id bits and no `security.capability`: an old program may have known holes.
+  A regular file has the bits in `rdev` instead, so that a copy can warn of their loss.
 - No inode counts against a quota. The access time is the time of the last change.
 - `clones` is the number of the snapshot. It tells inodes apart when a slot is used again.
 
@@ -134,7 +135,8 @@ class _Snapshot:
         if not row.nlink:
             return None
         if not stat.S_ISDIR(row.mode):
-            row.mode &= ~(stat.S_ISUID | stat.S_ISGID)
+            bits = row.mode & (stat.S_ISUID | stat.S_ISGID)
+            row.mode, row.rdev = row.mode & ~bits, bits if stat.S_ISREG(row.mode) else row.rdev
         elif row.number == self._first + ROOT_INODE:
             row.parent = history.SNAPSHOTS
         else:

@@ -1,4 +1,4 @@
-"""The commands of the replicated log. Wire ids 211 to 217, 220 to 249 and 300 to 309.
+"""The commands of the replicated log. Wire ids 211 to 217, 220 to 249, 300 to 309, 410 to 419.
 
 The leader decides everything that is not a function of the state (ids, times, placement) and writes
 it into the command; applying one is then the same on every master (C7). One log entry, a
@@ -296,7 +296,8 @@ class RestoreName(Message, tag=213):
     """Bring a lost name back (`master.state.restoring`). Answers Attributes, or Refused.
 
     The fields are those of `messages.trash.BringBack`. `directory_ns`: the mtime that the directory
-    gets; 0: now.
+    gets; 0: now. `since_ns`: when the removal of the tree began that a directory was a part of.
+    `covers_ns`: a repeated restore shall pass over the name's other records from then on.
     """
 
     directory: int
@@ -308,6 +309,9 @@ class RestoreName(Message, tag=213):
     replaces: bool = False
     directory_ns: int = 0
     keep: int = 0
+    since_ns: int = 0
+    covers_ns: int = 0
+    in_place: bool = False
 
 
 class WakeKept(Message, tag=336):
@@ -322,12 +326,24 @@ class WakeKept(Message, tag=336):
 class ForgetLost(Message, tag=214):
     """Forget these records of lost names (`master.state.trash`). Answers Done.
 
-    A directory that has lost names itself stays until these end, unless `wholly` is set.
+    Unless `wholly` is set, a directory that has lost names itself stays until these end. From level
+    3 on every record stays then that has not ended, by itself and with the tree that it is part of.
     Notes of `master.state.name_ages` that are due go, too.
     """
 
     records: tuple[bytes, ...]
     wholly: bool = False
+
+
+class EvictLost(Message, tag=410):
+    """Forget records before their end, from level 3 on. Answers Done.
+
+    Each leaves a note; with `in_sum` all of a directory leave one. `reason` is an `Eviction`.
+    """
+
+    records: tuple[bytes, ...]
+    reason: int
+    in_sum: bool
 
 
 class KeepLost(Message, tag=215):
@@ -374,9 +390,13 @@ class ShowSnapshot(Message, tag=301):
 
 
 class DropSnapshot(Message, tag=302):
-    """Remove a snapshot, if it exists. `SweepPast` frees what it had. Answers Done."""
+    """Remove a snapshot, if it exists. `SweepPast` frees what it had. Answers Done.
+
+    `reason`: an `Eviction`, if it goes before its time.
+    """
 
     number: int
+    reason: int = 0
 
 
 class SweepPast(Message, tag=303):
@@ -411,6 +431,7 @@ Command = (
     | RestoreName
     | WakeKept
     | ForgetLost
+    | EvictLost
     | KeepLost
     | IndexNames
     | SetFeed

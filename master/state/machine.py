@@ -56,6 +56,7 @@ from master.state.commands import (
     DropSnapshot,
     EndRecovery,
     EndSession,
+    EvictLost,
     ForgetDeletions,
     ForgetLost,
     IndexNames,
@@ -95,6 +96,7 @@ _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {
 def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbered) -> Answer:
     operation = numbered.operation
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
+    transaction.operation, transaction.called_ns = operation, numbered.at_ns
     caller: Credentials | None = getattr(operation, "caller", None)
     uid = 0 if caller is None else caller.uid
     transaction.uid = uid if 0 <= uid < ID_END else ID_END - 1  # records have 32 bits for it
@@ -126,7 +128,7 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
         return sessions.apply_operations(transaction, command, perform)
     finally:
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
-        transaction.keep = 0
+        transaction.keep, transaction.operation, transaction.called_ns = 0, None, 0
 
 
 def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
@@ -163,6 +165,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     RestoreName: restoring.restore_name,
     WakeKept: trash.wake_kept,
     ForgetLost: trash.forget_lost,
+    EvictLost: trash.evict_lost,
     KeepLost: trash.keep_lost,
     IndexNames: name_index.index_names,
     SetFeed: feed.set_feed,

@@ -16,16 +16,18 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
 from dfs.namespace.directories import add_entry, find_entry
 from dfs.namespace.records import (
+    FORMAT,
     NUMBER_END,
     Inode,
     become_directory,
+    encode_entry,
     key,
 )
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import ROW_TABLES
 from master import tables as names
-from master.state import effects, past, snapshots
+from master.state import effects, evictions, feed, name_index, past, snapshots
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -33,6 +35,7 @@ from master.state.commands import (
     MendRecords,
     RecordChange,
 )
+from master.state.level import level_at_least
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
 
@@ -65,6 +68,8 @@ _OF_SNAPSHOTS = (
     snapshots.GOING,
     past.INDEX,
 )
+LEVEL = 3  # from here on the trash is repaired, and the feed has repairs
+_OF_TRASH = (b"lost ", evictions.PREFIX)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
     "nlink",
@@ -88,6 +93,8 @@ def mend_records(transaction: Transaction, command: MendRecords) -> Done:
     if len(frozenset(a.inode for a in command.adjust)) < len(adjusted):
         raise Failure(Code.BAD_MESSAGE, "an inode is adjusted twice")
     effects.keep_for_snapshots(transaction, _for_snapshots(command))
+    if level_at_least(transaction.tables, LEVEL):
+        _tell_followers(transaction, command)
     for change in command.changes:
         if change.table == names.CONTENTS:
             transaction.counters.contents_bytes += len(change.after) - len(change.before)
@@ -114,9 +121,30 @@ def _for_snapshots(command: MendRecords) -> Changes:
     return changes
 
 
+def _tell_followers(transaction: Transaction, command: MendRecords) -> None:
+    """Keep the feed and the index of names in step with the rows that are about to change."""
+    tables, changes = transaction.tables, Changes({names.INODES: {}, names.DENTRIES: {}})
+    for change in command.changes:
+        if change.table not in ROW_TABLES or len(change.key) < len(key(0)):
+            continue
+        if (row := tables.get(names.INODES, change.key[:8])) is not None:
+            changes[names.INODES][change.key[:8]] = row
+        if change.table == names.DENTRIES and (not change.after or _is_entry(change.after)):
+            if change.before and not _is_entry(change.before):  # it has led to no known inode
+                tables.put(names.DENTRIES, change.key, encode_entry(0, 0))
+            changes[names.DENTRIES][change.key] = change.after or None
+    name_index.follow(transaction, changes)
+    feed.follow(transaction, changes)
+
+
+def _is_entry(value: bytes) -> bool:
+    return value[0] == FORMAT and len(value) == len(encode_entry(0, 0))
+
+
 def _check_change(transaction: Transaction, change: RecordChange) -> None:
-    of_snapshots = change.table == names.SETTINGS and change.key.startswith(_OF_SNAPSHOTS)
-    if not (change.table in _TABLES or of_snapshots) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
+    prefixes = _OF_SNAPSHOTS + _OF_TRASH * level_at_least(transaction.tables, LEVEL)
+    is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
+    if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
         raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} are not mended")
     if (transaction.tables.get(change.table, change.key) or b"") != change.before:
         text = f"table {change.table}: the record of key {change.key.hex()} has changed"

@@ -35,13 +35,15 @@ class Age(NamedTuple):
     since_ns: int  # the directory has had this name since then
     brief: int  # so many files in a row have had it only for a moment
 
+    @staticmethod
+    def decode(value: bytes) -> Age:
+        return Age(*fields_of(_AGE, value, "settings"))
+
 
 def find(tables: Tables, at: bytes) -> Age | None:
     """Return the note on a name, which is a key of `dentries`."""
     stored = tables.get(SETTINGS, MOVED + at)
-    if stored is None:
-        return None
-    return Age(*fields_of(_AGE, stored, "settings"))
+    return None if stored is None else Age.decode(stored)
 
 
 def note(tables: Tables, at: bytes, age: Age) -> None:

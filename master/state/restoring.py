@@ -1,13 +1,17 @@
-"""Brings lost names back from the trash (`master.state.trash`)."""
+"""Brings lost names back from the trash (`master.state.trash`), one with each command."""
 
 from __future__ import annotations
 
 import errno
 import stat
 
+from msgspec.structs import replace
+
 from dfs.layout import LINK_MAX
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.trash import How
+from dfs.namespace import flags
+from dfs.namespace.attributes import data_changed
 from dfs.namespace.directories import (
     DOTS,
     Entry,
@@ -20,20 +24,26 @@ from dfs.namespace.directories import (
 )
 from dfs.namespace.permissions import WRITE, may
 from dfs.namespace.quotas import check_link
-from dfs.namespace.records import NUMBER_END, Inode, key
+from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
-from master.state import effects, quotas, trash
+from dfs.namespace.tables import CONTENTS, EXTENTS
+from master.state import effects, quota_use, quotas, trash
 from master.state.commands import RestoreName
+from master.state.level import level_at_least
+from master.state.quota_use import Quota
 from master.state.transaction import Transaction
-from master.state.trash import Lost
-from master.tables import ORPHANS
+from master.state.trash import TREES_LEVEL, Lost, Note, expiry, records, trees
+from master.tables import ORPHANS, QUOTAS
+
+IN_PLACE_MAX = 16_384  # chunks that one command moves; larger contents come back as another file
 
 
 def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     """See `RestoreName`. Raises ENOENT, EEXIST, and errors like those of link(2)."""
-    at = key(command.directory) + command.name + b"\0" + key(command.id)
-    lost, rows = trash.find(transaction.tables, at), transaction.rows()
+    tables, rows = transaction.tables, transaction.rows()
+    at = records.key_of(command.directory, command.name, command.id)
+    lost = trash.find(tables, at)
     inode = None if lost is None else rows.find_inode(lost.inode)
     if lost is None or inode is None:
         raise refusal(errno.ENOENT, f"name {command.name!r} is not in the trash any more")
@@ -42,22 +52,30 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     existing = None if command.to_name in DOTS else find_entry(rows, directory, command.to_name)
     if command.to_name in DOTS or (existing is not None and not command.replaces):
         raise refusal(errno.EEXIST, f"name {command.to_name!r} in directory {directory.number}")
-    check_may_add(directory, command.caller)
-    _check_links(inode)
-    if existing is None:
-        add_entry(rows, directory, command.to_name, inode)
-    else:
-        _replace(rows, directory, existing, inode, command.caller)
-    _link(rows, directory, inode)
+    has_trees = level_at_least(tables, TREES_LEVEL)
+    if has_trees and command.in_place and existing and existing.inode == command.directory:
+        file = rows.inode(existing.inode)
+        if lost.how == How.EMPTIED and file.extents + inode.extents <= IN_PLACE_MAX:
+            return _restore_contents(transaction, command, lost, file, inode)
+    _give_name(rows, command, directory, existing, inode, is_free_to_link=has_trees)
     quotas.check(transaction, rows)
     if command.directory_ns:
         directory.mtime_ns = command.directory_ns
+    if has_trees and stat.S_ISDIR(inode.mode):
+        _revive_directory(transaction, command, lost, inode)
+    _carry_out(transaction, rows, command)
+    trash.take_record(transaction, at)
+    tables.delete(ORPHANS, key(NUMBER_END + inode.number))
+    if has_trees:
+        for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
+            _note_done(transaction, place, command, lost)
+    return inode.attributes()
+
+
+def _carry_out(transaction: Transaction, rows: Rows, command: RestoreName) -> None:
     transaction.uid, transaction.keep = command.caller.uid, command.keep
     effects.carry_out(transaction, rows)
     transaction.keep = 0
-    trash.take_record(transaction, at)
-    transaction.tables.delete(ORPHANS, key(NUMBER_END + inode.number))
-    return inode.attributes()
 
 
 def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) -> None:
@@ -69,11 +87,55 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
         raise refusal(errno.EACCES, f"contents of inode {source.number}")
 
 
-def _check_links(inode: Inode) -> None:
+def _note_done(
+    transaction: Transaction, place: bytes, command: RestoreName, lost: Lost, ends_ns: int = 0
+) -> None:
+    """Keep a repeated restore from taking another of the records that this name still has."""
+    tables, directory = transaction.tables, key_number(place)
+    extension = trees.extension(tables, directory)
+    others = trash.of_name(tables, directory, place[8:], notes=True)
+    ends_ns = max([ends_ns, *(extension.end_of(*one) for one in others)])
+    if ends_ns:
+        since_ns = min(lost.lost_ns, command.covers_ns or lost.lost_ns)
+        note = lost.as_note(Note.RESTORED)._replace(since_ns=since_ns, ends_ns=ends_ns)
+        records.put(tables, place + b"\0" + key(transaction.take_number()), note)
+    trees.tidy(tables, directory)
+
+
+# -- a name
+
+
+def _give_name(
+    rows: Rows,
+    command: RestoreName,
+    directory: Inode,
+    existing: Entry | None,
+    inode: Inode,
+    *,
+    is_free_to_link: bool,
+) -> None:
+    """`is_free_to_link`: a hard link may cross the border of a quota again, where it did before."""
+    check_may_add(directory, command.caller)
     if stat.S_ISDIR(inode.mode) and inode.nlink:
         raise refusal(errno.EEXIST, f"directory {inode.number} is back already")
     if inode.nlink >= LINK_MAX:
         raise refusal(errno.EMLINK, f"inode {inode.number}")
+    if existing is None:
+        add_entry(rows, directory, command.to_name, inode)
+    else:
+        _replace(rows, directory, existing, inode, command.caller)
+    if not inode.nlink:
+        inode.quota = directory.quota
+    elif not (is_free_to_link and command.directory == directory.number):
+        check_link(inode, directory)
+    if stat.S_ISDIR(inode.mode):
+        inode.nlink, inode.parent = 2, directory.number
+        directory.nlink += 1
+    else:
+        inode.nlink += 1
+    inode.ctime_ns = rows.now_ns
+    rows.changed(inode)
+    rows.changed(directory)
 
 
 def _replace(
@@ -88,16 +150,64 @@ def _replace(
     rows.drop_link(victim)
 
 
-def _link(rows: Rows, directory: Inode, inode: Inode) -> None:
-    """Give the inode a link, and have it count against the quota of its new place."""
-    if inode.nlink:
-        check_link(inode, directory)
-    inode.quota = directory.quota
-    if stat.S_ISDIR(inode.mode):
-        inode.nlink, inode.parent = 2, directory.number
-        directory.nlink += 1
-    else:
-        inode.nlink += 1
-    inode.ctime_ns = rows.now_ns
-    rows.changed(inode)
-    rows.changed(directory)
+def _revive_directory(
+    transaction: Transaction, command: RestoreName, lost: Lost, inode: Inode
+) -> None:
+    """Give a directory its quota back, and note which of its lost names belong in it."""
+    tables, number = transaction.tables, inode.number
+    removals = trees.removals(tables, number)
+    if removals is not None and removals.has_quota:
+        # Its record has stayed if files count against it that have names elsewhere.
+        quota = quota_use.find(tables, number) or Quota(number, above=inode.quota)
+        quota.files_max, quota.bytes_max = removals.files_max, removals.bytes_max
+        tables.put(QUOTAS, key(number), quota.encode())
+        inode.quota = number
+    since_ns = command.since_ns or trees.began_ns(tables, lost)
+    ends_ns = trees.extension(tables, command.directory).end_of(command.id, lost)
+    trees.note_restored(tables, number, trees.Restored(lost.lost_ns, ends_ns, since_ns, command.id))
+    if command.to_directory != command.directory:
+        trees.note_arrival(tables, number, transaction.now_ns)
+
+
+# -- the contents of a file
+
+
+def _restore_contents(
+    transaction: Transaction, command: RestoreName, lost: Lost, file: Inode, kept: Inode
+) -> Attributes:
+    """Give a file its earlier contents, under all its names. The present ones become a version."""
+    flags.check(file, flags.FIXED, f"contents of inode {file.number}")
+    trial = transaction.rows()
+    trial.changed(_with_data_of(file, kept))
+    quotas.check(transaction, trial)
+    at = records.key_of(file.number, b"", command.id)
+    expiry.forget(transaction, at)
+    rows = transaction.rows()
+    _move_data(rows, rows.inode(file.number), None)
+    _carry_out(transaction, rows, command)
+    rows = transaction.rows()
+    file, kept = rows.inode(file.number), rows.inode(kept.number)
+    _move_data(rows, kept, file)
+    data_changed(rows, file, command.caller, mtime_ns=kept.mtime_ns)
+    _carry_out(transaction, rows, command)
+    _note_done(transaction, at[:-9], command, lost, lost.ends_ns)
+    return file.attributes()
+
+
+def _with_data_of(file: Inode, other: Inode) -> Inode:
+    return replace(file, size_bytes=other.size_bytes, blocks=other.blocks, contents=other.contents)
+
+
+def _move_data(rows: Rows, source: Inode, target: Inode | None) -> None:
+    """Empty a file. Its data goes to `target`, which is empty, if that is given."""
+    for table in (EXTENTS, CONTENTS):
+        for at, value in list(rows.scan(table, *range_of(source.number))):
+            rows.delete(table, at)
+            if target is not None:
+                rows.put(table, key(target.number) + at[8:], value)
+    for field in ("size_bytes", "extents", "blocks", "contents"):
+        if target is not None:
+            setattr(target, field, getattr(source, field))
+        setattr(source, field, 0)
+    source.data_version += 1
+    rows.changed(source)

@@ -38,7 +38,9 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
+from master.state import evictions
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
+from master.state.level import level_at_least
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -238,6 +240,8 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
         tables.put(SETTINGS, GOING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
         put_catalog(tables, with_newest(before._replace(kept=before.kept - 1), newest))
+        if command.reason and level_at_least(tables, evictions.LEVEL):
+            evictions.add(transaction, command.reason, snapshot=record.name)
     return Done()
 
 

@@ -29,11 +29,13 @@ class Transaction:
         "_changed_sessions",
         "_replica_sets",
         "_sessions",
+        "called_ns",
         "counters",
         "empties",
         "is_answered",
         "keep",
         "now_ns",
+        "operation",
         "sender",
         "tables",
         "uid",
@@ -43,6 +45,8 @@ class Transaction:
         self.tables = tables
         self.sender = 0  # the session whose operation is applied; 0: it is no operation
         self.is_answered = False  # whether the client has answered the operation by itself
+        self.operation: object = None
+        self.called_ns = 0  # when the client has answered it; 0: it has not
         self.empties = 0  # the file that the operation cuts to 0 bytes, perhaps in several steps
         self.keep = 0  # a `Keep`: for how long the trash has what the operation loses
         self.uid = 0  # the user on whose behalf the operation runs

@@ -39,6 +39,13 @@ class Share(NamedTuple):
     names: int = 0
     load_bytes: int = 0
 
+    def encode(self) -> bytes:
+        return _SHARE.pack(FORMAT, *self)
+
+    @staticmethod
+    def decode(value: bytes) -> Share:
+        return Share(*fields_of(_SHARE, value, "settings"))
+
 
 def weigh(tables: Tables, inode: Inode) -> tuple[Load, int]:
     """Return where the file takes room, and how many bytes."""
@@ -51,7 +58,12 @@ def weigh(tables: Tables, inode: Inode) -> tuple[Load, int]:
 def shares(tables: Tables, load: Load) -> Iterator[tuple[int, Share]]:
     """Yield each user who has records of this load, and how much."""
     for at, value in tables.scan(SETTINGS, SHARES + bytes([load]), SHARES + bytes([load + 1])):
-        yield key_number(at, len(SHARES) + 1), _decode(value)
+        yield key_number(at, len(SHARES) + 1), Share.decode(value)
+
+
+def total(tables: Tables) -> int:
+    """Return the number of all records, notes included."""
+    return sum(share.names for load in Load for _, share in shares(tables, load))
 
 
 def of_user(
@@ -67,31 +79,36 @@ def _placed(tables: Tables, owner: bytes, after: bytes) -> Iterator[tuple[bytes,
         yield at[len(prefix) :], value[1:]
 
 
+def index_key(load: int, uid: int, place: bytes) -> bytes:
+    """Return the key of a record's entry. Its `place` is when it ends, and its id."""
+    return BY_USER + _owner(load, uid) + place
+
+
 def enter(tables: Tables, load: int, uid: int, place: bytes, load_bytes: int, at: bytes) -> None:
-    """Count a record. Its `place` is when it ends, and its id."""
-    tables.put(SETTINGS, BY_USER + _owner(load, uid) + place, bytes([FORMAT]) + at)
-    _add(tables, SHARES + _owner(load, uid), 1, load_bytes)
+    """Index and count a record."""
+    tables.put(SETTINGS, index_key(load, uid, place), bytes([FORMAT]) + at)
+    _add(tables, share_key(load, uid), 1, load_bytes)
 
 
 def strike(tables: Tables, load: int, uid: int, place: bytes, load_bytes: int) -> None:
     """Undo `enter`."""
-    tables.delete(SETTINGS, BY_USER + _owner(load, uid) + place)
-    _add(tables, SHARES + _owner(load, uid), -1, -load_bytes)
+    tables.delete(SETTINGS, index_key(load, uid, place))
+    _add(tables, share_key(load, uid), -1, -load_bytes)
+
+
+def share_key(load: int, uid: int) -> bytes:
+    return SHARES + _owner(load, uid)
 
 
 def _add(tables: Tables, at: bytes, names: int, load_bytes: int) -> None:
     stored = tables.get(SETTINGS, at)
-    share = Share() if stored is None else _decode(stored)
+    share = Share() if stored is None else Share.decode(stored)
     names, load_bytes = share.names + names, max(0, share.load_bytes + load_bytes)
     if names > 0:
-        tables.put(SETTINGS, at, _SHARE.pack(FORMAT, names, load_bytes))
+        tables.put(SETTINGS, at, Share(names, load_bytes).encode())
     else:
         tables.delete(SETTINGS, at)
 
 
 def _owner(load: int, uid: int) -> bytes:
     return bytes([load]) + key(uid)
-
-
-def _decode(value: bytes) -> Share:
-    return Share(*fields_of(_SHARE, value, "settings"))

@@ -4,30 +4,28 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs.messages.chunks import WriteChunk
+from dfs.client.restore import Restore
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, Unlink
 from tests.client.scene import Scene, create, play
+from tests.simulation.test_trash import until_kept
 
 KIB = 1 << 10
 DATA = b"data" * 10 * KIB
 
 
-def test_a_file_that_is_removed_at_once_is_not_written_out(tmp_path: Path) -> None:
+def test_a_file_that_is_removed_at_once_is_written_out_for_the_trash(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
-        async with s.mount() as client:
+        async with s.mount() as client, s.command() as other:
+            await until_kept(s.cluster, other)
             await (await create(client, b"first")).close()  # the leader makes that one
             file = await create(client)
             await file.write(0, DATA)
             await file.close()
-            asked = len(s.doors.asked)
+            await client.read_directory(client.root_inode, 0, 10)
             await client.perform(Unlink(client.root_inode, b"file", ROOT))
-            assert len(s.doors.asked) == asked  # nobody had to be waited for
-            await client.flush_all()
-            assert client.is_open(file.inode) is False
-            assert client.unwritten() == ""
-            await client.sync_all()  # reports no loss
-            assert s.doors.count(WriteChunk) == 0
+            await Restore(other, ROOT).path(b"/file")
+            assert await s.content(file) == DATA
 
     play(tmp_path, scene)
 

@@ -165,7 +165,7 @@ OF_REPAIRS = (
 OF_READS = commands.NoteAccesses  # a time that nobody relies on
 OF_RECOVERY = (commands.AdoptReplicas, commands.EndRecovery)
 OF_DEAD_CLIENTS = commands.CloseEnd  # they had changed the file, and told it to chunkservers
-OF_TRASH = (commands.RestoreName, commands.WakeKept)  # a user asks for these
+OF_TRASH = (commands.RestoreName, commands.WakeKept, commands.EvictLost)  # see its own tests
 OF_UPGRADES = commands.RaiseLevel
 
 

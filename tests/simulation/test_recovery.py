@@ -13,8 +13,9 @@ import pytest
 import trio
 
 from dfs.cli.operators.checks import Checks
-from dfs.client import Client
+from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
+from dfs.levels import HIGHEST
 from dfs.messages.cluster import AddMaster, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered, Submit, SubmitDone
@@ -561,10 +562,15 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("client-1") as client:
             await cluster.until_registered(client, 3)
-            inode = await write_file(client, b"deleted later", content(1, 1 << 20), sync=True)
+            while client.shared.sessions.level < HIGHEST:
+                await cluster.world.clock.sleep(0.5)
             await write_file(client, b"kept", content(2, 1 << 20), sync=True)
+            await snapshots.create(client, b"sound")
+            inode = await write_file(client, b"deleted later", content(1, 1 << 20), sync=True)
+            await snapshots.create(client, b"damaged")
             (chunk,) = (await client.chunk_map(inode, 0, 1)).chunks
             dump = await make_dump(cluster)
+            await snapshots.remove(client, (await snapshots.listed(client)).snapshots[0])
             await unlink(client, b"deleted later")
             while any(chunk.handle in cluster.replicas(n) for n in cluster.chunkservers):
                 await cluster.world.clock.sleep(0.5)
@@ -576,6 +582,8 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
             assert status.missing == ((inode, 0, chunk.handle),)
             report = "\n".join(meta_work.recovery_report(status))
             assert f"inode {inode} chunk 0 (handle {chunk.handle:x})" in report
+            assert status.damaged_snapshots == ("damaged",)
+            assert report.endswith("\n  damaged")
             assert await read_file(client, b"kept") == content(2, 1 << 20)
 
     simulate(tmp_path, scenario)

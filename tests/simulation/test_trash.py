@@ -17,11 +17,11 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, RemoveDirectory, SetAttributes, Unlink
 from master.check.mending import Mending
-from master.clients.trash import Trash
+from master.clients.restores import Restores
 from master.leases.holders import LeaseHolders
 from master.state import trash
 from master.state.commands import AdjustInode, RestoreName
-from master.state.trash import LEVEL, count
+from master.state.trash import TREES_LEVEL, count
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
@@ -33,7 +33,7 @@ SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
 
 async def until_kept(cluster: SimCluster, client: Client) -> None:
     await cluster.until_registered(client, 3)
-    while client.shared.sessions.level < LEVEL:
+    while client.shared.sessions.level < TREES_LEVEL:
         await cluster.world.clock.sleep(0.5)
 
 
@@ -88,7 +88,7 @@ def same(one: Attributes, other: Attributes) -> bool:
 def test_a_removed_tree_comes_back_as_it_was(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("master.clients.trash.AT_ONCE", 16)  # so a directory needs several batches
+    monkeypatch.setattr("master.clients.restore_steps.AT_ONCE", 16)  # several for a directory
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
@@ -122,15 +122,15 @@ def test_the_leader_dies_while_it_brings_a_tree_back(
             before = await make_tree(one, 5)
             await cluster.world.clock.sleep(AGE_S)
             await remove_tree(one)
-            looked, lost_with = list[int](), Trash._lost_with
+            taken, take = list[object](), Restores._take
 
-            def lost_with_a_death(self: Trash, *about: Any) -> Any:
-                looked.append(about[0])
-                if len(looked) == 1 + directory:
+            def take_with_a_death(self: Restores, asked: Any) -> Any:
+                taken.append(asked)
+                if len(taken) == 2 + directory:
                     cluster.world.crash(cluster.leader())
-                return lost_with(self, *about)
+                return take(self, asked)
 
-            monkeypatch.setattr(Trash, "_lost_with", lost_with_a_death)
+            monkeypatch.setattr(Restores, "_take", take_with_a_death)
             can = TrashCan(one, ROOT)
             [found] = await can.versions(b"/d")
             await can.bring_back(found)
@@ -148,13 +148,13 @@ def test_a_slow_restore_is_not_begun_again(tmp_path: Path, monkeypatch: pytest.M
             before = await make_tree(one, 5)
             await cluster.world.clock.sleep(AGE_S)
             await remove_tree(one)
-            restore = Trash._restore
+            restore = Restores.commit
 
-            async def slowly(self: Trash, batch: Any) -> Any:
-                await cluster.world.clock.sleep(0.4 * one.shared.limits.metadata_timeout_s)
+            async def slowly(self: Restores, batch: Any) -> Any:
+                await cluster.world.clock.sleep(0.2 * one.shared.limits.metadata_timeout_s)
                 return await restore(self, batch)
 
-            monkeypatch.setattr(Trash, "_restore", slowly)
+            monkeypatch.setattr(Restores, "commit", slowly)
             can = TrashCan(one, ROOT)
             [found] = await can.versions(b"/d")
             assert (await can.bring_back(found)).names == len(before)
@@ -268,7 +268,7 @@ def test_users_see_and_bring_back_what_they_may(tmp_path: Path) -> None:
 
 def test_a_full_trash_makes_room_for_new_files(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     """All disks are full of removed files. Writers wait until some are forgotten."""
-    expected_logs("No space left")
+    expected_logs("No space left|left the trash early")
     size, count = 4 << 20, 8
 
     async def scenario(cluster: SimCluster) -> None:
@@ -413,7 +413,7 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
                     await Mending(leases, cast(Any, None), print)._commit(AdjustInode(inode))
                 else:
                     command = RestoreName(1, b"f", id, 1, b"f", ROOT)
-                    await leadership.trash._restore([(lost, command)])
+                    await leadership.trash.restores.commit([(lost, command)])
 
             holders, clock = leases.holders, cluster.world.clock
             await leases.clear([1, inode])

@@ -11,12 +11,14 @@ import trio
 
 import master.clients.trash_limits
 from dfs.client import Client, snapshots
+from dfs.client.restore import Restore
 from dfs.config import ChunkserverLimits, Master, MasterLimits
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes, Unlink
+from dfs.messages.trash import Eviction
 from master.clients.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
-from master.state import trash
+from master.state import evictions, trash
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.master.snapshots.test_service import SLOW, intervals, overdue, until_possible
@@ -61,8 +63,7 @@ async def squeeze(s: Scene, missing_bytes: int) -> None:
 def test_only_files_go_that_free_room_and_no_more_than_are_needed(
     tmp_path: Path, expected_logs: ExpectedLogs, *, is_one_away: bool
 ) -> None:
-    if is_one_away:
-        expected_logs("")
+    expected_logs("" if is_one_away else "1 names that uid 0 has removed left the trash early")
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
@@ -86,15 +87,20 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
             assert len(lost(s)) == 3
             assert lost(s)[:2] == [b"empty", b"held"]
             assert not s.cluster.leadership().trash.lacks_room()
+            [told] = evictions.recent(s.cluster.leading().tables, client.now_ns())
+            assert (told.reason, told.names) == (Eviction.CHUNKSERVERS_FULL, 1)
+            [gone] = {b"old", b"other"}.difference(lost(s))
+            with pytest.raises(Failure, match="has left the trash early"):
+                await Restore(client, ROOT).path(b"/" + gone)
 
     play(tmp_path, main, knobs=replace(SLOW, repair_grace_s=2 * SHORT_S))
 
 
 @pytest.mark.long
-def test_scheduled_snapshots_give_way_though_the_trash_has_names(
+def test_nothing_goes_for_a_writer_if_that_frees_nothing(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    """Names without chunks free nothing, so they stay, and do not put off ENOSPC."""
+    """One name has no chunks, and snapshots have the other one's. They do not put off ENOSPC."""
     expected_logs("No space left")
 
     async def main(s: Scene) -> None:
@@ -111,13 +117,17 @@ def test_scheduled_snapshots_give_way_though_the_trash_has_names(
             with pytest.raises(Failure) as caught:
                 await write_file(client, b"new", content(1, MIB), sync=True)
             assert caught.value.errno == errno.ENOSPC
-            assert await intervals(client) == [0]
-            assert lost(s) == [b"empty"]
+            assert await intervals(client) == [3600, 0]
+            assert lost(s) == [b"empty", b"held"]
 
     play(tmp_path, main, knobs=SLOW)
 
 
-def test_writers_wait_while_the_trash_makes_room_on_the_masters(tmp_path: Path) -> None:
+def test_writers_wait_while_the_trash_makes_room_on_the_masters(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("left the trash early: the masters' disks were full")
+
     async def main(s: Scene) -> None:
         async with s.command() as client:
             await until_possible(s, client)
@@ -146,8 +156,9 @@ def test_writers_wait_while_the_trash_makes_room_on_the_masters(tmp_path: Path) 
 
 
 def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
 ) -> None:
+    expected_logs("uid 1001 has removed left the trash early: the trash had too many")
     usual = SimCluster._master_config
 
     def with_little_room(cluster: SimCluster, number: int) -> Master:
@@ -170,7 +181,7 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
                 await remove(client, name, caller=BOB)
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", *names, b"s1", b"s2"]
-            monkeypatch.setattr(master.clients.trash_limits, "NAMES_MAX", 5)
+            monkeypatch.setattr(master.clients.trash_limits, "NAMES_MAX", 7)  # two are notes
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", b"n8", b"n9", b"s1", b"s2"]
 

@@ -11,6 +11,7 @@ from dfs.cli import output
 from dfs.cli.files.cluster_side import ClusterSide
 from dfs.cli.files.streams import STDOUT, StreamTarget
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, Silent
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.errors import Failure, os_failure
@@ -21,7 +22,11 @@ from dfs.errors import Failure, os_failure
 @click.argument("paths", nargs=-1, required=True)
 def command(target: Target, paths: tuple[str, ...]) -> int:
     """Print files one after the other."""
-    return target.run(lambda session: cat(session, [os.fsencode(path) for path in paths]))
+
+    async def work(session: Session) -> int:
+        return await cat(session, await all_in_cluster(session, paths))
+
+    return target.run(work)
 
 
 async def cat(session: Session, paths: list[bytes]) -> int:

@@ -11,6 +11,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.feed import Change, Cursor, Follower
 from dfs.errors import Code, Failure
@@ -45,7 +46,7 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
         if off:
             await session.client.cluster_call(TurnFeedOff())
         else:
-            follower = Follower(session.client, os.fsencode(directory))
+            follower = Follower(session.client, await in_cluster(session, directory))
             await tell(follower, cursor, output.line, session.env.clock if follow else None)
         return Exit.OK
 

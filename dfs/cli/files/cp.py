@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from functools import partial
 
 import click
@@ -11,6 +10,7 @@ from dfs.cli.files.cluster_side import ClusterSide, clone
 from dfs.cli.files.manner import Manner, copy_options
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -34,5 +34,6 @@ async def copy(session: Session, sources: tuple[str, ...], destination: str, man
     with shown_progress(quiet=manner.quiet) as progress:
         bounded, how = manner.bounded(session.settings), partial(clone, shares=manner.clone)
         transfer = Transfer(side, side, bounded, progress, outcome, how)
-        await transfer.copy_all([os.fsencode(s) for s in sources], os.fsencode(destination))
+        paths = await all_in_cluster(session, sources, "source")
+        await transfer.copy_all(paths, await in_cluster(session, destination, "target"))
     return outcome.exit_code()

@@ -10,6 +10,7 @@ import click
 from dfs.cli import output
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 
 
@@ -86,7 +87,7 @@ async def add_up(
 ) -> tuple[list[tuple[bytes, int]], Outcome]:
     """Return (path, bytes) of each directory, or only of each argument."""
     outcome, found = Outcome(), []
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths):
         sums = Sums(apparent)
         async for visited in walk(session, path, outcome):
             sums.add(visited)

@@ -12,6 +12,7 @@ from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import base_name
 
@@ -52,7 +53,7 @@ async def find(
 ) -> int:
     """Print matching paths as they are found."""
     outcome, found = Outcome(), []
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths):
         async for visited in walk(session, path, outcome):
             outcome.succeed()
             if not matches(visited, pattern, kind):

@@ -13,6 +13,7 @@ from dfs.cli.files.local_side import LocalSide
 from dfs.cli.files.manner import Manner, copy_options
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -36,7 +37,7 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
 
 async def get(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy the sources and return the exit code."""
-    outcome, paths = Outcome(), [os.fsencode(source) for source in sources]
+    outcome, paths = Outcome(), await all_in_cluster(session, sources, "source")
     cluster = ClusterSide(session, takes_ciphertext=False)
     local = LocalSide(session.env, session.settings.cluster, cluster)
     with shown_progress(

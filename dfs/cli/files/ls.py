@@ -13,6 +13,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import join
 from dfs.errors import Failure
@@ -63,7 +64,7 @@ async def list_paths(session: Session, paths: tuple[str, ...], options: Options)
     """List each path. With JSON there is one array of all entries, each with its whole path."""
     outcome = Outcome()
     listing = Listing(session, options, outcome, headed=len(paths) > 1)
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths):
         try:
             await listing.add(path)
         except Failure as error:

@@ -9,6 +9,7 @@ import stat
 import click
 
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import naming
 from dfs.errors import Failure, os_failure
@@ -41,7 +42,7 @@ async def make_all(
 ) -> int:
     """Create each of the directories."""
     outcome = Outcome()
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths, "any" if parents else "target"):
         try:
             if parents:
                 await make_with_parents(session, path, mode)

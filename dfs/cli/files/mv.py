@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import errno
-import os
 import stat
 
 import click
 
 from dfs.cli.files.transfer import must_not_replace
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, os_failure, quoted
@@ -30,13 +30,13 @@ async def move_all(
     session: Session, sources: tuple[str, ...], destination: str, no_replace: bool
 ) -> int:
     """Move each source."""
-    outcome, into = Outcome(), os.fsencode(destination)
+    outcome, into = Outcome(), await in_cluster(session, destination, "target")
     found = await session.tree.find_or_none(into)
     is_directory = found is not None and stat.S_ISDIR(found.mode)
     if len(sources) > 1 and not is_directory:
         raise os_failure(errno.ENOTDIR, quoted(into))
     made: set[bytes] = set()
-    for source in map(os.fsencode, sources):
+    for source in await all_in_cluster(session, sources, "source"):
         path = join(into, base_name(source)) if is_directory else into
         try:
             must_not_replace(path, made, source)

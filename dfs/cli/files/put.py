@@ -13,6 +13,7 @@ from dfs.cli.files.manner import Manner, copy_options
 from dfs.cli.files.streams import STDIN, StreamSource
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -38,7 +39,7 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
 
 async def put(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
     """Copy the sources and return the exit code."""
-    outcome, into = Outcome(), os.fsencode(destination)
+    outcome, into = Outcome(), await in_cluster(session, destination, "target")
     cluster = ClusterSide(session)
     local = LocalSide(session.env, session.settings.cluster, cluster)
     with shown_progress(quiet=manner.quiet) as progress:

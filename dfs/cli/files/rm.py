@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import stat
 import sys
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ import click
 import trio
 
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import Place, join, naming
 from dfs.errors import Failure, os_failure, printable, quoted
@@ -36,7 +36,7 @@ def command(target: Target, paths: tuple[str, ...], recursive: bool, force: bool
 async def remove_all(session: Session, paths: tuple[str, ...], recursive: bool, force: bool) -> int:
     """Remove each path."""
     outcome = Outcome()
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths, "any" if force else "source"):
         try:
             await _remove(session, path, recursive, force, outcome)
         except Failure as error:
@@ -76,7 +76,7 @@ async def remove_tree(session: Session, place: Place, found: Attributes, outcome
 
     The deepest directories are removed first.
     """
-    pending, emptied = [_Directory(place, found)], []
+    pending, emptied, began_ns = [_Directory(place, found)], [], session.client.now_ns()
     slots = trio.Semaphore(session.settings.limits.parallel_files)
     async with trio.open_nursery() as nursery:
         while pending:
@@ -94,7 +94,7 @@ async def remove_tree(session: Session, place: Place, found: Attributes, outcome
             except Failure as error:
                 outcome.fail(error)
     for directory in reversed(emptied):
-        await _remove_directory(session, directory.place, outcome)
+        await _remove_directory(session, directory.place, began_ns, outcome)
 
 
 async def _unlink_counted(
@@ -116,8 +116,10 @@ async def _unlink(session: Session, place: Place) -> None:
         await session.client.perform(Unlink(place.parent, place.name, session.caller))
 
 
-async def _remove_directory(session: Session, place: Place, outcome: Outcome) -> None:
-    operation = RemoveDirectory(place.parent, place.name, session.caller)
+async def _remove_directory(
+    session: Session, place: Place, began_ns: int, outcome: Outcome
+) -> None:
+    operation = RemoveDirectory(place.parent, place.name, session.caller, began_ns=began_ns)
     try:
         with naming(place.path):
             await session.client.perform(operation)

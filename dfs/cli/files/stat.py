@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import stat
 
 import click
@@ -10,6 +9,7 @@ import click
 from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict, group_name, user_name
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.errors import Failure
 
@@ -27,7 +27,7 @@ def command(target: Target, paths: tuple[str, ...], follow: bool, as_json: bool)
 async def show(session: Session, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths):
         try:
             row = await _row(session, path, follow)
         except Failure as error:

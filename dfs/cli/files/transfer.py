@@ -18,11 +18,12 @@ from dfs.cli.files.manner import Manner
 from dfs.cli.files.sides import Node, Side, Source, Target
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
+from dfs.cli.output import remark
 from dfs.cli.progress import Progress
 from dfs.client.tree import base_name
 from dfs.errors import Code, Failure, quoted
 from dfs.files.content import ChangedError
-from dfs.namespace.history import is_listing
+from dfs.namespace.history import is_history, is_link, is_listing
 
 # Shares data from the start on without copying it. Returns the number of bytes.
 Clone = Callable[[Source, Target], Awaitable[int]]
@@ -62,6 +63,8 @@ class Transfer:
     async def _copy_argument(self, source: bytes, path: bytes, written: set[bytes]) -> None:
         # As in cp, symlinks in a tree are copied as such, and a single symlink is followed.
         node = await self._origin.find(source, follow=not self._manner.recursive)
+        if node is not None and node.is_in_cluster and is_link(node.identity[1]):
+            node = await self._origin.find(source)  # `DIR/.snapshots/NAME` means the directory
         if node is None:
             raise OSError(errno.ENOENT, os.strerror(errno.ENOENT), source)
         if not node.is_directory:
@@ -157,6 +160,8 @@ class Transfer:
             if found is not None and found.identity == node.identity:
                 text = f"{quoted(path)} is the file itself"
                 raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
+        if self._manner.preserve:
+            warn_of_set_id_bits(node)
         self._progress.begin(node.path, node.size_bytes)
         try:
             await self._copy_version(node, path)
@@ -200,6 +205,14 @@ class Transfer:
                 return
             await target.write(data)
             self._progress.advance(len(data))
+
+
+def warn_of_set_id_bits(node: Node) -> None:
+    """Snapshots do not show these bits, so a copy lacks them."""
+    is_frozen = node.is_in_cluster and is_history(node.identity[1]) and stat.S_ISREG(node.mode)
+    if is_frozen and node.rdev:
+        mode = node.permissions | node.rdev
+        remark(f"warning: {quoted(node.path)} had the mode {mode:o}; its copy has no set-id bits")
 
 
 def must_not_replace(path: bytes, written: set[bytes], source: bytes) -> None:

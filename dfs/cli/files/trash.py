@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
 import sys
@@ -13,12 +12,13 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files.ls import user_name
+from dfs.cli.files.restore import restore_all as restore_all
+from dfs.cli.files.restore import restore_command as restore_command
+from dfs.cli.files.restore import time_ns
 from dfs.cli.numbers import COUNT
-from dfs.cli.outcome import Outcome
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.trash import LostPath, TrashCan
-from dfs.client.tree import Place, base_name, join
-from dfs.errors import Failure, os_failure, quoted
 
 HOW = ("removed", "replaced", "emptied")
 
@@ -27,8 +27,8 @@ HOW = ("removed", "replaced", "emptied")
 def command() -> None:
     """List what was removed or replaced, and bring it back.
 
-    A name is kept for 24 times as long as its directory had it, and for 30 days at most. `dfs
-    versions` shows what else a file has contained.
+    A name is kept for 24 times as long as its directory had it, and for 30 days at most. A removed
+    tree is kept whole. `dfs versions` shows what else a file has contained.
     """
 
 
@@ -38,68 +38,26 @@ def command() -> None:
 @click.option(
     "-R", "--recursive", is_flag=True, help="Directories below, too, removed ones included."
 )
+@click.option(
+    "--since", "since_ns", metavar="TIME", callback=time_ns, help="Only from then on: 10m, 14:30."
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def list_command(target: Target, path: str, recursive: bool, as_json: bool) -> int:
+def list_command(
+    target: Target, path: str, recursive: bool, as_json: bool, since_ns: int | None = None
+) -> int:
     """List what a directory has lost. PATH may lead through removed directories."""
 
     async def work(session: Session) -> int:
         can = TrashCan(session.client, session.caller)
-        found = [one async for one in can.below(os.fsencode(path), recursive=recursive)]
+        lost = can.below(await in_cluster(session, path), recursive=recursive)
+        found = [one async for one in lost if one.lost.lost_ns >= (since_ns or 0)]
         show(found, as_json=as_json, nothing="nothing is in the trash of this directory")
         return Exit.OK
 
     return target.run(work)
 
 
-@command.command("restore")
-@cluster_options
-@click.argument("paths", nargs=-1, required=True)
-@click.option("--id", type=COUNT, help="Not the newest, but this one of `dfs trash list`.")
-@click.option("--to", "into", metavar="DIR", help="Into this directory, not the old place.")
-def restore_command(
-    target: Target, paths: tuple[str, ...], id: int | None, into: str | None
-) -> int:
-    """Bring back files and directories. A directory comes with what it lost in the hour before."""
-    if id is not None and len(paths) > 1:
-        raise click.UsageError("--id is for one path.")
-    return target.run(lambda session: restore_all(session, paths, id, into))
-
-
-async def restore_all(
-    session: Session, paths: tuple[str, ...], id: int | None, into: str | None
-) -> int:
-    """Bring back each path."""
-    outcome, can = Outcome(), TrashCan(session.client, session.caller)
-    for path in map(os.fsencode, paths):
-        try:
-            found = _chosen(await can.versions(path), path, id)
-            back = await can.bring_back(found, await _destination(session, path, into))
-            if back.failed:
-                text = f"{quoted(path)}: {output.counted(back.failed, 'name')} did not come back"
-                raise os_failure(errno.EIO, text)
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(_explained(error, path))
-    return outcome.exit_code()
-
-
-def _chosen(found: list[LostPath], path: bytes, id: int | None) -> LostPath:
-    for one in found:
-        if one.lost.id == id or (id is None and one.lost.name):
-            return one
-    raise os_failure(errno.ENOENT, f"{quoted(path)} in the trash")
-
-
-async def _destination(session: Session, path: bytes, into: str | None) -> Place | None:
-    return (
-        None if into is None else await session.tree.place(join(os.fsencode(into), base_name(path)))
-    )
-
-
-def _explained(error: Failure, path: bytes) -> Failure:
-    if error.errno != errno.EEXIST:
-        return error
-    return os_failure(errno.EEXIST, f"{quoted(path)} (--to DIR brings it back elsewhere)")
+command.add_command(restore_command)
 
 
 @command.command("empty")
@@ -116,7 +74,7 @@ def empty_command(target: Target, path: str | None, yes: bool) -> int:
 
     async def work(session: Session) -> int:
         can = TrashCan(session.client, session.caller)
-        done = await can.empty(None if path is None else os.fsencode(path))
+        done = await can.empty(None if path is None else await in_cluster(session, path, "setting"))
         output.remark(f"{output.counted(done.names, 'name')} forgotten")
         return Exit.OK
 
@@ -135,7 +93,8 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
 
     async def work(session: Session) -> int:
         can = TrashCan(session.client, session.caller)
-        kept = await can.keep(os.fsencode(directory), -1 if as_above else days)
+        path = await in_cluster(session, directory, "setting")
+        kept = await can.keep(path, -1 if as_above else days)
         output.line(f"{output.counted(kept.days, 'day')} at most")
         return Exit.OK
 

@@ -11,19 +11,24 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files import trash
-from dfs.cli.files.cluster_side import ClusterSide, clone, node_of
-from dfs.cli.files.manner import Manner
-from dfs.cli.files.transfer import Transfer
+from dfs.cli.files.cluster_side import node_of, take_over
+from dfs.cli.files.transfer import warn_of_set_id_bits
 from dfs.cli.numbers import COUNT
-from dfs.cli.outcome import Outcome
-from dfs.cli.progress import Silent
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client import versions
+from dfs.client.restore import Restore
 from dfs.client.trash import LostPath, TrashCan
+from dfs.client.tree import Tree, naming
 from dfs.client.versions import Frozen
 from dfs.errors import Failure, os_failure, quoted
+from dfs.files import encrypted, from_snapshot
+from dfs.files.acting import Files
+from dfs.messages.snapshots import Snapshot
+from dfs.namespace import acls
 
 Version = LostPath | Frozen
+_OF_DIRECTORIES = (b"user.", acls.ACCESS, acls.DEFAULT, encrypted.RECORD)  # extended attributes
 
 
 def _id(context: click.Context, parameter: click.Parameter, value: str | None) -> int | str | None:
@@ -50,7 +55,7 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
     """
 
     async def work(session: Session) -> int:
-        name = os.fsencode(path)
+        name = await in_cluster(session, path)
         if id is None:
             _show(name, await all_versions(session, name), as_json=as_json)
         elif isinstance(id, str):
@@ -77,29 +82,51 @@ async def _restore_lost(session: Session, path: bytes, id: int) -> None:
     can = TrashCan(session.client, session.caller)
     for one in await can.versions(path):
         if one.lost.id == id:
-            await can.bring_back(one, replaces=True)
+            place = await Restore(session.client, session.caller).place_for(one)
+            await can.bring_back(one, place, replaces=True)
             return
     raise os_failure(errno.ENOENT, f"{quoted(path)}: version {id}")
 
 
 async def restore_frozen(session: Session, path: bytes, snapshot: bytes) -> None:
     """Clone the file from that snapshot. If there is a file now, its owner and permissions stay."""
-    node = node_of(path, (await _frozen(session, path, snapshot)).attributes)
-    side = ClusterSide(session)
-    manner = Manner(preserve=await side.find(path) is None, sync=True).bounded(session.settings)
-    source = await side.open(node)
-    try:
-        transfer = Transfer(side, side, manner, Silent(), Outcome(), clone)
-        await transfer.pour(source, path, node.permissions, like=node)
-    finally:
-        await source.close()
+    from dfs.s3.record import of_restored
+
+    frozen = await _frozen(session, path, snapshot)
+    files = Files(session.env, session.client, session.caller, session.umask)
+    await _make_parents(session, files, frozen.snapshot, path)
+    place, like = await session.tree.place(path), node_of(path, frozen.attributes)
+
+    async def as_new(inode: int) -> None:
+        warn_of_set_id_bits(like)
+        await take_over(session, inode, like, path)
+        await from_snapshot.copy_attributes(files, frozen.attributes.inode, inode, (acls.ACCESS,))
+
+    with naming(path):
+        where = place.parent, place.name
+        await from_snapshot.restore(files, frozen.attributes, *where, of_restored, as_new)
+
+
+async def _make_parents(session: Session, files: Files, snapshot: Snapshot, path: bytes) -> None:
+    """Make the directories above a path that are gone, as the snapshot has them."""
+    above = path.rstrip(b"/").rpartition(b"/")[0]
+    if not above or await session.tree.find_or_none(above) is not None:
+        return
+    await _make_parents(session, files, snapshot, above)
+    then = await Tree(session.client, session.caller, snapshot.root).find(above)
+    place = await session.tree.place(above)
+    with naming(above):
+        made = await files.make_directory(place.parent, place.name, 0o700)
+        await take_over(session, made.inode, node_of(above, then), above)
+        await from_snapshot.copy_attributes(files, then.inode, made.inode, _OF_DIRECTORIES)
 
 
 async def _frozen(session: Session, path: bytes, name: bytes) -> Frozen:
     client, caller = session.client, session.caller
+    trails = await versions.trails_of(client, caller, path)
     for snapshot in await versions.open_to(client, caller):
         if snapshot.name == name and (
-            found := await versions.in_snapshot(client, caller, snapshot, path)
+            found := await versions.in_snapshot(client, caller, snapshot, path, trails)
         ):
             return found
     raise os_failure(errno.ENOENT, f"{quoted(path)}: version @{quoted(name)}")

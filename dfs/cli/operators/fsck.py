@@ -20,6 +20,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.errors import printable
 from dfs.messages.checking import CheckProgress, Finding, Severity
@@ -108,9 +109,8 @@ def exit_code(checked: Checked) -> Exit:
 
 
 async def _inode_of(session: Session, path: str) -> int:
-    if path.strip("/") == "":
-        return 0
-    return (await session.tree.find(os.fsencode(path), follow=False)).inode
+    found = await in_cluster(session, path)
+    return (await session.tree.find(found, follow=False)).inode if found.strip(b"/") else 0
 
 
 async def _repair(

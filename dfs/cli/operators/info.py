@@ -16,6 +16,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
@@ -71,7 +72,7 @@ def command(target: Target, paths: tuple[str, ...], as_json: bool) -> int:
 async def show(session: Session, paths: tuple[str, ...], as_json: bool) -> int:
     """Show each file. A file with differing replicas counts as failed."""
     outcome, made = Outcome(), []
-    for path in map(os.fsencode, paths):
+    for path in await all_in_cluster(session, paths):
         try:
             attributes = await session.tree.find(path)
             chunks = [chunk async for chunk in chunks_of(session, attributes)]

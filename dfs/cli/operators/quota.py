@@ -10,6 +10,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
+from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -45,7 +46,9 @@ def set_command(target: Target, path: str, size_bytes: int | None, files: int | 
     async def work(session: Session) -> int:
         from dfs.cli.operators import quota_trees
 
-        await quota_trees.set_quota(session, os.fsencode(path), size_bytes, files)
+        await quota_trees.set_quota(
+            session, await in_cluster(session, path, "setting"), size_bytes, files
+        )
         return Exit.OK
 
     return target.run(work)
@@ -60,7 +63,7 @@ def remove_command(target: Target, path: str) -> int:
     async def work(session: Session) -> int:
         from dfs.cli.operators import quota_trees
 
-        await quota_trees.remove_quota(session, os.fsencode(path))
+        await quota_trees.remove_quota(session, await in_cluster(session, path, "setting"))
         return Exit.OK
 
     return target.run(work)

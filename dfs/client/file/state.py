@@ -50,7 +50,6 @@ class FileState(ChangingFile):
         super().__init__(shared, attributes, history, created=created)
         self._on_released = on_released
         self.handles = 0  # the last one is kept until its data is written
-        self.is_removed = False  # it has no name and no program has it open
 
     async def read(self, ahead: ReadAhead, offset: int, length_bytes: int) -> bytes | memoryview:
         """See `OpenFile.read`.
@@ -228,22 +227,11 @@ class FileState(ChangingFile):
         return self._shared.env.clock.move_on_after(seconds)
 
     def release(self) -> None:
-        """A handle is closed. Written data left behind by a cancelled close still goes out."""
+        """A handle is closed. Written data still goes out, also if the file is removed next."""
         if self.handles == 1 and self.lost is None and not self._writes.is_clean:
-            self._shared.sessions.current.opens.leave(self.inode, self._remove)
             self._shared.nursery.start_soon(self._finish)
         else:
             self._let_go()
-
-    def _remove(self) -> None:
-        """Drop what is not written of a file that nobody can read any more.
-
-        The removal is in the queue of changes by now. So nothing about the file may follow it: the
-        masters would not know the inode.
-        """
-        self.is_removed = True
-        self._writes.discard()
-        self._shared.sessions.leave_inode(self.inode)
 
     async def _finish(self) -> None:
         await self.flush()
@@ -260,8 +248,7 @@ class FileState(ChangingFile):
             self._reader.leave()
             self._writes.leave()
             self._on_released(self)
-        if not self.is_removed:
-            self._shared.sessions.close_inode(self.inode)
+        self._shared.sessions.close_inode(self.inode)
 
     def lose(self) -> None:
         """The session has expired: nothing can be written any more, and handles are stale."""

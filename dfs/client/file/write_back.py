@@ -83,7 +83,7 @@ class WriteBack:
         # While a small file moves to chunks: how many errors there were. The masters keep its bytes
         # until the commit.
         self._moving: int | None = None
-        self._abandoned = self._is_removed = False
+        self._abandoned = False
         self._is_left = False
         self.expected = 0  # writes on their way here; not 0: the file is not a small one any more
 
@@ -272,14 +272,6 @@ class WriteBack:
         self._uncommitted.clear()
         self._writer.stop(failure)
 
-    def discard(self) -> None:
-        """The file is removed: write nothing more, which is no error."""
-        self._abandoned = self._is_removed = True
-        self._shared.dirty_budget.give_back(self._dirty.discard_unsent())
-        self._uncommitted.clear()
-        text = f"inode {self.inode} was removed"
-        self._writer.stop(Failure(Code.ERRNO, text, errno=errno.ENOENT))
-
     def truncated(
         self, size_bytes: int, extents: Mapping[bytes, bytes | None] | None = None
     ) -> None:
@@ -355,8 +347,6 @@ class WriteBack:
         self._synced(source.index, self._unsynced.acknowledged, source)
 
     def _failed(self, failure: Failure) -> None:
-        if self._is_removed:
-            return
         self._shared.meter.write_errors += 1
         self._errors.add(failure)
         self._end = max(self._dirty.end(), self._uncommitted.end(), self._committing_end or 0)

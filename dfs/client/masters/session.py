@@ -25,7 +25,6 @@ from __future__ import annotations
 
 import errno
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import trio
@@ -64,14 +63,13 @@ class Opens:
     A file is opened under a lease without asking the leader. The leader hears of it with the next
     sign of life, or when it recalls the lease, which it does before it removes the last name.
 
-    A file that programs have closed stays open until its data is written out. If its last name is
-    removed meanwhile, nobody needs that data: see `leave` and `let_go`.
+    A file that programs have closed stays open until its data is written out. That holds if its
+    last name is removed meanwhile, too: the trash may keep the file.
     """
 
     def __init__(self) -> None:
         self._handles: Counter[int] = Counter()
         self._told: set[int] = set()
-        self._left: dict[int, Callable[[], None]] = {}
 
     def __contains__(self, inode: int) -> bool:
         return inode in self._handles
@@ -79,7 +77,6 @@ class Opens:
     def add(self, inode: int) -> None:
         """Count one more handle."""
         self._handles[inode] += 1
-        self._left.pop(inode, None)
 
     def remove(self, inode: int) -> bool:
         """Count one handle less. Returns whether the leader has to hear that it was the last."""
@@ -87,28 +84,9 @@ class Opens:
             self._handles[inode] -= 1
             return False
         del self._handles[inode]
-        self._left.pop(inode, None)
         is_told = inode in self._told
         self._told.discard(inode)
         return is_told
-
-    def leave(self, inode: int, drop: Callable[[], None]) -> None:
-        """A program closes a handle that stays open to write data out.
-
-        If that is the last one, `drop` ends this, should the inode lose its last name.
-        """
-        if self._handles[inode] == 1:
-            self._left[inode] = drop
-
-    def is_used(self, inode: int) -> bool:
-        """Whether a program may have the inode open."""
-        return inode in self._handles and inode not in self._left
-
-    def let_go(self, inode: int) -> None:
-        """The inode has lost its last name here, and no program has it open."""
-        drop = self._left.pop(inode, None)
-        if drop is not None:
-            drop()
 
     def tell(self, inode: int) -> bool:
         """Tell the leader whether the inode is open."""

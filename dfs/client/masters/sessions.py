@@ -204,13 +204,9 @@ class Sessions:
         if self._leases.is_dirty_without_name(inode):
             self._nursery.start_soon(self._close_after_changes, inode)
             return
-        self.leave_inode(inode)
-        self._leases.drop_if_gone(inode)
-
-    def leave_inode(self, inode: int) -> None:
-        """As `close_inode` for a file that nothing here will change any more."""
         if self.current.opens.remove(inode):
             self._leader.notify(CloseInode(self.id, inode))
+        self._leases.drop_if_gone(inode)
 
     async def _close_after_changes(self, inode: int) -> None:
         session = self.current

@@ -63,8 +63,6 @@ class InodeState:
     # Recalls that wait until caches (a kernel's) have forgotten the inode. Until then it counts as
     # leased, though no row of it may be held any more.
     forgetting: int = 0
-    # While OWNED: whether this client has made the inode and owned it ever since.
-    is_new: bool = False
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
 
@@ -125,7 +123,7 @@ class InodeStates(dict[int, InodeState]):
         if state is None:
             self[inode] = InodeState(OWNED, turn_ends, now)
         else:
-            state.ownership, state.released, state.is_new = OWNED, None, False
+            state.ownership, state.released = OWNED, None
             state.turn_ends, state.last_used = turn_ends, now
 
     def drop(self, inode: int) -> None:

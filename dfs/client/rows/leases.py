@@ -185,12 +185,6 @@ class Leases:
     def created(self, inode: int) -> None:
         """This client creates the inode, and so owns it."""
         self._states.own(inode, 0.0, 0.0)
-        self._states[inode].is_new = True
-
-    def is_unseen(self, inode: int) -> bool:
-        """Whether no other client has ever seen the inode, or had it open."""
-        state = self._states.get(inode, NO_STATE)
-        return state.is_new and state.ownership is OWNED
 
     def grant(self, inode: int) -> Grant | None:
         """The period of ownership that the leader has granted; None if there is none now."""

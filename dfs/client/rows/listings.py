@@ -4,10 +4,14 @@ The client asks for the next page while a program looks at the last one. If a pr
 directories of a tree in turn, the client asks for the first page of the next directory, too. These
 pages come under leases, so they are as true as an answer to the program. While other clients change
 the directory no lease is given, and no page is fetched ahead.
+
+The client also remembers how far it has shown each directory. A name that no program has seen in a
+listing is no part of a recursive removal, so the trash need not keep it if it is new.
 """
 
 from __future__ import annotations
 
+from array import array
 from functools import partial
 
 import trio
@@ -24,6 +28,9 @@ from dfs.namespace import queries
 # answer of the leader (`max_directory_page`): without a lease two answers do not make a page.
 PAGE_ENTRIES = 1024
 FIRST_ENTRIES = 192  # of a directory that no program has asked for yet
+SLOTS = (
+    16_384  # directories share them, so a name may count as shown that was not, never the reverse
+)
 
 
 class Listings:
@@ -32,6 +39,7 @@ class Listings:
     def __init__(self, rows: RowReader, leases: Leases, nursery: trio.Nursery) -> None:
         self._rows, self._leases, self._nursery = rows, leases, nursery
         self._ahead: dict[int, trio.Event] = {}  # directories of which a page is on its way
+        self._shown = array("q", bytes(8 * SLOTS))
 
     async def page(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
         """Entries after the cookie (0: from the start), at most `limit`."""
@@ -45,7 +53,17 @@ class Listings:
         if found is None:
             found = await by_halves(limit, partial(self._ask, inode, after_cookie))
             await self._ask_ahead(inode, after_cookie, limit)
+        if found.entries:
+            self.note_shown(inode, found.entries[-1].cookie)
         return found
+
+    def note_shown(self, inode: int, cookie: int) -> None:
+        """A program has seen the directory's names up to that cookie."""
+        self._shown[inode % SLOTS] = max(self._shown[inode % SLOTS], cookie)
+
+    def shown(self, inode: int) -> int:
+        """Return a cookie behind which no name of the directory has been shown."""
+        return self._shown[inode % SLOTS]
 
     def entered(self, parent: int, name: bytes) -> None:
         """A program is about to ask for what is in that directory."""

@@ -228,22 +228,16 @@ class LocalChanges:
             if not (leases.owns(inode) or leases.is_changing(inode))
         ]
 
-    def _is_for_the_leader(self, operation: Operation, inode: Inode) -> bool:
+    def _is_for_the_leader(self, inode: Inode) -> bool:
         """Whether an inode loses its last name while it is open here, or has lost it and is closed.
 
-        The leader has to know of the first one, unless it is removed and no program anywhere has it
-        open. A file that another one replaces is written out first, so that either of them is whole
-        after a crash. The leader may be removing the second one.
+        The leader has to know of the first one, and may be removing the second one.
         """
         if inode.nlink:
             return False
         before = self._leases.held.inode(inode.number)
         was_nameless = before is not None and not before.nlink
-        opens = self._leases.session.opens
-        is_removed = type(operation) is Unlink and not was_nameless
-        if is_removed and self._leases.is_unseen(inode.number):
-            return opens.is_used(inode.number)
-        return was_nameless != (inode.number in opens)
+        return was_nameless != (inode.number in self._leases.session.opens)
 
     def _try(
         self, operation: Operation, kind: _Kind, extents: Extents | None
@@ -272,7 +266,7 @@ class LocalChanges:
         if lacking:
             next_ones = self._removed_next(operation, lacking, now_ns)
             return [Wanted(inode, own=True) for inode in lacking] + next_ones
-        if any(self._is_for_the_leader(operation, inode) for inode in touched):
+        if any(self._is_for_the_leader(inode) for inode in touched):
             return None
         commit = operation if type(operation) is CommitWrite else None
         needed = self._quotas.needed(touched)
@@ -293,9 +287,6 @@ class LocalChanges:
             leases.changed(inodes)
             numbered = Numbered(0, operation, (), number, now_ns)
             self._leases.session.commits.add(numbered, inodes, only_times=only_times)
-            for inode in touched:
-                if not inode.nlink:
-                    leases.session.opens.let_go(inode.number)
         return answer
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import Client, snapshots
+from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import GetClusterStatus
@@ -16,7 +17,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import LEVEL, CreateSnapshot, Schedule, SetSchedule
 from master.clients.trash_limits import SHORT_S
+from master.snapshots import surplus
 from master.snapshots.summary import summary
+from master.state import evictions
 from master.state import snapshots as state
 from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
 from tests.client.scene import MIB, Scene, play
@@ -124,32 +127,46 @@ def test_a_request_that_the_next_leader_gets_again_takes_no_second_one(tmp_path:
     play(tmp_path, main)
 
 
-def test_scheduled_snapshots_make_room_and_others_stay(
-    tmp_path: Path, expected_logs: ExpectedLogs
+async def take_scheduled(s: Scene, client: Client) -> None:
+    before = len(await intervals(client))
+    await overdue(s, client, 3600, 9)
+    while len(await intervals(client)) == before:
+        await s.clock.sleep(1)
+
+
+def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The disks are full of what only snapshots have. Writers wait, and get no ENOSPC."""
-    expected_logs("No space left")
-    size, count = 2 * MIB, 4
+    """Of three scheduled ones, the first frees nothing, and the last is protected."""
+    expected_logs("No space left|the request names|is removed early: the chunkservers were nearly full")
+    monkeypatch.setattr(surplus, "PROTECTED_NS", 0)
+    size = 4 * MIB
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
             await until_possible(s, client)
             await snapshots.create(client, b"mine")
-            for number in range(count):
-                await write_file(client, b"old%d" % number, content(number, size), sync=True)
-            await overdue(s, client, 3600, 5)
-            await s.clock.sleep(8)
-            assert await intervals(client) == [0, 3600]
-            for number in range(count):
-                await client.perform(Unlink(client.root_inode, b"old%d" % number, ROOT))
+            await take_scheduled(s, client)
+            for name in (b"old", b"precious"):
+                await write_file(client, name, content(1, size), sync=True)
+                await take_scheduled(s, client)
+                await client.perform(Unlink(client.root_inode, name, ROOT))
+                await TrashCan(client, ROOT).empty(None)
+            await snapshots.create(client, b"later")
             for server in s.servers:
-                room = ChunkserverLimits().reserve_bytes + (count + 1) * size
+                room = ChunkserverLimits().reserve_bytes + 2 * size + MIB // 2
                 s.world.disk(server).capacity_bytes = room
-            for number in range(count):
-                await write_file(client, b"new%d" % number, content(number, size), sync=True)
-            await s.clock.sleep(SHORT_S + 25)
+            await s.clock.sleep(SHORT_S + 10)
             assert s.cluster.leadership().trash.lacks_room()
-            assert await intervals(client) == [0]
+            before = (await snapshots.listed(client)).snapshots
+            assert len(before) == 5  # nobody has asked for space
+            await write_file(client, b"new", content(2, size - MIB), sync=True)
+            with pytest.raises(Failure) as caught:
+                await write_file(client, b"more", content(3, 4 * size), sync=True)
+            assert caught.value.errno == errno.ENOSPC
+            assert (await snapshots.listed(client)).snapshots == before[:2] + before[3:]
+            [told] = evictions.recent(s.cluster.leading().tables, client.now_ns())
+            assert (told.snapshots, told.snapshot) == (1, before[2].name)
 
     play(tmp_path, main, knobs=SLOW)
 

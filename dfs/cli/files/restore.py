@@ -1,0 +1,189 @@
+"""`dfs trash restore`: brings files and trees back, and names what is missing."""
+
+from __future__ import annotations
+
+import datetime
+import errno
+import os
+import sys
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+
+import click
+
+from dfs import units
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.numbers import COUNT
+from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster, in_cluster
+from dfs.cli.target import Session, Target, cluster_options
+from dfs.client.restore import Report, Restore
+from dfs.client.tree import base_name, join
+from dfs.errors import Code, Failure, quoted
+from dfs.messages.trash import Missing, Why
+
+_REASONS = {
+    Why.EVICTED: "left the trash early, for lack of space (see `dfs status`)",
+    Why.NOT_KEPT: "not kept for so long (see `dfs trash keep`)",
+    Why.SLOW: "removing it took over an hour, so files that were new then may be missing",
+    Why.THINNED: "the version of that time is not kept any more; the next one is back",
+}
+_REMEDIES = {
+    errno.EEXIST: "move it away",
+    errno.EDQUOT: "free space or raise the quota",
+    errno.EACCES: "become its owner or root",
+    errno.EPERM: "become its owner or root",
+}
+
+
+def time_ns(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
+    """Parse `10m` (ago), `14:30` (the last one), or a date and time. Local, if it has no zone."""
+    if value is None:
+        return None
+    now, found = time.time(), None
+    with suppress(ValueError):
+        found = None if value.strip().isdecimal() else now - units.seconds(value)
+    with suppress(ValueError):
+        if ":" in value:
+            clock = datetime.time.fromisoformat(value.zfill(5) if value[1] == ":" else value)
+            found = datetime.datetime.combine(datetime.date.today(), clock).timestamp()
+            found -= 86_400 * (found > now + 3600)
+    with suppress(ValueError, OverflowError, OSError):
+        found = datetime.datetime.fromisoformat(value).timestamp()
+    if found is None:
+        raise click.BadParameter(f"{value!r} is no time such as 10m, 14:30 or '2026-03-01 14:30'.")
+    if found > now + 1:
+        raise click.BadParameter(f"{value!r} has not come yet.")
+    return max(1, int(found * 1e9))
+
+
+@dataclass(frozen=True)
+class Options:
+    """What `dfs trash restore` is asked for, besides paths."""
+
+    id: int | None = None
+    into: str | None = None
+    since_ns: int | None = None
+    removed_only: bool = False
+
+
+@click.command("restore")
+@cluster_options
+@click.argument("paths", nargs=-1, required=True)
+@click.option("--id", type=COUNT, help="Not the newest, but this one of `dfs trash list`.")
+@click.option("--to", "into", metavar="DIR", help="Into this directory, not the old place.")
+@click.option(
+    "--since",
+    "since_ns",
+    metavar="TIME",
+    callback=time_ns,
+    help="Undo all that PATH has lost since then: 10m (ago), 14:30, '2026-03-01 14:30'.",
+)
+@click.option("--removed-only", is_flag=True, help="With --since: leave overwritten files alone.")
+def restore_command(
+    target: Target,
+    paths: tuple[str, ...],
+    id: int | None,
+    into: str | None,
+    since_ns: int | None,
+    removed_only: bool,
+) -> int:
+    """Bring back files and directories, as they were when they were removed.
+
+    Whatever does not come back is named, and the exit code is 4. The same command then goes on
+    where it has stopped, also after an interruption.
+
+    With --since, PATH may still exist. What was removed below it comes back, and files that were
+    replaced or emptied get their earlier contents. The present ones stay as versions.
+    """
+    if id is not None and len(paths) > 1:
+        raise click.UsageError("--id is for one path.")
+    if since_ns is not None and (id is not None or into is not None):
+        raise click.UsageError("--since restores in place: leave out --id and --to.")
+    if removed_only and since_ns is None:
+        raise click.UsageError("--removed-only needs --since.")
+    options = Options(id, into, since_ns, removed_only)
+    return target.run(lambda session: restore_paths(session, paths, options))
+
+
+async def restore_all(
+    session: Session, paths: tuple[str, ...], id: int | None, into: str | None
+) -> int:
+    """Bring back each path."""
+    return await restore_paths(session, paths, Options(id, into))
+
+
+async def restore_paths(session: Session, paths: tuple[str, ...], options: Options) -> int:
+    """Bring back each path. Returns the exit code."""
+    outcome, is_partial = Outcome(), False
+    for path in await all_in_cluster(session, paths, "setting"):
+        try:
+            report = await _restore(session, path, options)
+        except Failure as error:
+            outcome.fail(_explained(error, path))
+        else:
+            outcome.succeed()
+            _tell(path, report, options)
+            is_partial |= bool(report.missing)
+    return Exit.PARTIAL if is_partial else outcome.exit_code()
+
+
+async def _restore(session: Session, path: bytes, options: Options) -> Report:
+    restore = Restore(session.client, session.caller, _show_progress)
+    try:
+        if options.since_ns is not None:
+            return await restore.since(path, options.since_ns, removed_only=options.removed_only)
+        if not base_name(path):
+            raise Failure(Code.ERRNO, "/ exists", errno=errno.EEXIST)
+        into = None if options.into is None else await in_cluster(session, options.into, "setting")
+        to = None if into is None else await session.tree.place(join(into, base_name(path)))
+        return await restore.path(path, options.id, to)
+    finally:
+        _show_progress(None)
+
+
+def _show_progress(report: Report | None) -> None:
+    """Count on a terminal. None ends that."""
+    if sys.stderr.isatty():
+        text = "" if report is None else f"{output.counted(report.names, 'name')} back"
+        sys.stderr.write(f"\r\x1b[K{text}")
+        sys.stderr.flush()
+
+
+def _explained(error: Failure, path: bytes) -> Failure:
+    if error.errno != errno.EEXIST:
+        return error
+    text = f"{quoted(path)}: File exists (--since TIME undoes what it has lost since then"
+    text += "; --to DIR brings an earlier one back elsewhere)"
+    return Failure(Code.ERRNO, text, errno=errno.EEXIST)
+
+
+def _tell(path: bytes, report: Report, options: Options) -> None:
+    for place, missing in sorted(report.missing.items()):
+        output.complain(f"{quoted(place)}: {_reason(missing)}")
+    told = [f"{output.counted(report.names, 'name')} back"]
+    if report.reverted:
+        told.append(f"{output.counted(report.reverted, 'file')} with earlier contents")
+    if report.missing:
+        told.append(f"{len(report.missing)} missing")
+    elif not (report.names or report.reverted):
+        told = ["nothing is left to restore"]
+        if options.since_ns is None:
+            told.append("see --since for what it has lost since it came back")
+    if len(told) > 1 or not report.names or sys.stderr.isatty():
+        output.remark(f"{quoted(path)}: {', '.join(told)}")
+    if report.before:
+        since = f"--since '{output.timestamp(report.before_ns)}' --removed-only"
+        lost = f"{quoted(path)} had lost {output.counted(report.before, 'name')} in the hour before"
+        output.remark(f"{lost}; to get these, too, add {since}")
+
+
+def _reason(missing: Missing) -> str:
+    what = "" if missing.name else "names in it: "
+    if missing.why != Why.REFUSED:
+        return what + _REASONS[missing.why]
+    remedy = _REMEDIES.get(missing.errno)
+    advice = f"; {remedy}, and repeat the command" if remedy else ""
+    return f"{what}not back: {os.strerror(missing.errno)}{advice}"

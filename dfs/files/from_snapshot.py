@@ -1,0 +1,107 @@
+"""Gives a file the state that it has in a snapshot: bytes, time and extended attributes.
+
+Owner and permissions of the present file stay, and the present contents go to the trash. A file
+with several names is rewritten in place, so that all of them get the old state. Any other is
+replaced in one step.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Awaitable, Callable
+
+from msgspec.structs import replace
+
+from dfs.client.tree import require
+from dfs.errors import os_failure
+from dfs.files.acting import Files, attribute_of
+from dfs.files.content import Version
+from dfs.files.encrypted import RECORD
+from dfs.files.replacing import NewFile, Place
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
+from dfs.namespace.history import present_of
+from dfs.namespace.permissions import WRITE
+
+# Returns S3's record for a restored file: `dfs.s3.record.of_restored`.
+Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]
+_USER = b"user."
+
+
+async def restore(
+    files: Files,
+    frozen: Attributes,
+    directory: int,
+    name: bytes,
+    records: Records,
+    as_new: Callable[[int], Awaitable[None]],
+) -> None:
+    """`as_new` gives a file its owner and permissions if there is no present one."""
+    version = await Version.of(files, await files.open(frozen.inode), takes_ciphertext=True)
+
+    async def choose() -> Place:
+        old = await files.child(directory, name)
+        if old is not None and not stat.S_ISREG(old.mode):
+            raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)
+        if old is not None:
+            require(old, files.caller, WRITE, name)
+        return Place(name, old)
+
+    try:
+        old = (await choose()).old
+        if old is not None and old.nlink > 1 and old.inode == present_of(frozen.inode):
+            await _rewrite(files, version, old)
+            await _take_attributes(files, frozen, old.inode, old, records)
+        else:
+            async with await NewFile.begin(files, directory, 0o600, replaces=True) as new:
+                await version.copy_to(new.file)
+                inode = (await new.finish()).inode
+
+                async def adjust(place: Place) -> None:
+                    if place.old is None:
+                        await as_new(inode)
+                    await _take_attributes(files, frozen, inode, place.old, records)
+
+                await new.publish(choose, adjust)
+        await files.commit()
+    finally:
+        await version.close()
+
+
+async def _rewrite(files: Files, version: Version, old: Attributes) -> None:
+    file = await files.client.open_file(old.inode, files.caller, write=True)
+    try:
+        await files.perform(SetAttributes(old.inode, files.caller, size_bytes=0))
+        await version.copy_to(file)
+        await file.sync()
+    finally:
+        await file.close()
+
+
+async def _take_attributes(
+    files: Files, frozen: Attributes, inode: int, old: Attributes | None, records: Records
+) -> None:
+    client = files.client
+    for name in await client.list_xattrs(inode, ROOT):
+        if name.startswith(_USER):
+            await files.perform(RemoveXattr(inode, name, ROOT))
+    await copy_attributes(files, frozen.inode, inode, (_USER,))
+    if old is None:  # otherwise programs like make and rsync have to see that it has changed
+        await files.perform(SetAttributes(inode, ROOT, mtime_ns=frozen.mtime_ns))
+    own = await attribute_of(client, frozen.inode, RECORD, ROOT) or b""
+    present = b"" if old is None else await attribute_of(client, old.inode, RECORD, ROOT) or b""
+    if own or present:
+        then = replace(frozen, inode=present_of(frozen.inode))
+        record = records(own, then, present, await client.attributes(inode))
+        await files.perform(SetXattr(inode, RECORD, record, 0, ROOT))
+
+
+async def copy_attributes(
+    files: Files, source: int, target: int, prefixes: tuple[bytes, ...]
+) -> None:
+    """Copy the extended attributes whose names begin with one of these."""
+    for name in await files.client.list_xattrs(source, ROOT):
+        if name.startswith(prefixes):
+            value = await files.client.get_xattr(source, name, ROOT)
+            await files.perform(SetXattr(target, name, value, 0, ROOT))

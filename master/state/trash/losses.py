@@ -1,0 +1,380 @@
+"""Records what operations lose, while they are applied, and decides for how long it is kept.
+
+**For how long.** 24 times as long as the directory has had the name, 30 days at most. So a thesis
+that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
+removed name is not recorded at all if it would be kept for less than ten minutes. But a name that
+the client has shown in a listing may be part of a tree that is being removed (`trees`), and is
+always recorded. Replacing a file does not restart the count, nor does making it anew within a
+minute after it was removed or moved away (`name_ages`). `SetKeep` changes the 30 days for a
+directory and all below it. What a person removes or replaces by hand is kept for the full time: the
+operation says so (`Keep`).
+
+**Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
+name's versions, one goes when its neighbours are closer together than half the age of the older
+one, unless a person has deleted it by hand.
+
+**Versions follow a file.** A rename takes along the files that it has replaced under its old name.
+"""
+
+from __future__ import annotations
+
+import stat
+from itertools import takewhile
+
+from dfs.layout import ROOT_INODE
+from dfs.messages.operations import Keep, QuotaState, RemoveDirectory, Unlink
+from dfs.messages.trash import How
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Inode, decode_entry, key, key2, key_number, range_of
+from dfs.namespace.rows import Changes
+from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
+from master.state import name_ages, quota_use
+from master.state.level import level_at_least, level_of
+from master.state.name_ages import GAP_NS, Age
+from master.state.transaction import Transaction
+from master.state.trash import records, trees
+from master.state.trash.expiry import forget
+from master.state.trash.records import (
+    DAY_NS,
+    DAYS_MAX,
+    HIDDEN,
+    LEVEL,
+    TREES_LEVEL,
+    Found,
+    Lost,
+    Origin,
+    of_name,
+)
+from master.tables import Tables
+
+TIMES_AS_LONG = 24
+LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded
+LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with another file
+BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
+BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
+BACKUP = b"~"  # editors add this to the name of the old file while they write the new one
+VERSIONS_MAX = 256  # of one name; thinning leaves far fewer
+
+Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
+
+
+def follow(transaction: Transaction, changes: Changes) -> None:
+    """Record what is lost by an operation's changes, which are not written yet."""
+    gone, moved = _left_entries(transaction.tables, changes)
+    emptied = _emptied(transaction, changes)
+    level = level_of(transaction.tables) if gone or moved or emptied else 0
+    if level < LEVEL:
+        return
+    for at, inode in gone:
+        _lose_name(transaction, at, inode, replaced=changes[DENTRIES][at] is not None)
+    for at, inode in moved:
+        if changes[DENTRIES][at] is None:
+            _note_move(transaction, at, inode)
+    if moved and level >= TREES_LEVEL:
+        _take_versions_along(transaction, changes, moved)
+    for before in emptied:
+        _lose_contents(transaction, changes, before)
+
+
+def passes_over(tables: Tables, at: bytes, now_ns: int, listed: int = 0) -> bool:
+    """Whether the removal of a file's name would neither read nor write a record.
+
+    That holds for a new file that was not listed, under a name that has lost nothing. `at` is a key
+    of `dentries`, and `listed` is as in `Unlink`.
+    """
+    directory, name = key_number(at), at[8:]
+    if name.endswith(BACKUP) or name_ages.find(tables, at):
+        return False
+    if of_name(tables, directory, name, notes=True):
+        return False
+    entry = tables.get(DENTRIES, at)
+    if entry is None:  # its creation is not applied yet
+        above = find_inode(tables, directory) if listed else None
+        return not listed or (above is not None and 0 < listed < above.next_cookie)
+    number, cookie = decode_entry(entry)
+    inode = find_inode(tables, number)
+    is_new = inode is None or 2 * TIMES_AS_LONG * (now_ns - inode.btime_ns) < LEAST_REMOVED_NS
+    return is_new and 0 <= listed < cookie
+
+
+def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:
+    """Return the names that no longer lead to their inodes: the lost ones, and the moved ones."""
+    left, led_to = [], set[int]()
+    for at, after in changes.get(DENTRIES, {}).items():
+        if after is not None:
+            led_to.add(decode_entry(after)[0])
+        before = tables.get(DENTRIES, at)
+        if before is not None and before != after:
+            left.append((at, decode_entry(before)[0]))
+    return [one for one in left if one[1] not in led_to], [one for one in left if one[1] in led_to]
+
+
+def _emptied(transaction: Transaction, changes: Changes) -> list[Inode]:
+    """Return the files that are being cut to 0 bytes, as they were."""
+    found = []
+    for at, after in changes.get(INODES, {}).items():
+        if after is None or not Inode.links_of(after) or not stat.S_ISREG(Inode.mode_of(after)):
+            continue
+        if Inode.size_of(after) and key_number(at) != transaction.empties:
+            continue
+        before = transaction.tables.get(INODES, at)
+        if before is not None and Inode.size_of(before) > Inode.size_of(after):
+            found.append(Inode.decode(key_number(at), before))
+    return found
+
+
+def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bool) -> None:
+    tables, directory = transaction.tables, key_number(at)
+    row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
+    if row is None or above is None or at[8:].startswith(HIDDEN):
+        return
+    inode, mtime_ns = Inode.decode(number, row), Inode.decode(directory, above).mtime_ns
+    age, is_listed = _age(transaction, at, inode), _is_listed(transaction, at)
+    name_ages.drop(tables, at)
+    if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
+        at, age, replaced = at.removesuffix(BACKUP), saved, True
+    how = How.REPLACED if replaced else How.REMOVED
+    least_ns, own = trees.PART_NS * is_listed, None
+    if stat.S_ISDIR(inode.mode) and level_at_least(tables, TREES_LEVEL):
+        own = _removal_of(transaction, inode)
+        least_ns = max(least_ns, own.ends_ns - transaction.now_ns)
+    lost = _record(transaction, at, how, inode, age, mtime_ns, days_at=directory, least_ns=least_ns)
+    if lost is None or not level_at_least(tables, TREES_LEVEL):
+        return
+    if own is not None:
+        trees.put_removals(tables, number, own)
+    began_ns = lost.lost_ns if own is None else own.began_ns
+    trees.note_loss(tables, directory, lost, None if replaced else began_ns)
+
+
+def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
+    """Return the operation, if it removes a name and the level allows to use all of its fields."""
+    operation = transaction.operation
+    if not isinstance(operation, Unlink | RemoveDirectory):
+        return None
+    return operation if level_at_least(transaction.tables, TREES_LEVEL) else None
+
+
+def _is_listed(transaction: Transaction, at: bytes) -> bool:
+    """Whether a program may have found the name that is removed in a listing."""
+    operation = transaction.operation
+    if not isinstance(operation, Unlink | RemoveDirectory) or not operation.listed:
+        return False
+    cookie = decode_entry(transaction.tables.get(DENTRIES, at) or b"")[1]
+    return not 0 <= operation.listed < cookie and _removal(transaction) is not None
+
+
+def _lost_ns(transaction: Transaction) -> int:
+    """Return the time of the loss: that of the client's call, which may be committed much later."""
+    removal = _removal(transaction)
+    if removal is not None and removal.called_ns > 0:
+        return removal.called_ns
+    return transaction.called_ns if level_at_least(transaction.tables, TREES_LEVEL) else 0
+
+
+def _removal_of(transaction: Transaction, directory: Inode) -> trees.Removals:
+    """Return the sum of a directory that is removed now, with its quota."""
+    operation, lost_ns = _removal(transaction), _lost_ns(transaction) or transaction.now_ns
+    began_ns = operation.began_ns if isinstance(operation, RemoveDirectory) else 0
+    if transaction.keep and not began_ns:  # a gateway, which marks what does not belong to the tree
+        began_ns = lost_ns - trees.PART_NS
+    own = trees.of_removal(transaction.tables, directory.number, lost_ns, began_ns)
+    quota = quota_use.find(transaction.tables, directory.number)
+    if quota is None or quota.state == QuotaState.REMOVING:
+        return own
+    return own._replace(has_quota=True, files_max=quota.files_max, bytes_max=quota.bytes_max)
+
+
+def _saved_over(transaction: Transaction, at: bytes, inode: int) -> Age | None:
+    """Return the age of `name` if the file has just become `name~`, and a new one has `name`."""
+    if not at.endswith(BACKUP) or transaction.keep:
+        return None
+    tables, original = transaction.tables, at.removesuffix(BACKUP)
+    age = name_ages.find(tables, original)
+    if age is None or age.inode != inode or transaction.now_ns > age.left_ns + GAP_NS:
+        return None
+    return None if tables.get(DENTRIES, original) is None else age
+
+
+def _note_move(transaction: Transaction, at: bytes, number: int) -> None:
+    """Note the age of a name that a file is moved away from, unless it is too young to count."""
+    tables = transaction.tables
+    row = tables.get(INODES, key(number))
+    age = None if row is None else _age(transaction, at, Inode.decode(number, row))
+    name_ages.drop(tables, at)
+    if age is not None and TIMES_AS_LONG * (age.left_ns - age.since_ns) >= LEAST_REMOVED_NS:
+        name_ages.note(tables, at, age)
+
+
+def _take_versions_along(transaction: Transaction, changes: Changes, moved: Entries) -> None:
+    """Move the earlier versions of renamed files to their new names, and note where they were."""
+    tables, moves = transaction.tables, list[tuple[bytes, bytes, Lost]]()
+    places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
+    for old, number in moved:
+        new, row = places[number], changes[INODES][key(number)] or b""
+        crosses = old[:8] != new[:8]
+        if stat.S_ISDIR(Inode.mode_of(row)):
+            if crosses:
+                trees.note_arrival(tables, number, transaction.now_ns)
+            continue
+        origin = Origin.OTHER_DIRECTORY if crosses else Origin.OTHER_NAME
+        for source, target, versions in (
+            (old, new, _versions_to_move(tables, old, new)),
+            (key(number), key(number), of_name(tables, number, b"") if crosses else ()),
+        ):
+            for id, lost in versions:
+                marked, end = lost._replace(origin=max(origin, lost.origin)), b"\0" + key(id)
+                moves.append((source + end, target + end, marked))
+    for source, _, _ in moves:  # all of these first: two names may be exchanged
+        records.take_record(transaction, source)
+    for source, target, lost in moves:
+        records.put(tables, target, lost)
+        if lost.how != How.EMPTIED:
+            trees.note_loss(tables, key_number(target), lost, None)
+            trees.tidy(tables, key_number(source))
+
+
+def _versions_to_move(tables: Tables, old: bytes, new: bytes) -> list[Found]:
+    """An editor's backup is soon removed, and a gateway's hidden file has no versions to show."""
+    if new == old + BACKUP or new[8:].startswith(HIDDEN):
+        return []
+    newest_first = reversed(of_name(tables, key_number(old), old[8:]))
+    found = list(takewhile(lambda one: one[1].how == How.REPLACED, newest_first))
+    return found if found and records.days_of(tables, key_number(new)) else []
+
+
+def _age(transaction: Transaction, at: bytes, inode: Inode) -> Age:
+    """Return the age of a name that this inode leaves now."""
+    tables, now_ns, born_ns = transaction.tables, transaction.now_ns, inode.btime_ns
+    is_brief = now_ns - born_ns < BRIEF_NS
+    own = Age(inode.number, now_ns, born_ns, int(is_brief))
+    before = name_ages.find(tables, at)
+    for _, lost in of_name(tables, key_number(at), at[8:])[-1:]:
+        if before is not None and before.left_ns >= lost.lost_ns:
+            break
+        if lost.how != How.REMOVED:  # the name has gone on with another file
+            return own._replace(since_ns=min(born_ns, lost.since_ns))
+        before = Age(lost.inode, lost.lost_ns, lost.since_ns, lost.brief)
+    if before is None or stat.S_ISDIR(inode.mode) or born_ns > before.left_ns + GAP_NS:
+        return own
+    brief = before.brief + 1 if is_brief else 0
+    since_ns = min(born_ns, before.since_ns)
+    return own if brief > BRIEF_MAX else own._replace(since_ns=since_ns, brief=brief)
+
+
+def _lose_contents(transaction: Transaction, changes: Changes, before: Inode) -> None:
+    """Give a file's old contents to another inode.
+
+    A file of many chunks is cut in steps, from its end. What a step cuts off joins what the steps
+    before it did. If the client dies between two steps, the file still has the rest.
+    """
+    tables, file = transaction.tables, before.number
+    kept = _of_last_step(tables, before) or _new_version(transaction, changes, before)
+    if kept is None:
+        return
+    after = Inode.decode(file, changes[INODES][key(file)] or b"")
+    kept.extents += before.extents - after.extents
+    kept.blocks += before.blocks - after.blocks
+    kept.data_version = after.data_version
+    gone = [k for k, v in changes.get(EXTENTS, {}).items() if v is None and k[:8] == key(file)]
+    for old in gone:
+        changes[EXTENTS][key2(kept.number, key_number(old, 8))] = tables.get(EXTENTS, old)
+    changes[INODES][key(kept.number)] = kept.encode()
+
+
+def _of_last_step(tables: Tables, file: Inode) -> Inode | None:
+    """Return the inode with what the last step has cut off this file, if that was the last change
+    of its data."""
+    earlier = of_name(tables, file.number, b"")
+    number = earlier[-1][1].inode if earlier else 0
+    row = tables.get(INODES, key(number)) if number else None
+    kept = None if row is None else Inode.decode(number, row)
+    return kept if kept is not None and kept.data_version == file.data_version else None
+
+
+def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> Inode | None:
+    """Return a new inode for a file's contents, without chunks yet. None: they are not kept."""
+    tables, file, number = transaction.tables, before.number, transaction.take_number()
+    how, mtime_ns, days_at = How.EMPTIED, before.mtime_ns, before.quota or ROOT_INODE
+    age = _age(transaction, key(file), before)._replace(inode=number)
+    if not _record(transaction, key(file), how, before, age, mtime_ns, days_at=days_at):
+        return None
+    contents = tables.get(CONTENTS, key(file)) if before.contents else None
+    if contents is not None:
+        changes.setdefault(CONTENTS, {})[key(number)] = contents
+    for old, value in tables.scan(XATTRS, *range_of(file)):
+        changes.setdefault(XATTRS, {})[key(number) + old[8:]] = value
+    kept = Inode.decode(number, before.encode())
+    kept.nlink = kept.quota = kept.clones = kept.extents = kept.blocks = 0
+    return kept
+
+
+def _record(
+    transaction: Transaction,
+    at: bytes,
+    how: How,
+    held: Inode,
+    age: Age,
+    directory_ns: int,
+    *,
+    days_at: int,
+    least_ns: int = 0,
+) -> Lost | None:
+    """Record a loss. Returns None if it would be kept for too short a time.
+
+    `at` is directory and name. `age.inode` is kept, and has the data of `held`.
+    """
+    tables, now_ns = transaction.tables, transaction.now_ns
+    inode, since_ns = age.inode, age.since_ns
+    worth_ns = LEAST_REMOVED_NS if how == How.REMOVED else LEAST_NS
+    needed_ns = records.needed_until(tables, inode) - now_ns
+    kept_ns = max(TIMES_AS_LONG * (now_ns - since_ns), needed_ns, least_ns)
+    if transaction.keep:
+        kept_ns = DAYS_MAX * DAY_NS
+    if kept_ns >= worth_ns:
+        kept_ns = min(kept_ns, records.days_of(tables, days_at) * DAY_NS)
+    if kept_ns < worth_ns:
+        return None
+    times = _lost_ns(transaction) or now_ns, since_ns, now_ns + kept_ns
+    is_alone = transaction.keep == Keep.ALONE
+    lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief)
+    lost = records.weighed(tables, lost, held)
+    records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
+    _thin_out(transaction, at)
+    return lost
+
+
+def _thin_out(transaction: Transaction, at: bytes) -> None:
+    """Forget the versions of a name that are too many. The next one tells of the gap."""
+    tables = transaction.tables
+    versions = of_name(tables, key_number(at), at[8:])
+    dropped = dict(_too_many(versions, transaction.now_ns))
+    if not dropped:
+        return
+    has_trees, surplus = level_at_least(tables, TREES_LEVEL), len(versions) - VERSIONS_MAX
+    gap_ns = 0
+    for id, lost in versions:
+        place = at + b"\0" + key(id)
+        # A directory in which names were lost stays, unless there are very many.
+        if id in dropped and (
+            (has_trees and surplus > 0) or not records.needed_until(tables, lost.inode)
+        ):
+            forget(transaction, place)
+            gap_ns, surplus = lost.lost_ns, surplus - 1
+        elif gap_ns and has_trees:
+            records.change(transaction, place, lost._replace(thinned_ns=gap_ns))
+            gap_ns = 0
+
+
+def _too_many(versions: list[Found], now_ns: int) -> list[Found]:
+    """Return those of a name's versions that are not needed beside their neighbours."""
+    kept, dropped = versions[:1], list[Found]()
+    for at in range(1, len(versions) - 1):
+        before, after = kept[-1][1].lost_ns, versions[at + 1][1].lost_ns
+        is_deleted = versions[at][1].is_alone and versions[at][1].how == How.REMOVED
+        is_close = 2 * (after - before) < now_ns - before and not is_deleted
+        if is_close or len(versions) - len(dropped) > VERSIONS_MAX:
+            dropped.append(versions[at])
+        else:
+            kept.append(versions[at])
+    return dropped

@@ -1,0 +1,297 @@
+"""The records of lost names: their format, their indexes, and looking them up.
+
+Invariant: a record and its entries in the indexes change together, by `put` and `take_record`.
+
+A *note* is a record without an inode. It stands where a name was evicted or restored, so that a
+restore knows what is missing and what is done. Notes end like other records.
+
+Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits:
+
+    "lost n", # directory, name, NUL, # id    the fields of `Lost`, fixed layout; the last three
+                                              only if one is not 0, which begins with level 3
+    "lost i", # inode, # id                   the key of that record, without "lost n"; no notes
+    "lost t", # when it ends, # id            the same, also for notes
+    "lost d", # directory                     # days
+    "lost c"                                  # number of records, without notes
+
+Ids rise with time. The contents of an emptied file stand under the file's own number and the empty
+name. `trash_shares` counts the records by user.
+"""
+
+from __future__ import annotations
+
+import enum
+import stat
+import struct
+from collections.abc import Iterator
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import NamedTuple
+
+from dfs.layout import ROOT_INODE
+from dfs.namespace.records import (
+    FORMAT,
+    NUMBER_END,
+    Inode,
+    decode_entry,
+    fields_of,
+    key,
+    key2,
+    key_number,
+    range_of,
+)
+from dfs.namespace.tables import DENTRIES, INODES, Readable
+from master.state import trash_shares
+from master.state.transaction import Transaction
+from master.tables import ORPHANS, SETTINGS, Tables
+
+LEVEL = 2  # from here on there is a trash
+TREES_LEVEL = 3  # from here on it keeps removed trees whole, and has notes
+DAYS, DAYS_MAX = 30, 36_500
+DAY_NS = 86_400 * 10**9
+LOOKS_AT = 16  # names that a directory has lost, to see when they end
+HIDDEN = b".dfs-s3"  # names that begin like this belong to gateways
+MANY = b"/"  # the name of a note that stands for any number of evicted names
+
+NAMES, BY_INODE, BY_TIME, KEEPS, COUNT = b"lost n", b"lost i", b"lost t", b"lost d", b"lost c"
+_LOST, _LOST_LONG = struct.Struct(">BBQqqqIq?BBQ"), struct.Struct(">BBQqqqIq?BBQBBq")
+_NUMBER = struct.Struct(">BQ")
+
+
+class Note(enum.IntEnum):
+    """What has become of a lost name."""
+
+    NONE = 0  # it is kept
+    EVICTED = 1
+    RESTORED = 2  # the name's older records from `since_ns` on are dealt with, too
+
+
+class Origin(enum.IntEnum):
+    """Where a version was lost, before it followed its file."""
+
+    HERE = 0
+    OTHER_NAME = 1
+    OTHER_DIRECTORY = 2
+
+
+class Lost(NamedTuple):
+    """One lost name. Times are in ns since 1970 UTC."""
+
+    how: int  # a `How`
+    inode: int  # 0 in a note
+    lost_ns: int
+    since_ns: int  # the directory has had this name since then
+    ends_ns: int  # at the earliest: see `trees.kept_until`
+    uid: int  # who has lost it
+    directory_ns: int  # the directory's mtime before
+    is_alone: bool = False  # it does not come back when its directory does
+    brief: int = 0  # see `Age`
+    load: int = 0  # a `trash_shares.Load`
+    load_bytes: int = 0
+    note: int = 0  # a `Note`
+    origin: int = 0  # an `Origin`
+    thinned_ns: int = 0  # when the version before this one was lost, if that was thinned out
+
+    def encode(self) -> bytes:
+        if self.note or self.origin or self.thinned_ns:
+            return _LOST_LONG.pack(FORMAT, *self)
+        return _LOST.pack(FORMAT, *self[:-3])
+
+    @staticmethod
+    def decode(value: bytes) -> Lost:
+        layout = _LOST_LONG if len(value) == _LOST_LONG.size else _LOST
+        return Lost(*fields_of(layout, value, "settings"))
+
+    def as_note(self, note: Note) -> Lost:
+        """Return the note that takes this record's place."""
+        return self._replace(inode=0, note=note, load=trash_shares.Load.NONE, load_bytes=0)
+
+
+Found = tuple[int, Lost]  # id and record
+Page = list[tuple[bytes, list[Found]]]  # names with what was lost under them, the oldest first
+
+
+def key_of(directory: int, name: bytes, id: int) -> bytes:
+    """Return the key of a record, without "lost n"."""
+    return key(directory) + name + b"\0" + key(id)
+
+
+def id_of(at: bytes) -> int:
+    """Return the id in the key of a record."""
+    return key_number(at, len(at) - 8)
+
+
+# -- looking
+
+
+def find(tables: Readable, at: bytes) -> Lost | None:
+    """Return the record with that key, or None."""
+    stored = tables.get(SETTINGS, NAMES + at) if len(at) > 16 else None
+    return None if stored is None else Lost.decode(stored)
+
+
+def of_name(tables: Readable, directory: int, name: bytes, *, notes: bool = False) -> list[Found]:
+    """Return what was lost under this name, the oldest first."""
+    start = NAMES + key(directory) + name + b"\0"
+    rows = tables.scan(SETTINGS, start, start + b"\xff" * 8)
+    found = [(key_number(at, len(start)), Lost.decode(value)) for at, value in rows]
+    return found if notes else [one for one in found if not one[1].note]
+
+
+def in_directory(
+    tables: Readable, directory: int, after: bytes = b"", *, notes: bool = False
+) -> Iterator[tuple[bytes, int, Lost]]:
+    """Yield (name, id, record) of what a directory has lost, from the names after that one on."""
+    prefix = NAMES + key(directory)
+    start = prefix + after + b"\0" + b"\xff" * 8 if after else prefix + b"\1"
+    for at, value in tables.scan(SETTINGS, start, NAMES + key(directory + 1)):
+        lost = Lost.decode(value)
+        if notes or not lost.note:
+            yield at[len(prefix) : -9], id_of(at), lost
+
+
+def page(tables: Readable, directory: int, after: bytes, limit: int) -> Page:
+    """Return up to `limit` names that a directory has lost, after that one. It has notes, too."""
+    named = groupby(in_directory(tables, directory, after, notes=True), key=itemgetter(0))
+    some = islice(named, limit)
+    return [(name, [(id, lost) for _, id, lost in versions]) for name, versions in some]
+
+
+def next_holder(tables: Readable, after: int) -> int:
+    """Return the next directory or file by number that has lost something; 0 if there is none."""
+    found = next(iter(tables.scan(SETTINGS, NAMES + key(after + 1), NAMES + b"\xff" * 8)), None)
+    return 0 if found is None else key_number(found[0], len(NAMES))
+
+
+def leads_to(tables: Readable, inode: int) -> bool:
+    """Whether a lost name leads to the inode."""
+    return bool(records_of(tables, inode, 1))
+
+
+def lost_names(tables: Readable, inode: int, limit: int) -> tuple[tuple[int, bytes], ...]:
+    """Return directory and name of lost names that lead to the inode."""
+    return tuple((key_number(at[:8]), at[8:-9]) for at in records_of(tables, inode, limit))
+
+
+def records_of(tables: Readable, inode: int, limit: int) -> tuple[bytes, ...]:
+    """Return the keys of records that lead to the inode."""
+    start, end = range_of(inode)
+    found = tables.scan(SETTINGS, BY_INODE + start, BY_INODE + end)
+    return tuple(value[1:] for _, value in islice(found, limit))
+
+
+def holds_names(tables: Readable, directory: int) -> bool:
+    """Whether this is a directory that has records, apart from the note `MANY`."""
+    return any(name != MANY for name, _, _ in in_directory(tables, directory, notes=True))
+
+
+def needed_until(tables: Readable, directory: int) -> int:
+    """Return when names end that a directory has lost (some of many); 0 if there are none."""
+    row = tables.get(INODES, key(directory))
+    if row is None or not stat.S_ISDIR(Inode.mode_of(row)):
+        return 0
+    names = page(tables, directory, b"", LOOKS_AT)
+    return max((lost.ends_ns for _, versions in names for _, lost in versions), default=0)
+
+
+def is_kept(tables: Readable, inode: int) -> bool:
+    """Whether only lost names lead to the inode, and nobody has it open."""
+    return 0 < inode < NUMBER_END and tables.get(ORPHANS, key(NUMBER_END + inode)) is not None
+
+
+def count(tables: Readable) -> int:
+    """Return the number of lost names that are kept."""
+    return decode_number(tables.get(SETTINGS, COUNT))
+
+
+def ending(tables: Readable, now_ns: int, limit: int) -> tuple[bytes, ...]:
+    """Return the keys of up to `limit` records that end before that time, the next to end first."""
+    return tuple(at for _, at in islice(by_end(tables, now_ns), limit))
+
+
+def by_end(tables: Readable, now_ns: int, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    """Yield place and key of the records that end before that time, behind the place `after`."""
+    found = tables.scan(SETTINGS, BY_TIME + after + b"\0", BY_TIME + key(max(0, now_ns)))
+    return ((place[len(BY_TIME) :], value[1:]) for place, value in found)
+
+
+def days_of(tables: Readable, directory: int) -> int:
+    """Return for how many days names of the directory are kept at most."""
+    gateway = tables.get(DENTRIES, key(ROOT_INODE) + HIDDEN)
+    hidden = 0 if gateway is None else decode_entry(gateway)[0]
+    while directory != hidden:
+        stored = tables.get(SETTINGS, KEEPS + key(directory))
+        if stored is not None:
+            return decode_number(stored)
+        row = tables.get(INODES, key(directory))
+        if directory == ROOT_INODE or row is None:
+            return DAYS
+        directory = Inode.decode(directory, row).parent
+    return 0
+
+
+def decode_number(stored: bytes | None) -> int:
+    """Return the number in a record; 0 if there is no record."""
+    if stored is None:
+        return 0
+    number: int = fields_of(_NUMBER, stored, "settings")[0]
+    return number
+
+
+def encode_number(number: int) -> bytes:
+    return _NUMBER.pack(FORMAT, number)
+
+
+# -- changing
+
+
+def index_keys(at: bytes, lost: Lost) -> list[bytes]:
+    """Return the keys of a record's entries in all indexes. Each has the value `index_value`."""
+    id = id_of(at)
+    place = key2(lost.ends_ns, id)
+    keys = [BY_TIME + place, trash_shares.index_key(lost.load, lost.uid, place)]
+    return keys if lost.note else [*keys, BY_INODE + key2(lost.inode, id)]
+
+
+def index_value(at: bytes) -> bytes:
+    return bytes([FORMAT]) + at
+
+
+def put(tables: Tables, at: bytes, lost: Lost) -> None:
+    """Add a record."""
+    id, value = id_of(at), index_value(at)
+    place = key2(lost.ends_ns, id)
+    tables.put(SETTINGS, NAMES + at, lost.encode())
+    tables.put(SETTINGS, BY_TIME + place, value)
+    trash_shares.enter(tables, lost.load, lost.uid, place, lost.load_bytes, at)
+    if not lost.note:
+        tables.put(SETTINGS, BY_INODE + key2(lost.inode, id), value)
+        tables.put(SETTINGS, COUNT, encode_number(count(tables) + 1))
+
+
+def take_record(transaction: Transaction, at: bytes) -> Lost | None:
+    """Remove a record and nothing else. None if there is no such record."""
+    tables = transaction.tables
+    lost = find(tables, at)
+    if lost is None:
+        return None
+    place = key2(lost.ends_ns, id_of(at))
+    tables.delete(SETTINGS, NAMES + at)
+    tables.delete(SETTINGS, BY_TIME + place)
+    trash_shares.strike(tables, lost.load, lost.uid, place, lost.load_bytes)
+    if not lost.note:
+        tables.delete(SETTINGS, BY_INODE + key2(lost.inode, id_of(at)))
+        tables.put(SETTINGS, COUNT, encode_number(max(0, count(tables) - 1)))
+    return lost
+
+
+def change(transaction: Transaction, at: bytes, lost: Lost) -> None:
+    """Put a record in the place of the one that is there, if any."""
+    take_record(transaction, at)
+    put(transaction.tables, at, lost)
+
+
+def weighed(tables: Tables, lost: Lost, inode: Inode) -> Lost:
+    """Return the record with the space that this inode takes."""
+    load, load_bytes = trash_shares.weigh(tables, inode)
+    return lost._replace(load=load, load_bytes=load_bytes)
