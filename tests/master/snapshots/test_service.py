@@ -138,7 +138,9 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
     tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Of three scheduled ones, the first frees nothing, and the last is protected."""
-    expected_logs("No space left|the request names|is removed early: the chunkservers were nearly full")
+    expected_logs(
+        "No space left|the request names|is removed early: the chunkservers were nearly full"
+    )
     monkeypatch.setattr(surplus, "PROTECTED_NS", 0)
     size = 4 * MIB
 

@@ -1,0 +1,72 @@
+"""The trash of release 0.3.0 opens in this one, and its masters and clients work beside ours."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from master.state.trash import LEAST_REMOVED_NS
+from tests.leases.mounts.test_trash import described, dfs, until_kept
+from tests.whole.earlier import Cluster, source_of
+from tests.whole.test_upgrade import has_risen, masters_agree
+
+pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+
+TREE = "mkdir -p $0/sub && cd $0 && seq 30000 >a && ln a sub/link && echo 1 | tee b c sub/d"
+CHURN = "cd $0 && : >b && sed -i s/1/2/ c && mv c sub/c && touch new && ls >/dev/null && rm new"
+NAMES = ("before", "mixed", "mixed-later", "after")
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    made = Cluster(tmp_path)
+    yield made
+    made.source = None
+    made("down", "--force", "--purge", "--yes")
+
+
+def test_trees_come_back_whichever_release_has_removed_them(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    earlier, mount, trees = source_of("07e69c4f", tmp_path / "earlier"), cluster.mount, {}
+
+    def run(line: str, name: str) -> None:
+        subprocess.run(["sh", "-c", line, name], cwd=mount, check=True, stdout=subprocess.DEVNULL)
+
+    def remove(name: str) -> None:
+        trees[name] = described(mount / name)
+        run("rm -r $0", name)
+
+    def restore(name: str, source: Path | None) -> None:
+        cluster.source = source
+        dfs(cluster, "trash", "restore", f"/{name}")
+        assert described(mount / name) == trees[name]
+
+    cluster.source = earlier
+    cluster.ok("up", "--mount", mount)
+    for name in (*NAMES, "churn"):
+        run(TREE, name)
+    until_kept(cluster, mount, LEAST_REMOVED_NS)
+    remove("before")
+    for role, id in (("master", 1), ("master", 2), ("mount", 1)):
+        cluster.replace(role, id, None)
+    run(CHURN, "churn")
+    remove("mixed")
+    remove("mixed-later")
+    restore("mixed", None)
+    cluster.until(lambda: masters_agree(cluster))
+    cluster.replace("mount", 1, earlier)
+    for role, id in (("master", 3), *(("chunkserver", id) for id in (1, 2, 3))):
+        cluster.replace(role, id, None)
+    cluster.until(lambda: has_risen(cluster))
+    run("echo new >$0/sub/new", "after")
+    remove("after")
+    restore("after", earlier)
+    restore("before", None)
+    restore("mixed-later", earlier)
+    cluster.source = None
+    assert "emptied" in dfs(cluster, "versions", "/churn/b")
+    dfs(cluster, "fsck")
