@@ -9,7 +9,7 @@ When a new epoch is durable here, the leader is told, and the masters keep the h
 A new directory has its own identity, so it is not an old copy. A directory may be away while its
 server is running. Then the masters raise its epoch, so it counts as an old copy later: its replicas
 are being replaced on other disks of the server, or on a new one. The same holds for a disk that has
-failed, once any of its replicas have been replaced.
+failed, once any of its replicas have been replaced (`master.chunks.disks`).
 
     start           replicas that existed before serve neither clients nor other servers (`vouched`)
     registration    the leader names the directories that are old copies. Their replicas become
@@ -27,6 +27,7 @@ disk was in use for less than `epoch_s` after the copy, or there was no leader m
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from functools import partial
 
 import trio
@@ -48,18 +49,19 @@ class DiskEpochs:
         self._old: dict[str, int] = {}  # the old copies -> the epochs that the masters know
         # Epochs written by this process, or chosen for a failed disk.
         self._durable: dict[str, int] = {}
-        self._judged = trio.Event()
+        self._judged = {directory.path: trio.Event() for directory in store.directories}
         # Set when there is an epoch to report; replaced when it is taken.
         self.written = trio.Event()
 
     def present(self) -> Epochs:
         """The epochs by which the leader recognizes old copies."""
-        found = [(d.identity, d.epoch) for d in self._store.directories if d.identity]
+        known = (d for d in self._store.directories if d.identity and not d.is_missing)
+        found = [(directory.identity, directory.epoch) for directory in known]
         return tuple((name, max(epoch, self._durable.get(name, 0))) for name, epoch in found)
 
-    async def judged(self, old: Epochs) -> None:
-        """Take the leader's list of old copies. The other directories may serve."""
-        for directory in self._store.directories:
+    async def judged(self, old: Epochs, directories: Sequence[DataDir]) -> None:
+        """Take the leader's list of old copies among these directories. The others may serve."""
+        for directory in directories:
             known = dict(old).get(directory.identity, 0)
             if known and directory.identity not in self._old:
                 text = "%s: %s is an old copy, or was away (epoch %d of %d): its %d replicas"
@@ -69,7 +71,7 @@ class DiskEpochs:
                 await self._store.distrust(directory)
                 self._old[directory.identity] = known
             directory.vouched = True
-        self._judged.set()
+            self._judged[directory.path].set()
         if self._durable:
             self.written.set()  # the last leader may not have received them
 
@@ -78,15 +80,13 @@ class DiskEpochs:
 
         Each disk has its own task, so one that hangs delays no other.
         """
-        await self._judged.wait()
         async with trio.open_nursery() as nursery:
             for directory in self._store.directories:
-                if directory.identity:
-                    nursery.start_soon(self._count, directory)
+                nursery.start_soon(self._count, directory)
 
     async def _count(self, directory: DataDir) -> None:
-        identity = directory.identity
-        while True:
+        await self._judged[directory.path].wait()
+        while identity := directory.identity:
             epoch = max(directory.epoch, self._old.get(identity, 0)) + 1
             if directory.writable:
                 work = partial(directory.begin_epoch, epoch, self._store.still_old(directory))

@@ -21,6 +21,7 @@ from functools import partial
 import trio
 
 from chunkserver.disk.store import Store
+from chunkserver.disk.watching import Watching
 from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
@@ -28,6 +29,8 @@ from dfs.errors import Code, Failure
 from dfs.known_masters import KnownMasters
 from dfs.levels import OURS
 from dfs.messages.cluster import (
+    AcceptDisk,
+    CountMissingDisks,
     Deleted,
     DeleteReplicas,
     DiskReport,
@@ -40,15 +43,19 @@ from dfs.messages.cluster import (
     ReportAnswer,
     ReportReplicas,
     ReportSuspicions,
+    Setup,
     TellEpochs,
 )
+from dfs.messages.common import Done
 from dfs.other_cluster import check_master
+from dfs.own_setup import loopback_address, setup_of
 from dfs.rpc import Backoff, Connection, Endpoint, Handlers, Request, connect
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
 TOLD_AFTER_S = 10.0
+ANSWERED_S = 0.1  # until the answer to an order has left
 MASTERS_BEATS = 5  # heartbeats between two requests for the addresses of the masters
 
 
@@ -57,7 +64,7 @@ class Board:
     """The values that the two event loops share. Each field is written by one of them.
 
     Written by the server's loop: `leader` (the address where it is registered; "" for none),
-    `heartbeat_s`, `disks`, `alive_at` (when this loop last ran).
+    `heartbeat_s`, `disks`, `setup`, `alive_at` (when this loop last ran).
 
     Written by the loop of the heartbeats: `refused_by` (a master that does not lead, or does not
     know this server), and `confirmed_at` (when the last heartbeat was sent that a leader took;
@@ -70,6 +77,7 @@ class Board:
     heartbeat_s: float
     leader: str = ""
     disks: tuple[DiskReport, ...] = ()
+    setup: Setup | None = None
     alive_at: float = 0.0
     refused_by: str = ""
     confirmed_at: float = 0.0
@@ -112,6 +120,10 @@ class ControlConnection:
         self._hint = ""  # the leader's address, as a master has told it
         self._remembered = RememberedMasters(env, config.data_dirs)
         self._epochs = DiskEpochs(env, store, config.limits.epoch_s)
+        self._watching = Watching(env, config.limits, store, self._register_again)
+        self._disks_changed = trio.Event()  # since the last registration began
+        self._has_had_disk = any(d.writable for d in store.directories)
+        self._loopback = ""
         self._masters: KnownMasters | None = None  # None: not read yet
         self._asked = ""  # the last address that was tried
         self._refusal = ""  # why a leader has refused this server; until one accepts it
@@ -133,12 +145,15 @@ class ControlConnection:
 
     async def run(self) -> None:
         """Stay registered with the leader, and send heartbeats, until cancelled."""
+        config = self._config
+        self._loopback = await loopback_address(self._env, config.listen, config.advertise)
         async with trio.open_nursery() as nursery:
             beats = Heartbeats(self._env, self._endpoint, self._config, self._store, self._board)
             nursery.start_soon(self._env.run_beside, beats.run)
             nursery.start_soon(self._watch)
             nursery.start_soon(self._measure)
             nursery.start_soon(self._epochs.run)
+            nursery.start_soon(self._watching.run)
             backoff = Backoff(self._env, self._config.rpc)
             followed = ""  # without a majority, a master names a dead leader again and again
             while True:
@@ -160,6 +175,7 @@ class ControlConnection:
             try:
                 connection = await connect(self._endpoint, address, nursery, self._orders())
                 check_master(connection.peer, address)
+                await self._use_new_disks(connection)
                 await self._register(connection)
                 self._connection, registered, self._refusal = connection, True, ""
                 self._alone_since = None
@@ -168,11 +184,14 @@ class ControlConnection:
                 nursery.start_soon(self._report_damage, connection)
                 nursery.start_soon(self._follow_masters, connection)
                 nursery.start_soon(self._tell_epochs, connection)
+                nursery.start_soon(self._leave_for_new_disk, connection)
                 await connection.closed.wait()
             except Failure as error:
                 self._learn(error, address)
             self._board.leader, self._connection = "", None
             nursery.cancel_scope.cancel()
+        if not self._has_had_disk:  # a new server ends if it cannot use any of its directories
+            self._store.must_be_usable()
         return registered
 
     async def _candidate(self) -> str:
@@ -248,9 +267,44 @@ class ControlConnection:
             log.info(text, self._env.name, now - self._alone_since, address, error.message)
             self._alone_since = math.inf
 
+    async def _use_new_disks(self, connection: Connection) -> None:
+        """Use the empty data directories, unless they may be mount points of missing disks."""
+        if not self._watching.missing():
+            return
+        question = CountMissingDisks(self._config.id, tuple(dict(self._epochs.present())))
+        try:
+            answer = await connection.call(question, timeout_s=self._limits.control_timeout_s)
+            count: int = answer.message.count
+        except Failure as failure:
+            if failure.code is not Code.BAD_MESSAGE:
+                raise
+            count = 0  # a leader before 0.4.0 can neither tell, nor pass on `dfs disk accept`
+        if not count:
+            await self._watching.use_empty()
+            if not self._has_had_disk:
+                self._store.must_be_usable()
+        for directory in self._watching.missing():
+            text = "%s: %s is not used: %s, and this server lacks a disk that it has had. Mount "
+            text += "the disk. If this is its replacement, run `dfs disk accept %d %s`"
+            path = directory.path
+            log.error(text, self._env.name, path, directory.problem, self._config.id, path)
+
+    def _register_again(self) -> None:
+        self._disks_changed.set()
+
+    async def _leave_for_new_disk(self, connection: Connection) -> None:
+        await self._disks_changed.wait()
+        await self._env.clock.sleep(ANSWERED_S)
+        connection.close()
+
     async def _register(self, connection: Connection) -> None:
         config = self._config
-        self._board.disks = await self._store.measure()
+        self._disks_changed = trio.Event()
+        directories = [d for d in self._store.directories if not d.is_missing]
+        epochs = self._epochs.present()
+        self._remembered.use(tuple(d.path for d in directories))
+        self._has_had_disk |= any(d.writable for d in directories)
+        await self._look_at_self()
         message = RegisterServer(
             config.id,
             self._address,
@@ -261,8 +315,9 @@ class ControlConnection:
             await self._env.run_blocking(self._remembered.lineage, "masters"),
             await self._env.run_blocking(self._remembered.born_ns, "masters"),
             self._store.top_handle(),
-            self._epochs.present(),
+            epochs,
             OURS,
+            self._board.setup,
         )
         timeout_s, sent_at = self._limits.control_timeout_s, self._env.clock.boottime()
         answer: Registered = (await connection.call(message, timeout_s=timeout_s)).message
@@ -272,7 +327,7 @@ class ControlConnection:
         await self._env.run_blocking(follow, "masters")
         belong = partial(self._remembered.belong, answer.born_ns)
         await self._env.run_blocking(belong, "masters")
-        await self._epochs.judged(answer.old)
+        await self._epochs.judged(answer.old, directories)
         self._board.heartbeat_s = answer.heartbeat_s
 
     async def _report_all(self, connection: Connection, address: str) -> None:
@@ -394,7 +449,12 @@ class ControlConnection:
     # -- orders
 
     def _orders(self) -> Handlers:
-        return {DeleteReplicas: self._delete_replicas, **self._other_orders}
+        own: Handlers = {DeleteReplicas: self._delete_replicas, AcceptDisk: self._accept_disk}
+        return {**own, **self._other_orders}
+
+    async def _accept_disk(self, request: Request) -> Done:
+        await self._watching.accept(request.message.disk)
+        return Done()
 
     async def _delete_replicas(self, request: Request) -> Deleted:
         message: DeleteReplicas = request.message
@@ -442,8 +502,12 @@ class ControlConnection:
     async def _measure(self) -> None:
         """Measure the disks regularly. If a disk hangs, the figures just get old."""
         while True:
-            self._board.disks = await self._store.measure()
+            await self._look_at_self()
             await self._env.clock.sleep(self._env.clock.about(self._board.heartbeat_s))
+
+    async def _look_at_self(self) -> None:
+        self._board.setup = setup_of(self._endpoint.keyring, self._loopback)
+        self._board.disks = await self._store.measure()
 
 
 def _ignore(paths: Collection[str]) -> None:
@@ -480,6 +544,8 @@ class Heartbeats:
             self.stalled_s(),
             store.client_bytes,
             store.repair_bytes,
+            self._board.setup,
+            self._env.clock.wall_ns(),
         )
         sent_at = self._env.clock.boottime()
         try:

@@ -41,6 +41,11 @@ class RememberedMasters:
         self._env, self._directories = env, directories
         self._lineage: int | None = None  # None: not read yet
 
+    def use(self, directories: tuple[str, ...]) -> None:
+        """From now on the files are in these directories."""
+        if directories != self._directories:
+            self._directories, self._lineage = directories, None
+
     # -- where they are
 
     def addresses(self) -> tuple[str, ...]:
@@ -77,7 +82,7 @@ class RememberedMasters:
         if lineage < self.lineage():
             text = "this master belongs to a group that was replaced; its orders are refused"
             raise Failure(Code.CONFIG, text)
-        if lineage == self.lineage():
+        if lineage == self.lineage() or not self._directories:
             return
         if not self._write(_LINEAGE, _LINEAGE_MAGIC + b"%d\n" % lineage):
             raise Failure(Code.DISK, "no disk can remember which group of masters is the right one")

@@ -6,11 +6,11 @@ for the server on their own. Then the address counts from which this machine rea
 
 from __future__ import annotations
 
-import ipaddress
 import logging
 
 from dfs.config import WILDCARD_HOSTS, Chunkserver
 from dfs.errors import Code, Failure
+from dfs.own_setup import is_loopback
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -34,13 +34,6 @@ async def own_address(env: Env, config: Chunkserver) -> str:
         text += f" is no way to its masters that would tell ({problem}): set `advertise`"
         raise Failure(Code.UNAVAILABLE, text)
     # A master on this machine is often reached over the loopback interface.
-    address = f"{next((h for h in found if not _is_loopback(h)), found[0])}:{port}"
+    address = f"{next((h for h in found if not is_loopback(h)), found[0])}:{port}"
     log.info("%s: others find this server at %s (`advertise` changes that)", env.name, address)
     return address
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return False

@@ -20,6 +20,7 @@ are:
     snapshots     takes and removes them, as asked or scheduled
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
+    timekeeping   keeps the state's time in step with the clocks
     upgrade       raises the state's level once all nodes know the next one
 
 **It begins** in the step in which Raft applies the first entry of the leader's own term. The state
@@ -90,6 +91,7 @@ from master.shared import Shared
 from master.snapshots.service import SnapshotService
 from master.snapshots.taking import Taking
 from master.state import queries
+from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
 
 # Accepted without a lease: these messages are true whoever leads.
@@ -124,6 +126,7 @@ class Leadership:
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
         self._reach = ServerReach(shared, self.chunkservers)
         self._census = Census(shared, self.chunkservers, self.settling, self.repair)
+        self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
         self.chunkservers.on_heartbeat = self._heard
@@ -152,6 +155,7 @@ class Leadership:
             **self.trash.handlers(),
             **self.feed.handlers(),
             **self.snapshots.handlers(),
+            **self._timekeeping.handlers(),
             **Accesses(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_book).handlers(),
@@ -186,6 +190,7 @@ class Leadership:
                 nursery.start_soon(self.feed.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.upgrade.run)
+                nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)
                 nursery.start_soon(self._census.run, pool)
                 nursery.start_soon(self._reach.run)

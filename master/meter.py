@@ -15,6 +15,7 @@ class MasterMeter:
         self.done = CountsByName()
         self.refused = CountsByName()
         self.recalls = Timings()  # from the recall until the client has forgotten the rows
+        self.schedule_problem = ""  # why a scheduled snapshot that is due has failed
 
     def answered(self, operation: Operation, answer: Answer) -> None:
         """Count one answer."""

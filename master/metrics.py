@@ -23,6 +23,7 @@ from master.leases.leases import Leases
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
+from master.snapshots import timetable
 from master.snapshots.summary import summary
 from master.state import queries
 
@@ -219,7 +220,9 @@ class MasterMetrics:
         )
 
     def _history(self) -> Iterator[Metric]:
-        found = summary(self._store, self._raft.clock.now_ns())
+        now_ns = self._raft.clock.now_ns()
+        found = summary(self._store, now_ns)
+        late_s = timetable.late_s(self._store, now_ns, self._config.limits.clock_doubt_s)
         yield gauge("dfs_master_snapshots", "On the leader: snapshots.", found.snapshots)
         yield gauge(
             "dfs_master_newest_snapshot_age_seconds",
@@ -227,7 +230,7 @@ class MasterMetrics:
             found.newest_age_s if found.snapshots else None,
         )
         about = "On the leader: for how long a scheduled snapshot has been due."
-        yield gauge("dfs_master_snapshot_late_seconds", about, found.late_s)
+        yield gauge("dfs_master_snapshot_late_seconds", about, late_s)
         about = "On the leader: names in the trash."
         yield gauge("dfs_master_trash_names", about, found.trash_names)
 

@@ -17,11 +17,14 @@ from dfs.levels import OURS
 from dfs.messages.cluster import (
     AddMaster,
     ClusterStatus,
+    ClusterTime,
     CreateSnapshot,
     GetClusterStatus,
     GetMasters,
     GetRepairStatus,
     GetStateDigest,
+    History,
+    MasterDisk,
     Masters,
     MasterStatus,
     RemoveMaster,
@@ -34,6 +37,7 @@ from dfs.messages.cluster import (
     TransferLeadership,
 )
 from dfs.messages.common import Done, Refused
+from dfs.own_setup import setup_of
 from dfs.rpc import Handlers, Request
 from master.chunks import repair_plan
 from master.chunks.absences import Absences
@@ -45,8 +49,9 @@ from master.chunks.repair_queue import Assessment
 from master.chunks.servers import Chunkservers, statuses
 from master.chunks.settling import Settling
 from master.shared import Shared
+from master.snapshots import timetable
 from master.snapshots.summary import summary
-from master.state import queries, recovery, snapshots
+from master.state import leaps, queries, recovery, snapshots
 from master.state.commands import SetMode, StrikeServer
 from master.state.level import level_of
 
@@ -71,7 +76,8 @@ class Operators:
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
-        self._data_dir = shared.config.data_dir
+        self._data_dir, self._store = shared.config.data_dir, shared.store
+        self._keyring, self._meter = shared.endpoint.keyring, shared.meter
         self._chunkservers, self._level_awaits = chunkservers, level_awaits
 
     def handlers(self) -> Handlers:
@@ -92,7 +98,6 @@ class Operators:
         absences = heard.absences if heard is not None else Absences()
         lacks = absences.lacks(queries.replica_sets(self._tables), [live.id for live in alive])
         level = level_of(self._tables)
-        history = summary(self._tables, raft.clock.now_ns())
         return ClusterStatus(
             cluster=self._cluster,
             master=raft.id,
@@ -117,7 +122,56 @@ class Operators:
             release=OURS,
             level=level,
             level_awaits=self._level_awaits(),
-            history=history if level >= snapshots.LEVEL else None,
+            history=self._history() if level >= snapshots.LEVEL else None,
+            started_ns=raft.started_ns,
+            born_ns=self._born_ns(),
+            setup=setup_of(self._keyring, raft.loopback),
+            disk=self._disk(),
+            time=self._time(),
+            refused=(*raft.clones.recent(), *(heard.refusals.recent() if heard else ())),
+            min_copies=self._limits.min_replicas,
+            max_sessions=self._limits.max_sessions,
+            lacks_lease=raft.is_leader() and not raft.may_read(),
+        )
+
+    def _born_ns(self) -> int:
+        try:
+            return queries.born_ns(self._tables)
+        except Failure:  # the root's record is damaged, and the rest of the status is still of use
+            return 0
+
+    def _history(self) -> History:
+        tables, now_ns = self._tables, self._raft.clock.now_ns()
+        try:
+            found = summary(tables, now_ns)
+            late_s = timetable.late_s(tables, now_ns, self._limits.clock_doubt_s)
+        except Failure as failure:  # a record is damaged, and the rest of the status is of use
+            return History(0, 0.0, 0, 0.0, 0, failure.message)
+        problem = self._meter.schedule_problem if self._raft.is_leader() else ""
+        return msgspec.structs.replace(found, late_s=late_s, problem=problem)
+
+    def _time(self) -> ClusterTime:
+        clock_ns = self._raft.clock.now_ns()
+        leapt_ns, left_ns = leaps.doubted(self._tables, clock_ns, self._limits.clock_doubt_s)
+        ahead_ns = max(0, leaps.time_of(self._tables) - clock_ns)
+        return ClusterTime(clock_ns, ahead_ns / NS, leapt_ns / NS, left_ns / NS)
+
+    def _disk(self) -> MasterDisk:
+        """The same measures as in `master.clients.room` and `master.backup.dumps`."""
+        store, limits = self._store, self._limits
+        try:
+            free_bytes = self._env.disk.space(self._data_dir).free_bytes
+        except OSError:  # the directory is gone, or its disk fails
+            free_bytes = 0
+        dump_bytes = 2 * store.used_bytes() + limits.snapshot_reserve_bytes
+        return MasterDisk(
+            self._data_dir,
+            min(free_bytes, store.left_bytes()) + store.spare_bytes(),
+            limits.names_reserve_bytes,
+            is_map_full=store.left_bytes() < free_bytes,
+            dump_lacks_bytes=max(0, dump_bytes - free_bytes) if limits.snapshot_interval_s else 0,
+            stalled_s=store.stalled_s(self._env),
+            sync_s=store.recent_flush_s,
         )
 
     def _masters(self) -> tuple[MasterStatus, ...]:

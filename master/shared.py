@@ -11,6 +11,7 @@ from dfs.rpc import Endpoint
 from dfs.runtime import Env
 from master.meter import MasterMeter
 from master.raft import RaftNode
+from master.state import leaps
 from master.store import Store
 from master.tables import Tables
 
@@ -37,3 +38,7 @@ class Shared:
     @property
     def limits(self) -> MasterLimits:
         return self.config.limits
+
+    def retention_ns(self) -> int:
+        """The time by which kept things expire. A recent leap of the clocks does not count."""
+        return leaps.steady_ns(self.store, self.raft.clock.now_ns(), self.limits.clock_doubt_s)

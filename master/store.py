@@ -53,7 +53,8 @@ class Store:
         self._active: Overlay = {}
         self._sealed: Overlay = {}
         self._active_bytes = 0
-        self._recent_flush_s = 2 * limits.inline_flush_below_s  # slow until it proves fast
+        self.recent_flush_s = 2 * limits.inline_flush_below_s  # slow until it proves fast
+        self._flushing_since = 0.0  # monotonic
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
         self.on_damage: Callable[[Failure], None] = _nothing  # called when the file cannot be read
         self.flushes = 0
@@ -158,7 +159,12 @@ class Store:
             self.flush_now(env, only)
         elif self._has_changes(only):
             work = partial(self._write_timed, env, self._seal(only))
+            self._flushing_since = env.clock.monotonic()
             self._flushed(await env.run_blocking(work, "raft"))
+
+    def stalled_s(self, env: Env) -> float:
+        """For how long the present flush has lasted; 0 if there is none."""
+        return env.clock.monotonic() - self._flushing_since if self._sealed else 0.0
 
     def flush_now(self, env: Env, only: str | None = None) -> None:
         """Like `flush`, but blocks the event loop. For a disk that `is_quick`."""
@@ -168,14 +174,14 @@ class Store:
     @property
     def is_quick(self) -> bool:
         """Whether recent flushes took so little time that a thread would not pay."""
-        return self._recent_flush_s < self._limits.inline_flush_below_s
+        return self.recent_flush_s < self._limits.inline_flush_below_s
 
     def _has_changes(self, only: str | None) -> bool:
         return bool(self._active) if only is None else only in self._active
 
     def _flushed(self, took_s: float) -> None:
         self.flush_timings.observe(took_s)
-        self._recent_flush_s += _SMOOTHING * (took_s - self._recent_flush_s)
+        self.recent_flush_s += _SMOOTHING * (took_s - self.recent_flush_s)
         self._sealed = {}
         self.flushes += 1
 

@@ -46,10 +46,11 @@ class Upgrade:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""
         while level_of(self._tables) < HIGHEST:
             await self._env.clock.sleep(LOOK_EVERY_S)
-            if not self.awaits():
-                await self._raise()
+            while level_of(self._tables) < HIGHEST and not self.awaits() and await self._raise():
+                pass
 
-    async def _raise(self) -> None:
+    async def _raise(self) -> bool:
+        """Returns whether the level has risen."""
         level = self._needed = level_of(self._tables) + 1
         now_ns = self._raft.clock.now_ns()
         batch = CommandBatch(now_ns, (encode(RaiseLevel(level)),))
@@ -58,8 +59,9 @@ class Upgrade:
         except Failure as failure:
             self._needed = level_of(self._tables)
             log.info("%s: the level does not rise yet: %s", self._env.name, failure.message)
-            return
+            return False
         log.info("%s: all nodes know level %d: the state has it now", self._env.name, level)
+        return True
 
     # -- nodes that do not know the next level
 

@@ -12,7 +12,7 @@ from tests.house import ROOT
 
 DOC = (ROOT / "docs/operations.md").read_text()
 LEASES = (ROOT / "docs/operations-leases.md").read_text()
-HEALTH = (ROOT / "dfs/cli/operators/health.py").read_text()
+HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/cli/operators").glob("*health.py"))
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """One data directory: its owner, its replicas, and the space and health of its disk.
 
     DIR/identity.json          who owns the directory (below); written once
-    DIR/lock                   held by the running process
+    DIR/lock                   held by the running process; its content has no meaning (`probe`)
     DIR/replicas/H/HANDLE      one file per replica, see `format`; HANDLE is 16 hex digits, H the
                                handle shifted right by 12 bits in hex: 4096 consecutive chunks share
                                a directory
@@ -22,6 +22,9 @@ If a disk answers a change with EIO or EROFS, it becomes read-only and unhealthy
 restarts: after a failed sync nobody knows what the page cache still holds. A block that the disk
 cannot read is a damaged block. The disk counts as failed only after `read_errors_max` of them.
 
+An empty directory is not written to before it is known to be no mere mount point (`watching`). A
+directory that loses its identity while the server runs has failed.
+
 A replica is deleted only if the master has ordered it (`remove`), and set aside only if it is
 damaged. If a disk has replicas of an unknown format, or too many damaged ones, the server does not
 start, and changes nothing.
@@ -33,9 +36,12 @@ import errno
 import json
 import logging
 import os
+from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
+import trio
 from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
@@ -66,6 +72,9 @@ _HANDLES_PER_DIRECTORY_BITS = 12
 # Decay damages a header now and then. It does not damage so many at once, and every tenth.
 _MANY_DAMAGED, _DAMAGED_SHARE = 4, 10
 _KEPT_FREE = 0.05  # with less free space, `dfs status` calls a disk nearly full
+_AMPLE_BYTES = 1 << 30  # free space in which several new chunks can grow at the same time
+_PROBES = 3  # a disk is slow if so many probes in a row were
+_EMPTY = "the directory is empty"
 _UNHEALTHY = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
 
 
@@ -83,6 +92,8 @@ class DataDir:
         self.is_behind = False  # the disk has failed, and its replicas are made anew on other disks
         self.emptying = Emptying.UNTOLD  # from then on it gets new replicas only if no other can
         self.problem = ""
+        self.taken_up = trio.Event()  # set once it is known what the directory has
+        self.sync_times_s: deque[float] = deque(maxlen=_PROBES)
         self._is_dead = False  # the disk has failed, and cannot be read either
         self.replicas = 0
         self._boot = env.disk.boot()
@@ -101,6 +112,17 @@ class DataDir:
         return not self.problem
 
     @property
+    def is_missing(self) -> bool:
+        """Whether the server waits for a disk at this place."""
+        return not self.taken_up.is_set()
+
+    @property
+    def slow_sync_s(self) -> float:
+        """How long the last probes took at least, if that is too long; otherwise 0."""
+        least_s = min(self.sync_times_s) if len(self.sync_times_s) == _PROBES else 0.0
+        return least_s if least_s >= self._limits.slow_sync_s else 0.0
+
+    @property
     def state(self) -> DiskState:
         if self.writable:
             return DiskState.WORKS
@@ -108,13 +130,25 @@ class DataDir:
 
     # -- starting
 
-    def claim(self, cluster: str, server: int) -> None:
-        """Lock the directory, and check that it belongs to this server. A new one is claimed.
+    def has_identity(self) -> bool:
+        return self._env.disk.exists(f"{self.path}/identity.json")
 
-        Raises Failure CONFIG if it belongs to another server. If the disk fails, it only becomes
-        unhealthy.
+    def claim(self, cluster: str, server: int, *, if_empty: bool = True) -> bool:
+        """Lock the directory, and check that it belongs to this server.
+
+        An empty one is claimed only `if_empty`; otherwise this returns False, and has written
+        nothing. Raises Failure CONFIG if it belongs to another server. If the disk fails, it only
+        becomes unhealthy.
         """
+        self.problem = ""
         try:
+            if self.has_identity():  # before the lock, which would keep a wrong disk busy
+                self._read_identity(cluster, server)
+            else:
+                self._check_empty()
+                if not if_empty:
+                    self.problem = _EMPTY
+                    return False
             self._env.disk.make_directory(self.path)
             self._lock()
             self._check_identity(cluster, server)
@@ -125,6 +159,20 @@ class DataDir:
             self._condemn(error)
         except Failure as failure:
             raise explained(self._env, self.path, failure) from None
+        return True
+
+    def _read_identity(self, cluster: str, server: int) -> str:
+        content = self._env.disk.read_file(f"{self.path}/identity.json")
+        return _check_identity(content, self.path, cluster, server)
+
+    def _check_empty(self) -> None:
+        """Raise Failure CONFIG unless the directory is empty or absent."""
+        disk = self._env.disk
+        names = disk.list_directory(self.path) if disk.exists(self.path) else []
+        strangers = [name for name in names if name not in _OWN_NAMES]
+        if strangers:
+            text = f"data directory {self.path} holds {strangers[0]!r} but no identity.json"
+            raise Failure(Code.CONFIG, f"{text}: not a chunkserver's, give an empty directory")
 
     def _lock(self) -> None:
         try:
@@ -137,15 +185,10 @@ class DataDir:
 
     def _check_identity(self, cluster: str, server: int) -> None:
         path = f"{self.path}/identity.json"
-        if self._env.disk.exists(path):
-            content = self._env.disk.read_file(path)
-            self.identity = _check_identity(content, self.path, cluster, server)
+        if self.has_identity():
+            self.identity = self._read_identity(cluster, server)
             self._read_epoch()
             return
-        strangers = [n for n in self._env.disk.list_directory(self.path) if n not in _OWN_NAMES]
-        if strangers:
-            text = f"data directory {self.path} holds {strangers[0]!r} but no identity.json"
-            raise Failure(Code.CONFIG, f"{text}: not a chunkserver's, give an empty directory")
         identity = {
             "magic": IDENTITY_MAGIC,
             "format": IDENTITY_FORMAT,
@@ -268,10 +311,11 @@ class DataDir:
         so itself: data that was never synced may be old, but this must not be an error.
         """
         self.take(DATA_OFFSET)
-        self.make_room_for_name(handle)
         path = self.replica_path(handle)
-        self._new_names[handle] = None
-        file = self._env.disk.open(path, write=True, create=True)
+        with self._must_be_permitted():
+            self.make_room_for_name(handle)
+            self._new_names[handle] = None
+            file = self._env.disk.open(path, write=True, create=True)
         if file.size() > layout.HEADER_BYTES:
             file.close()
             self.set_aside(handle, "in the way of a new replica")
@@ -292,6 +336,7 @@ class DataDir:
         """Make the directory for the replica's file, if it is missing."""
         directory = self._directory_of(handle)
         if directory not in self._made:
+            self._env.disk.space(f"{self.path}/replicas")  # ENOENT below an unmounted disk
             self._env.disk.make_directory(directory)
             self._made[directory] = None
 
@@ -395,21 +440,73 @@ class DataDir:
         free = self._space.free_bytes - self._written_bytes - self._limits.reserve_bytes
         return max(0, free)
 
+    def used_fraction(self, more_bytes: int = 0) -> float:
+        """The part of the file system that is used, by anybody, with so many bytes more."""
+        free = self._space.free_bytes - self._written_bytes - more_bytes
+        return 1 - free / self._space.total_bytes if self._space.total_bytes else 1.0
+
+    @property
+    def takes_replicas(self) -> bool:
+        """Whether a new replica can be created here."""
+        is_full = self._space.lacks_inodes or not self.free_bytes
+        return self.writable and not self.is_missing and not is_full
+
+    def worth(self) -> tuple[object, ...]:
+        """Higher is better for a new replica. Of disks with ample space the emptiest is best."""
+        is_ample = self.free_bytes >= _AMPLE_BYTES
+        return (
+            self.writable and not self.is_missing,
+            self.takes_replicas and not self.emptying,
+            is_ample,
+            is_ample and not self.slow_sync_s,
+            -self.used_fraction() if is_ample else self.free_bytes,
+        )
+
     def has_room_for(self, length_bytes: int) -> bool:
         """Whether a replica can be moved here, and the disk is not nearly full then."""
         kept_bytes = int(self._space.total_bytes * _KEPT_FREE)
-        return self.writable and self.free_bytes - length_bytes - DATA_OFFSET > kept_bytes
+        return self.takes_replicas and self.free_bytes - length_bytes - DATA_OFFSET > kept_bytes
 
     def measure(self) -> None:
         """Measure the space on the disk.
 
         If the disk has failed, check whether it can still be read.
         """
+        if self.is_missing and not self.identity:
+            return
+        if self.writable and not self._is_in_place():
+            self._condemn(OSError(errno.ENODEV, "it was unmounted, emptied or replaced", self.path))
         if self.problem and not self._is_dead:
             self._is_dead = not self._can_be_read()
         self._space = self._env.disk.space(self.path)
         self._encryption = self._env.disk.encryption(self.path)
         self._written_bytes = 0
+
+    def _is_in_place(self) -> bool:
+        """Whether the path still leads to the directory that was claimed."""
+        try:
+            return self.identity.encode() in self._env.disk.read_file(f"{self.path}/identity.json")
+        except OSError as error:  # other errors show when replicas are used
+            return error.errno != errno.ENOENT
+
+    def probe(self) -> None:
+        """Write a few bytes and sync them. Raises OSError."""
+        with self._must_be_permitted():
+            file = self._env.disk.open(f"{self.path}/lock", write=True, create=True)
+        try:
+            file.pwrite([b"\n"], 0)
+            file.datasync()
+        finally:
+            file.close()
+
+    @contextmanager
+    def _must_be_permitted(self) -> Iterator[None]:
+        """Surround the creation of a file. A disk on which that is forbidden has failed."""
+        try:
+            yield
+        except PermissionError as error:
+            self._condemn(error)
+            raise
 
     def _can_be_read(self) -> bool:
         """Whether the disk itself can be read, without the page cache."""
@@ -434,8 +531,8 @@ class DataDir:
 
     def must_be_writable(self) -> None:
         """Raise Failure DISK EROFS if the disk is read-only."""
-        if self.problem:
-            text = f"{self._about(self.path)} is read-only: {self.problem}"
+        if self.problem or self.is_missing:
+            text = f"{self._about(self.path)} is read-only: {self.problem or 'it is being read'}"
             raise Failure(Code.DISK, text, errno=errno.EROFS, detail=self._address)
 
     def must_be_readable(self) -> None:
@@ -477,7 +574,7 @@ class DataDir:
 
     def report(self) -> DiskReport:
         """The report for the master. Call `measure` first for current figures."""
-        free = 0 if self.problem else self.free_bytes
+        free = self.free_bytes if self.takes_replicas else 0
         return DiskReport(
             self.path,
             self._space.total_bytes,
@@ -491,6 +588,8 @@ class DataDir:
             encrypted=self._encryption.disk,
             swap_encrypted=self._encryption.swap,
             emptying=self.emptying,
+            missing=self.is_missing,
+            slow_sync_s=self.slow_sync_s,
         )
 
 

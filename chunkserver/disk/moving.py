@@ -1,8 +1,12 @@
-"""Moves the replicas of drained disks to other disks of this server.
+"""Moves replicas between the disks of this server: off drained ones, and to even them out.
 
 The leader tells which disks operators drain (`drain`). This server then moves their replicas by
 itself, and no chunk's set changes. If its other disks cannot take all of them, it reports that
 (`Emptying.ELSEWHERE`), and the leader has other servers take the rest.
+
+While no disk is drained, replicas move from the fullest disk to the emptiest one, if their used
+fractions differ by more than `even_band`. That goes on until they differ by half as much. No move
+makes its target fuller than its source, so no replica moves back and forth.
 
 A move of one replica:
 
@@ -25,6 +29,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -74,11 +79,12 @@ class Move:
 
 
 class Moving:
-    """The task that empties this server's drained disks."""
+    """The task that empties this server's drained disks, and evens out the others."""
 
     def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
         self._env, self._limits, self._store = env, limits, store
         self._drained = trio.Event()  # set while a disk is drained
+        self._under_way_bytes = 0  # of replicas that move to even out the disks
 
     def drain(self, paths: Collection[str]) -> None:
         """The leader has told which disks are drained. The others are in service."""
@@ -94,19 +100,73 @@ class Moving:
             self._drained = trio.Event()
 
     async def run(self) -> None:
-        """Empty drained disks, until cancelled."""
+        """Empty drained disks and even out the others, until cancelled."""
         while True:
-            await self._drained.wait()
+            while not await self._env.clock.wait(self._drained, self._env.clock.about(_PAUSE_S)):
+                await self._even_out()
             for directory in self._store.directories:
                 if directory.emptying and directory.replicas:
                     await self._empty(directory)
             await self._env.clock.sleep(_PAUSE_S)
 
-    async def _empty(self, source: DataDir) -> None:
-        """Move what can be moved now. Replicas that nobody writes to come first."""
+    async def _even_out(self) -> None:
+        """Move replicas off each disk that is much fuller than another, the fullest first."""
+        for source in sorted(self._store.directories, key=lambda d: -d.used_fraction()):
+            if (
+                source.writable
+                and source.replicas
+                and self._emptier(source, 0, self._limits.even_band)
+            ):
+                log.debug("%s: %s is much fuller than another disk", self._env.name, source.path)
+                waiting = self._quiet_first(source)
+                async with trio.open_nursery() as nursery:
+                    for _ in range(_AT_ONCE):
+                        nursery.start_soon(self._move_some, waiting, source)
+
+    def _emptier(self, source: DataDir, length_bytes: int, band: float) -> DataDir | None:
+        """The emptiest disk, if it is emptier by `band`, and not fuller after such a move."""
+        fit = [d for d in self._fit(length_bytes) if not d.slow_sync_s]
+        target = min(fit, key=DataDir.used_fraction, default=None)
+        if target is None or source.used_fraction() - target.used_fraction() <= band:
+            return None
+        moved_bytes = length_bytes + self._under_way_bytes
+        is_useful = target.used_fraction(moved_bytes) <= source.used_fraction(-moved_bytes)
+        return target if is_useful else None
+
+    async def _move_some(self, waiting: Iterator[Entry], source: DataDir) -> None:
+        band = self._limits.even_band / 2
+        for entry in waiting:
+            if self._drained.is_set() or self._emptier(source, 0, band) is None:
+                return
+            length_bytes = entry.length_bytes
+            target = self._emptier(source, length_bytes, band)
+            if target is not None:
+                self._under_way_bytes += length_bytes
+                await self._try_move(entry, source, target)
+                await self._measure(source)
+                self._under_way_bytes -= length_bytes
+            await trio.lowlevel.checkpoint()
+
+    async def _measure(self, directory: DataDir) -> None:
+        with suppress(Failure):  # the disk's health shows it
+            await directory.run(directory.measure, waits=True)
+
+    async def _try_move(self, entry: Entry, source: DataDir, target: DataDir) -> None:
+        try:
+            if self._is_movable(entry, source):
+                await self._move(entry, source, target)
+        except Failure as error:
+            text = "%s: replica %x stays on %s for now: %s"
+            log.warning(text, self._env.name, entry.handle, source.path, error.message)
+
+    def _quiet_first(self, source: DataDir) -> Iterator[Entry]:
+        """The replicas of a disk; first those that nobody writes to."""
         entries = self._store.on(source, -1)
-        entries.sort(key=lambda entry: self._store.is_changing(entry.handle))
-        waiting, left = iter(entries), list[Entry]()
+        return iter(sorted(entries, key=lambda entry: self._store.is_changing(entry.handle)))
+
+    async def _empty(self, source: DataDir) -> None:
+        """Move what can be moved now."""
+        waiting, left = self._quiet_first(source), list[Entry]()
         async with trio.open_nursery() as nursery:
             for _ in range(_AT_ONCE):
                 nursery.start_soon(self._move_all, waiting, source, left)
@@ -127,12 +187,8 @@ class Moving:
                 source.emptying = Emptying.ELSEWHERE
             elif self._store.damage.blocks(entry.handle):
                 left.append(entry)  # it is probably mended before this round is over
-            elif self._is_movable(entry, source):
-                try:
-                    await self._move(entry, source, target)
-                except Failure as error:
-                    text = "%s: replica %x stays on %s for now: %s"
-                    log.warning(text, self._env.name, entry.handle, source.path, error.message)
+            else:
+                await self._try_move(entry, source, target)
             await trio.lowlevel.checkpoint()
 
     def _is_movable(self, entry: Entry, source: DataDir) -> bool:
@@ -149,14 +205,12 @@ class Moving:
         )
 
     def _target(self, entry: Entry) -> DataDir | None:
-        found = [
-            directory
-            for directory in self._store.directories
-            if not directory.emptying
-            and directory.vouched
-            and directory.has_room_for(entry.length_bytes)
-        ]
-        return max(found, key=lambda d: d.free_bytes, default=None)
+        return max(self._fit(entry.length_bytes), key=DataDir.worth, default=None)
+
+    def _fit(self, length_bytes: int) -> list[DataDir]:
+        """The disks to which a replica of that length may move."""
+        in_service = (d for d in self._store.directories if d.vouched and not d.emptying)
+        return [directory for directory in in_service if directory.has_room_for(length_bytes)]
 
     # -- one replica
 

@@ -87,6 +87,7 @@ class Store:
     def __init__(self, env: Env, config: Chunkserver, address: str) -> None:
         self._env, self._limits, self._address = env, config.limits, address
         self._cluster, self._server = config.cluster, config.id
+        self._accepts_empty = config.accept_empty_disks
         self.turns, self.meter = Turns(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
         self._index: dict[int, Entry] = {}
@@ -109,23 +110,40 @@ class Store:
 
     async def start(self) -> None:
         """Lock the directories and read their replicas. Raises Failure CONFIG, DISK."""
-        for directory in self.directories:
-            claim = partial(directory.claim, self._cluster, self._server)
-            await self._env.run_blocking(claim, directory.path)
-            for header in await self._env.run_blocking(directory.scan, directory.path):
-                self._add(header, directory)
-        for directory in self.directories:
+        await self.load(self.directories, if_empty=self._accepts_empty)
+        self.must_be_usable()
+        log.info("%s: %d replicas found", self._env.name, len(self._index))
+
+    def must_be_usable(self) -> None:
+        """Raise Failure DISK if all disks have failed."""
+        if not any(d.writable or d.is_missing for d in self.directories):
+            problems = "; ".join(f"{d.path}: {d.problem}" for d in self.directories)
+            raise Failure(Code.DISK, f"no data directory is usable: {problems}")
+
+    async def load(self, directories: Sequence[DataDir], *, if_empty: bool) -> None:
+        """Claim these directories (`DataDir.claim`), and read their replicas. Raises as `start`."""
+        claimed = []
+        for directory in directories:
+            claim = partial(directory.claim, self._cluster, self._server, if_empty=if_empty)
+            if await self._env.run_blocking(claim, directory.path):
+                claimed.append(directory)
+                await self._add_all(directory.scan, directory)
+        for directory in claimed:
             take_in = partial(Arrivals(self._env, directory).take_in, self.version_of)
-            for header in await self._env.run_blocking(take_in, directory.path):
-                self._add(header, directory)
-        for directory in self.directories:
+            await self._add_all(take_in, directory)
+        for directory in claimed:
             for handle in directory.unreadable:
                 if not self.has(handle):
                     self.damage.lost(handle, 0)
-        if not any(d.writable for d in self.directories):
-            problems = "; ".join(f"{d.path}: {d.problem}" for d in self.directories)
-            raise Failure(Code.DISK, f"no data directory is usable: {problems}")
-        log.info("%s: %d replicas found", self._env.name, len(self._index))
+            directory.taken_up.set()
+
+    async def _add_all(self, find: Callable[[], list[Header]], directory: DataDir) -> None:
+        for header in await self._env.run_blocking(find, directory.path):
+            if not self.has(header.handle):
+                self._add(header, directory)
+                continue
+            async with self.turns.enter(header.handle):  # the other one may be in use
+                self._add(header, directory)
 
     def _add(self, header: Header, directory: DataDir) -> None:
         old = self._index.get(header.handle)
@@ -137,7 +155,7 @@ class Store:
             self._spares.setdefault(header.handle, []).append(spare)
             if not is_newer:
                 return
-            old.directory.replicas -= 1
+            self._give_up(old)
         directory.replicas += 1
         self._index[header.handle] = Entry(
             header.handle,
@@ -419,8 +437,8 @@ class Store:
         generation: int,
         state: ReplicaState = ReplicaState.SETTLED,
     ) -> Entry:
-        """Create a replica on the working disk with the most free space, if possible on none that
-        is drained."""
+        """Create a replica on the emptiest working disk, if possible on none that is drained or
+        slow."""
         directory = self._place()
         work = partial(directory.create, handle, version, generation, state)
         replica = await directory.run(work, waits=True)
@@ -443,11 +461,7 @@ class Store:
         return taken
 
     def _place(self) -> DataDir:
-        def worth(directory: DataDir) -> tuple[bool, bool, int]:
-            free_bytes = directory.free_bytes
-            return directory.writable, free_bytes > 0 and not directory.emptying, free_bytes
-
-        best = max(self.directories, key=worth)
+        best = max(self.directories, key=DataDir.worth)
         best.must_be_writable()
         return best
 

@@ -56,6 +56,7 @@ class Walk:
         now = env.clock.monotonic()
         self.state = ScrubState()
         self._recheck: dict[int, int] = {}  # damage that the last run of this server has found
+        self._is_loaded = False
         self._walking = False
         self._wanted = False  # an operator wants a pass now
         self._changed = trio.Event()  # set when there is an order
@@ -67,6 +68,9 @@ class Walk:
 
     async def run(self) -> None:
         """Make passes regularly, until cancelled. Call `load` before."""
+        if not self._is_loaded:
+            await self._directory.taken_up.wait()
+            await self.load()
         await self._verify_known()
         while self._limits.scrub_bytes_per_s:
             await self._until_due()
@@ -147,6 +151,8 @@ class Walk:
         if self.state.last is None:
             return 0.0
         since_s = (self._env.clock.wall_ns() - self.state.last.began_ns) / 1e9
+        if since_s < -self._limits.scrub_interval_s:  # it began while the clock was far ahead
+            return 0.0
         return max(0.0, self._limits.scrub_interval_s - max(0.0, since_s))
 
     async def _go_on(self) -> bool:
@@ -235,6 +241,9 @@ class Walk:
 
     async def load(self) -> None:
         """Load the state that the last run of this server has stored."""
+        if self._directory.is_missing:
+            return  # `run` does it when the disk is there
+        self._is_loaded = True
         disk, path = self._env.disk, self._path()
         try:
             if disk.exists(path):
@@ -257,7 +266,7 @@ class Walk:
         """Store the state. If that fails, only a part of a pass is lost."""
         async with self._saving:
             self._saved_at = self._env.clock.monotonic()
-            if not self._directory.writable:
+            if not self._directory.writable or self._directory.is_missing:
                 return
             self.state.damaged = self._recheck | self._damaged()
             work = partial(self._env.disk.write_file, self._path(), scrub_state.encode(self.state))

@@ -61,7 +61,8 @@ SECTIONS: dict[str, dict[str, str]] = {
     "For operators": {
         "status": "Is the data safe, why not, and what is being done about it.",
         "node": "Chunkservers: list, drain, maintenance, back, remove.",
-        "disk": "Their disks: list, drain, back.",
+        "disk": "Their disks: list, drain, back, accept.",
+        "clock": "The cluster's time: set it back after the clocks were ahead.",
         "session": "Clients: list, drop one that does not answer.",
         "lease": "What clients hold, and what they fight over.",
         "quota": "Limit what directories may have.",

@@ -367,6 +367,7 @@ class Refusal(Message, tag=455):
 class ClusterTime(Message, tag=456):
     """How the time of the masters' state relates to their clocks. See `master.state.leaps`."""
 
+    clock_ns: int  # the time on which the masters' clocks agree
     ahead_s: float  # of the clocks; it stands still until they have caught up
     doubted_s: float = 0.0  # sum of the leaps forward that the trash disregards
     doubted_for_s: float = 0.0  # for how much longer
@@ -495,7 +496,12 @@ class ResetTime(Message, tag=457):
 
 
 class NoteTime(Message, tag=458):
-    """A command of the log, from level 3 on, that changes nothing but the time of the state."""
+    """A command of the log, from level 3 on, that gives the state the time of its entry.
+
+    `leap`: the times before and after a leap that the leader has seen below level 3, or nothing.
+    """
+
+    leap: tuple[int, int] | None = None
 
 
 class GetRepairStatus(Message, tag=181):

@@ -20,6 +20,7 @@ class DiskSpace:
 
     total_bytes: int
     free_bytes: int
+    lacks_inodes: bool = False  # no further file can be created
 
 
 ENCRYPTED, IN_THE_CLEAR, UNKNOWN, NO_SWAP = "yes", "no", "unknown", "none"

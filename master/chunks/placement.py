@@ -1,15 +1,17 @@
 """Chooses the servers for a new chunk's replicas.
 
 This is one pure decision: which of the known chunkservers get the next chunk, in the order of the
-chain. Different zones come first, then free space and recent load. The caller knows which servers
-are alive, and remembers what they were given. `repair_plan` chooses the place for a copy of an
-existing chunk, by the same criteria. `room` says how much data can be placed at all.
+chain. Different zones come first, then servers that are not slow, then free space and recent load.
+The caller knows which servers are alive, and remembers what they were given. `repair_plan` chooses
+the place for a copy of an existing chunk. `room` says how much data can be placed at all.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+
+from dfs.layout import CHUNK_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +22,7 @@ class Candidate:
     zone: str
     free_bytes: int
     recent: int  # chunks that it was given lately
+    is_slow: bool = False  # all its disks with free space are
 
 
 def score(candidate: Candidate, jitter: float) -> float:
@@ -42,9 +45,10 @@ def choose(
     `jitters` has a number in [0, 1) for each candidate. Servers in `avoid` are left out, because
     they have just failed the client.
     """
+    has_slow = any(c.is_slow for c in candidates)
     ranked = sorted(
         (c for c in zip(candidates, jitters, strict=True) if c[0].server not in avoid),
-        key=lambda c: (-score(*c), c[0].server),
+        key=lambda c: (has_slow and _is_second_best(c[0]), -score(*c), c[0].server),
     )
     chosen: list[Candidate] = []
     zones: list[str] = []
@@ -54,6 +58,11 @@ def choose(
             zones.append(candidate.zone)
     chosen += [c for c, _ in ranked if c not in chosen]
     return tuple(c.server for c in chosen[:count])
+
+
+def _is_second_best(candidate: Candidate) -> bool:
+    """A slow server is no worse than one that is about to be full."""
+    return candidate.is_slow or candidate.free_bytes < (candidate.recent + 1) * CHUNK_BYTES
 
 
 def room(spaces: Collection[int], copies: int, fewest: int) -> int:

@@ -7,7 +7,8 @@ cannot register under that address again before the leader finds it there.
 
 Owns the tests and the verdicts, which are kept with the servers (`LiveServer.problem`). A verdict
 needs several failures in a row, each with a heartbeat after it, so a server that restarts or is
-stalled is not concerned. If no other server is found either, the fault is the leader's own.
+stalled is not concerned. If no other server is found either, the fault may be the leader's own:
+then the server stays alive, and `dfs status` names it (`LiveServer.unreached`).
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class ServerReach:
         problem = await self._problem(live)
         if not problem:
             live.test_at = clock.monotonic() + FOUND_BEATS * self._beat_s
-            live.failures, live.found = 0, True
+            live.failures, live.found, live.unreached = 0, True, ""
             if live.problem:
                 log.info("%s: chunkserver %d is at %s", self._env.name, live.id, live.address)
             live.problem = ""
@@ -67,7 +68,8 @@ class ServerReach:
     def _judge(self, live: LiveServer, problem: str) -> None:
         heard = sorted(self._chunkservers.heard(), key=lambda other: not other.found)
         others = [other for other in heard if other is not live][:WITNESSES]
-        if live.failures >= FAILURES and any(other.found for other in others):
+        live.unreached = problem if live.failures >= FAILURES else ""
+        if live.unreached and any(other.found for other in others):
             live.problem = problem
             text = "%s: chunkserver %d counts as dead, since it cannot be reached at %s: %s"
             log.warning(text, self._env.name, live.id, live.address, problem)

@@ -13,6 +13,7 @@ import errno
 import logging
 from array import array
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -22,23 +23,30 @@ from dfs.errors import Code, Failure
 from dfs.levels import Release
 from dfs.messages.chunks import FenceSession
 from dfs.messages.cluster import (
+    AcceptDisk,
+    CountMissingDisks,
     Deleted,
     DeleteReplicas,
     DiskReport,
     Emptying,
     Heartbeat,
+    MissingDisks,
+    Refusal,
     Registered,
     RegisterServer,
     ServerMode,
     ServerStatus,
+    Setup,
     TellEpochs,
 )
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
-from master.chunks import placement
+from dfs.rpc.keys import GetKeys
+from master.chunks import disks, placement
 from master.chunks.absences import Absences
 from master.chunks.replica_notes import ReplicaNotes
+from master.refusals import Refusals
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import AdjustCounts, NoteEpochs, SetServer
@@ -56,7 +64,8 @@ EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themsel
 # The leader judges the cluster by its replica sets, so there must be far fewer of them than chunks.
 UNGROUPED_MAX = 64
 GROUP_MIN = 8
-AWAY_EPOCHS = 1 << 32  # more epochs than a disk can have without a leader knowing
+REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
+TWIN_S = 0.5  # for a server to show that it still runs, when another registers in its place
 
 
 @dataclass(slots=True)
@@ -70,6 +79,8 @@ class LiveServer:
     disks: tuple[DiskReport, ...]
     heard_at: float  # boottime
     release: Release
+    setup: Setup | None = None
+    clock_ahead_s: float = 0.0
     stalled_s: float = 0.0
     recent: int = 0
     reported: bool = False  # whether its full report is complete
@@ -81,6 +92,11 @@ class LiveServer:
     failures: int = 0  # of tests in a row
     test_at: float = 0.0  # monotonic
     problem: str = ""  # why it counts as dead though it sends heartbeats
+    unreached: str = ""  # why the last few tests have failed
+
+    @property
+    def is_slow(self) -> bool:
+        return all(disk.slow_sync_s for disk in self._in_use() if disk.free_bytes)
 
     @property
     def free_bytes(self) -> int:
@@ -115,6 +131,7 @@ class Chunkservers:
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._live: dict[int, LiveServer] = {}
         self._awaited_since = self._now()  # boottime
+        self.refusals = Refusals(shared.env.clock, REFUSED_S)
         self.notes = ReplicaNotes()
         self.absences = Absences()  # the notes, counted by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
@@ -128,6 +145,8 @@ class Chunkservers:
             RegisterServer: self._register,
             Heartbeat: self._heartbeat,
             TellEpochs: self._note_epochs,
+            CountMissingDisks: self._count_missing,
+            AcceptDisk: self._accept_disk,
         }
 
     def register_anew(self) -> None:
@@ -312,13 +331,21 @@ class Chunkservers:
 
     async def _register(self, request: Request) -> Registered:
         message: RegisterServer = request.message
-        self._refuse_impostor(message, request.connection)
+        await self._admit(message, request.connection)
         if queries.server_entry(self._tables, message.server) != (message.address, message.zone):
             await self._raft.propose(SetServer(message.server, message.address, message.zone))
         if message.top_handle >= queries.next_handle(self._tables):
             # An old dump was loaded: new chunks must not get the handles of these.
             await self._raft.propose(AdjustCounts(next_handle=message.top_handle + 1))
-        known = await self._epochs_known(message)
+        known = queries.epochs(self._tables, message.server)
+        if absent := disks.raised(known, message):
+            await self._raft.propose(NoteEpochs(message.server, absent))
+        if new := tuple((d, epoch) for d, epoch in message.epochs if d not in known):
+            with suppress(Failure):  # their records may be damaged; the server tells them again
+                await self._raft.propose(NoteEpochs(message.server, new))
+        old = self._live.get(message.server)
+        if old is not None and old.connection is not request.connection:
+            old.connection.close()  # if that process still runs, it comes again, and is refused
         self._live[message.server] = LiveServer(
             message.server,
             message.address,
@@ -327,28 +354,25 @@ class Chunkservers:
             message.disks,
             self._now(),
             message.release,
+            message.setup,
         )
         self.notes.drop_server(message.server)  # the old notes may be wrong by now
         log.info(
             "%s: chunkserver %d registered at %s", self._env.name, message.server, message.address
         )
         born_ns = queries.born_ns(self._tables)
-        old = tuple((d, known[d]) for d, epoch in message.epochs if epoch < known.get(d, 0))
-        return Registered(self._limits.heartbeat_s, self._raft.lineage, born_ns, old)
+        copies = tuple((d, known[d]) for d, epoch in message.epochs if epoch < known.get(d, 0))
+        return Registered(self._limits.heartbeat_s, self._raft.lineage, born_ns, copies)
 
-    async def _epochs_known(self, message: RegisterServer) -> dict[str, int]:
-        """The highest known epochs of the server's data directories.
+    def _count_missing(self, request: Request) -> MissingDisks:
+        message: CountMissingDisks = request.message
+        known = queries.epochs(self._tables, message.server)
+        return MissingDisks(disks.count_missing(known, message.present))
 
-        A known directory may be missing from the registration. The leader then raises its epoch:
-        its replicas are being replaced on other disks of the server. If the directory returns
-        later, its versions would not show that it is old.
-        """
-        known, present = queries.epochs(self._tables, message.server), dict(message.epochs)
-        away = {d: -(-epoch // AWAY_EPOCHS) * AWAY_EPOCHS for d, epoch in known.items()}
-        behind = tuple((d, e) for d, e in away.items() if d not in present and e > known[d])
-        if behind:
-            await self._raft.propose(NoteEpochs(message.server, behind))
-        return known
+    async def _accept_disk(self, request: Request) -> Done:
+        message: AcceptDisk = request.message
+        await self.order(message.server, message, timeout_s=self._limits.settle_timeout_s)
+        return Done()
 
     async def _note_epochs(self, request: Request) -> Done:
         message: TellEpochs = request.message
@@ -365,14 +389,31 @@ class Chunkservers:
         was_silent, live.heard_at = self._is_silent(live), now
         if was_silent:
             self.on_returned(live.id)
-        live.disks, live.stalled_s = message.disks, message.stalled_s
+        live.disks, live.stalled_s, live.setup = message.disks, message.stalled_s, message.setup
+        if message.wall_ns:
+            live.clock_ahead_s = (message.wall_ns - self._raft.clock.now_ns()) / 1e9
         self.on_heartbeat(live.id, message.client_bytes)
         live.recent = 0  # the reported space already includes recent chunks
         return Done()
 
     # -- inside
 
-    def _refuse_impostor(self, message: RegisterServer, connection: Connection) -> None:
+    async def _admit(self, message: RegisterServer, connection: Connection) -> None:
+        """Raise Failure CONFIG if that server may not register."""
+        old = self._live.get(message.server)
+        try:
+            self._refuse_stranger(message)
+            if old is not None and old.connection is not connection:
+                await self._refuse_twin(old, message.address)
+        except Failure as failure:
+            refusal = Refusal("chunkserver", message.server, message.address, failure.message)
+            self.refusals.note(refusal)
+            raise
+        self.refusals.forget(message.server, message.address)
+        if old is not None:
+            _refuse_hidden(old, message.address)
+
+    def _refuse_stranger(self, message: RegisterServer) -> None:
         if message.cluster != self._cluster:
             text = f"chunkserver {message.server} belongs to cluster {message.cluster!r}"
             raise Failure(Code.CONFIG, f"{text}, this is {self._cluster!r}")
@@ -393,14 +434,17 @@ class Chunkservers:
             )
             text += " would delete: its state is an old copy"
             raise Failure(Code.CONFIG, f"{text} (docs/operations-metadata.md)")
-        old = self._live.get(message.server)
-        if old is not None:
-            _refuse_hidden(old, message.address)
-        if old is None or old.address == message.address or old.connection is connection:
+
+    async def _refuse_twin(self, old: LiveServer, address: str) -> None:
+        """Raise Failure CONFIG if the process that has registered with that id still runs."""
+        if not self._is_alive(old, self._now()) or old.connection.closed.is_set():
             return
-        if self._is_alive(old, self._now()) and not old.connection.closed.is_set():
-            text = f"id {message.server} is in use by the live chunkserver at {old.address}"
-            raise Failure(Code.CONFIG, f"{text}; give {message.address} another one")
+        text = f"id {old.id} is in use by the live chunkserver at {old.address}"
+        if old.address != address:
+            raise Failure(Code.CONFIG, f"{text}; give {address} another one")
+        if not self._is_silent(old) and await _answers(old.connection):
+            text += ", and a second process registers with that id and address"
+            raise Failure(Code.CONFIG, f"{text}: stop the clone, or give it its own of both")
 
     def registered(self, server: int) -> LiveServer:
         live = self._live.get(server)
@@ -466,13 +510,24 @@ class Chunkservers:
 
     def _rated(self, servers: list[LiveServer]) -> tuple[list[placement.Candidate], list[float]]:
         """The servers as `placement.choose` takes them, with a random number for each."""
-        found = [placement.Candidate(s.id, s.zone, s.free_bytes, s.recent) for s in servers]
+        found = [
+            placement.Candidate(s.id, s.zone, s.free_bytes, s.recent, s.is_slow) for s in servers
+        ]
         return found, [self._env.random.random() for _ in found]
 
 
 def _fit(servers: Iterable[LiveServer]) -> list[LiveServer]:
     """Those that can take new chunks."""
     return [s for s in servers if s.free_bytes > 0 and s.stalled_s < STALLED_S]
+
+
+async def _answers(connection: Connection) -> bool:
+    """Whether a process is at the other end. It need not know the question."""
+    try:
+        await connection.call(GetKeys(), timeout_s=TWIN_S)
+    except Failure as failure:
+        return failure.code is Code.BAD_MESSAGE
+    return True
 
 
 def _refuse_hidden(live: LiveServer, address: str) -> None:
@@ -521,5 +576,5 @@ def _status(
     if live is None:
         return ServerStatus(server, address, zone, False, (), 0, problem=problem)
     replicas = sum(d.replicas for d in live.disks)
-    version = live.release.version
-    return ServerStatus(server, address, zone, True, live.disks, replicas, version)
+    about = live.release.version, "", live.setup, live.stalled_s, live.clock_ahead_s, live.unreached
+    return ServerStatus(server, address, zone, True, live.disks, replicas, *about)

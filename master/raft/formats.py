@@ -162,7 +162,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
     # not know them); `lineage`: the group of masters to which its disk belongs; `cluster`: the name
     # of the cluster ("": not sent); `version` and `level`: its release and the highest level that
     # it knows; `address`: its address according to its configuration; `wall_ns`: its clock (ns
-    # since 1970 UTC)
+    # since 1970 UTC); `started_ns`: its clock when its process began (`clones`)
     "hello": {
         "nonce": bytes,
         "founding": bytes,
@@ -172,6 +172,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
         "level": int,
         "address": str,
         "wall_ns": int,
+        "started_ns": int,
     },
     # Sent regularly, so that a link is never silent. `unreached`: masters that have a link with the
     # sender but that it cannot connect to at their registered addresses; `moved`: [id, address] of
@@ -209,6 +210,7 @@ LATER: Mapping[str, Message] = {
         "level": UNTOLD.level,
         "address": "",
         "wall_ns": 0,
+        "started_ns": 0,
     },
     "alive": {"unreached": [], "moved": [], "wall_ns": 0},
 }

@@ -6,7 +6,8 @@ is identified by its id and its disk, not by its address.
 
 The master with the higher id dials the one with the lower id. The lower one dials, too, but waits
 three times as long, because the higher one may not know it (if it was away while members changed).
-If there are two connections, the one with the later hello is kept and the other is closed.
+If there are two connections, the one with the later hello is kept and the other is closed,
+unless they lead to different processes (`clones`).
 
 A connection becomes a link when the node has accepted its hello. A link that receives nothing for
 `link_timeout_s` is closed, so that messages do not wait for a silent peer for ever.
@@ -29,6 +30,7 @@ from dfs.rpc import Connection, Endpoint, Handlers, connect
 from dfs.runtime import Env
 from master.raft import formats
 from master.raft.formats import Message
+from master.raft.greeting import release_in
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +54,7 @@ class Link:
     address: str  # the address that the master reports; "" from older ones
     heard_at: float  # monotonic
     release: Release
+    started_ns: int  # when that process began; 0 from older ones
 
 
 @dataclass
@@ -136,7 +139,7 @@ class Links:
             self._greeted[connection] = trio.Event()
             self.send_over(connection, self.hello())
 
-    def accept(self, connection: Connection, nonce: bytes, release: Release, address: str) -> None:
+    def accept(self, connection: Connection, hello: Message) -> None:
         """The peer's hello was accepted: from now on this connection is the link to it."""
         assert self._nursery is not None
         self.greet(connection)
@@ -146,10 +149,16 @@ class Links:
         if known is not None and known.connection is connection:
             return
         now = self.env.clock.monotonic()
-        link = self._links[peer] = Link(peer, connection, nonce, address, now, release)
+        about = hello["address"], now, release_in(hello), hello["started_ns"]
+        link = self._links[peer] = Link(peer, connection, hello["nonce"], *about)
         if known is not None:
             known.connection.close()
         self._nursery.start_soon(self._watch, link)
+
+    def put_off(self, connection: Connection) -> None:
+        """The peer's hello was neither accepted nor refused. It will dial again."""
+        self._settle(connection)
+        connection.close()
 
     async def _watch(self, link: Link) -> None:
         """Send signs of life until the link ends, and close it if the peer is silent."""

@@ -16,6 +16,7 @@ proposal or the message (`_short_step`). They never wait, so steps still follow 
 What operators request, such as another member or leader, is in `changes`. It runs between two
 flushes. A master with an empty disk takes part once it knows the founding members (`founding`). A
 master that shows another disk under a known id is refused, and its process ends (`membership`).
+So is a second process on a copy of a member's disk (`clones`).
 """
 
 from __future__ import annotations
@@ -34,23 +35,25 @@ import trio
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.levels import OURS, Release
-from dfs.messages.cluster import FetchSnapshot, RaftMessage
+from dfs.messages.cluster import FetchSnapshot, RaftMessage, Refusal
 from dfs.messages.common import Done
+from dfs.own_setup import loopback_address
 from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
-from master.raft import formats, greeting, membership
+from master.raft import clones, formats, greeting, membership
 from master.raft.changes import Changes
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
 from master.raft.formats import Member, Message
 from master.raft.founding import Founding
 from master.raft.guests import Guests
-from master.raft.links import Links
+from master.raft.links import Link, Links
 from master.raft.meter import RaftMeter
 from master.raft.proposals import Proposals, Waiter
 from master.raft.reach import Reach
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values
+from master.refusals import Refusals
 from master.state.commands import ApplyOperations
 from master.state.level import level_of
 from master.store import JOURNAL, META, Store
@@ -58,6 +61,7 @@ from master.store import JOURNAL, META, Store
 log = logging.getLogger(__name__)
 
 _EPSILON_S = 1e-6  # pysyncobj acts after a deadline, not at it
+_CLONE_NAMED_S = 60.0  # for how long `dfs status` names a clone that was refused
 _ROUTINE = ("append_entries", "next_node_idx")
 
 
@@ -95,6 +99,9 @@ class RaftNode:
         self._guests = Guests(env)
         self._changes = Changes(env, self, store, self._links, self._reach, self._guests)
         self.refused: dict[int, str] = {}  # masters that were refused: reasons by id
+        self.started_ns, self.loopback = env.clock.wall_ns(), ""
+        self._clones = clones.Clones(env.clock, config.raft)
+        self.clones = Refusals(env.clock, _CLONE_NAMED_S)
         self._fetched: tuple[int, int] | None = None  # index and term of a fetched snapshot
         self._flush_wanted = False
         self._dirty_since: float | None = None
@@ -317,6 +324,7 @@ class RaftNode:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Take part in the group until cancelled."""
         current_env.set(self._env)
+        await self._check_address()
         await self._prepare_disk()
         async with trio.open_nursery() as self.nursery:
             self._begin()
@@ -327,6 +335,14 @@ class RaftNode:
                 self._wake = trio.Event()
                 await self._step()
                 await self._rest()
+
+    async def _check_address(self) -> None:
+        """Raises Failure CONFIG if this master is the clone of one that runs."""
+        config = self._config
+        self.loopback = await loopback_address(self._env, config.listen, config.advertise)
+        for me in membership.stored_members(self._store):
+            if me.id == self.id and me.address != self._endpoint.identity.address:
+                await clones.must_be_alone(self._endpoint, me.address, self.limits)
 
     async def _prepare_disk(self) -> None:
         membership.claim(self._store, self._env, self._config.cluster)
@@ -565,6 +581,7 @@ class RaftNode:
 
     def _hello(self) -> Message:
         own = {"address": self._reach.own_address, "wall_ns": self._env.clock.wall_ns()}
+        own["started_ns"] = self.started_ns
         return {**greeting.hello(self._store, self._config.cluster), **own}
 
     def _news(self) -> Message:
@@ -594,18 +611,35 @@ class RaftNode:
         if self._is_removed(peer):
             self._links.send_over(connection, {"type": "removed"})
             return
+        if (link := self._links.get(peer)) and self._clones.is_rival(link, message):
+            self._on_rival(link, connection, message)
+            return
         if self._core is None and message["founding"]:
             self._take_founding(message["founding"], message["lineage"])
         elif self._core is None:
             self._founding.empty_disk(peer, nonce)
         self.refused.pop(peer, None)
-        self._links.accept(connection, nonce, greeting.release_in(message), message["address"])
+        self._links.accept(connection, message)
         self.clock.heard(peer, message["wall_ns"])
         assert self.nursery is not None
         self._reach.begin(peer, self.nursery)
         if self._core is not None:
             self._core.transport.link_up(peer)
         self._found_if_complete()
+
+    def _on_rival(self, link: Link, connection: Connection, hello: Message) -> None:
+        """Another process has greeted as the master at the end of that link."""
+        if not self._clones.both_run(link, hello):
+            self._links.put_off(connection)
+            return
+        stays, goes = (link.connection, link.address), (connection, hello["address"])
+        if stays[1] != goes[1] == self._links.address(link.peer):
+            stays, goes = goes, stays
+        here, there = (f"{said} (seen as {seen.address})" for seen, said in (goes, stays))
+        reason = clones.reason(link.peer, here, there)
+        log.error("%s: %s", self._env.name, reason)
+        self.clones.note(Refusal("master", link.peer, goes[1], reason))
+        self._links.send_over(goes[0], {"type": "refused", "reason": reason})
 
     def _is_removed(self, peer: int) -> bool:
         """Whether its removal is committed. Otherwise the next leader may undo it."""

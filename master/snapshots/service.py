@@ -44,6 +44,7 @@ from master.shared import Shared
 from master.snapshots import diff
 from master.snapshots.surplus import Surplus
 from master.snapshots.taking import Taking, accepted, busy, commit
+from master.snapshots.timetable import Timetable
 from master.state import snapshots
 from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
 from master.state.level import level_at_least
@@ -83,6 +84,8 @@ class SnapshotService:
         trash.limits.staying_snapshots = self._surplus.staying
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
+        self._timetable, self._meter = Timetable(shared), shared.meter
+        self._meter.schedule_problem = ""
         self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
 
     def handlers(self) -> Handlers:
@@ -134,7 +137,7 @@ class SnapshotService:
         message: ListSnapshots = request.message
         newest = message.before - 1 if 0 < message.before < NUMBER_END else NUMBER_END - 1
         found = [record.told() for record in islice(self._shown(newest), PAGE + 1)]
-        about = snapshots.schedules(self._tables), snapshots.catalog(self._tables).root_only
+        about = self._timetable.schedules(), snapshots.catalog(self._tables).root_only
         going = sum(1 for _ in snapshots.going(self._tables))
         return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, going)
 
@@ -257,8 +260,9 @@ class SnapshotService:
 
     async def _take_due(self) -> bool:
         """Take a scheduled snapshot. It waits for a silent client until its session expires."""
-        now_ns = self._raft.clock.now_ns()
-        due = [one for one in snapshots.schedules(self._tables) if one.due_ns <= now_ns]
+        due = self._timetable.due()
+        if not due:
+            self._meter.schedule_problem = ""
         if not due or self._env.clock.monotonic() < self._retry_at:
             return False
         command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
@@ -266,8 +270,10 @@ class SnapshotService:
             if not self._room.has_for_names():
                 raise busy("the masters' disks are nearly full")
             await self._take(self._taking(), command, self._limits.session_ttl_s)
+            self._timetable.taken(command.every_s)
         except Failure as failure:
             self._leases.check_leading()
+            self._meter.schedule_problem = failure.message
             self._retry_at = self._env.clock.monotonic() + RETRY_S
             log.warning("%s: a schedule is late: %s", self._env.name, failure.message)
         return True

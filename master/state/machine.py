@@ -13,6 +13,7 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
+from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.snapshots import SetAccess, SetSchedule
@@ -28,6 +29,7 @@ from master.state import (
     chunks,
     effects,
     feed,
+    leaps,
     level,
     mending,
     name_index,
@@ -176,6 +178,8 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     SweepPast: effects.sweep_past,
     SetSchedule: snapshots.set_schedule,
     SetAccess: snapshots.set_access,
+    NoteTime: leaps.note_time,
+    ResetTime: leaps.reset_time,
 }
 
 
@@ -209,8 +213,9 @@ class StateMachine:
         except Failure as failure:
             return [as_answer(failure)]
         transaction = Transaction(self._tables, batch.now_ns)
+        has_leapt = leaps.follow(transaction)
         answers = [_apply(transaction, encoded) for encoded in batch.commands]
-        if any(type(answer) is not Refused for answer in answers):
+        if has_leapt or any(type(answer) is not Refused for answer in answers):
             transaction.commit()
         return answers
 

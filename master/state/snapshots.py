@@ -274,6 +274,14 @@ def begin(transaction: Transaction) -> None:
         _put_schedule(transaction.tables, DAILY, transaction.now_ns + DAILY.every_s * 10**9)
 
 
+def bring_forward(tables: Tables, now_ns: int) -> None:
+    """The state's time was set back: make each schedule due within its interval again."""
+    for schedule in schedules(tables):
+        every_ns = schedule.every_s * 10**9
+        if schedule.due_ns > now_ns + every_ns:
+            _put_schedule(tables, schedule, now_ns + (schedule.due_ns - now_ns) % every_ns)
+
+
 def _put_schedule(tables: Tables, schedule: Schedule, due_ns: int) -> None:
     value = _SCHEDULE.pack(FORMAT, schedule.keep, max(0, min(due_ns, TIME_MAX_NS)))
     tables.put(SETTINGS, SCHEDULES + key(schedule.every_s), value)

@@ -30,6 +30,7 @@ class Transaction:
         "_replica_sets",
         "_sessions",
         "called_ns",
+        "clock_ns",
         "counters",
         "empties",
         "is_answered",
@@ -43,6 +44,7 @@ class Transaction:
 
     def __init__(self, tables: Tables, now_ns: int) -> None:
         self.tables = tables
+        self.clock_ns = now_ns  # of the leader; the state's time may be later (`leaps`)
         self.sender = 0  # the session whose operation is applied; 0: it is no operation
         self.is_answered = False  # whether the client has answered the operation by itself
         self.operation: object = None

@@ -155,6 +155,7 @@ def chunkserver_config(
         masters=(master,),
         rpc=PATIENT_RPC if is_real else Rpc(),
         limits=made,
+        accept_empty_disks=True,
     )
 
 

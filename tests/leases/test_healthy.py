@@ -328,8 +328,11 @@ def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(
     simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
 
 
-def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(tmp_path: Path) -> None:
+def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
     """It is removed after what was written to it last."""
+    expected_logs("does not lead|session not closed")  # their syncs outlast an election timeout
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one:

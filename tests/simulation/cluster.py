@@ -56,6 +56,7 @@ class Knobs:
     small_files: bool = False  # whether the masters keep small files
     sync: bool = True  # clients commit each change before they answer it
     max_leases: int = 1_000_000
+    accept_empty_disks: bool = True  # so that faults can replace disks without an operator
 
     @property
     def raft(self) -> Raft:
@@ -219,6 +220,7 @@ class SimCluster:
             key_file=str(self._key_file),
             masters=self._configured[n],
             limits=ChunkserverLimits(unknown_grace_s=self.knobs.unknown_grace_s),
+            accept_empty_disks=self.knobs.accept_empty_disks,
         )
 
     # -- what tests look at

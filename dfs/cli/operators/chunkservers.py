@@ -52,6 +52,8 @@ class Disk:
         """The state in a few words."""
         if self.report is None:
             return "not reported"
+        if self.report.missing:
+            return "MISSING"
         if not self.healthy:
             return "FAILED" if self.replicas else "FAILED, empty"
         if self.draining:
@@ -225,6 +227,8 @@ def _disk_row(server: Chunkserver, disk: Disk) -> list[str]:
     if disk.report is not None:
         total, damaged = disk.report.total_bytes, disk.report.damaged_blocks
         problem = disk.report.problem or (output.counted(damaged, "damaged block") * bool(damaged))
+        if not problem and disk.report.slow_sync_s:
+            problem = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"
         used = max(0, total - disk.report.free_bytes)
         space = [output.human_bytes(used), output.human_bytes(disk.report.free_bytes)]
         space.append(f"{100 * used // total}%" if total else "-")
@@ -269,6 +273,8 @@ def disk_as_dict(disk: Disk) -> dict[str, Any]:
         "path": disk.path,
         "mode": "draining" if disk.draining else "in-service",
         "healthy": disk.healthy,
+        "missing": report.missing if report else None,
+        "slow_sync_s": report.slow_sync_s if report else None,
         "problem": report.problem if report else "not reported",
         "chunks": disk.replicas,
         "damaged_blocks": report.damaged_blocks if report else None,

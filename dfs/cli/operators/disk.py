@@ -1,4 +1,4 @@
-"""`dfs disk`: lists the chunkservers' disks, and starts or ends the draining of one."""
+"""`dfs disk`: lists the chunkservers' disks, starts or ends a drain, accepts a new disk."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _path = click.argument("path")
 
 @click.group("disk")
 def command() -> None:
-    """List the chunkservers' disks (their data directories), drain one, take it back."""
+    """List the chunkservers' disks (their data directories), drain one, accept a new one."""
 
 
 @command.command("list")
@@ -25,7 +25,8 @@ def command() -> None:
 def list_command(target: Target, server: int | None, as_json: bool) -> int:
     """Show the disks of all chunkservers, or of one: state, chunks, space, what is wrong.
 
-    States: in service; draining, then drained; FAILED. A dead chunkserver's disks are not known.
+    States: in service; draining, then drained; FAILED; MISSING. A dead chunkserver's disks are not
+    known.
     """
 
     async def work(session: Session) -> int:
@@ -84,6 +85,33 @@ def back_command(target: Target, server: int, path: str) -> int:
         await change(session, SetServerMode(server, ServerMode.IN_SERVICE, disk.path))
         failed = "" if disk.healthy else ", but it has failed and is not used"
         output.line(f"disk {disk.path} of chunkserver {server} is in service{failed}")
+        return Exit.OK
+
+    return target.run(work)
+
+
+@command.command("accept")
+@cluster_options
+@_server
+@_path
+def accept_command(target: Target, server: int, path: str) -> int:
+    """Use the empty directory PATH of chunkserver SERVER in place of a missing disk.
+
+    Check first that the new disk is mounted there. Otherwise the disk below is filled.
+    """
+
+    async def work(session: Session) -> int:
+        from dfs.cli.operators.chunkservers import find, find_disk
+        from dfs.cli.operators.overview import ask, look
+        from dfs.messages.cluster import AcceptDisk
+
+        disk = find_disk(find((await look(session)).servers, server), path)
+        name = f"disk {disk.path} of chunkserver {server}"
+        if disk.report is None or not disk.report.missing:
+            output.line(f"{name} is not missing: {disk.state}")
+            return Exit.OK
+        await ask(session, AcceptDisk(server, disk.path))
+        output.line(f"{name} is in service")
         return Exit.OK
 
     return target.run(work)

@@ -6,169 +6,55 @@ These functions use only the masters' answers. The cluster has the worst state t
     endangered   some chunk has one complete live replica left though more are wanted, or none.
     degraded     everything can be read and exists more than once (unless only one copy was
                  wanted), but something is missing: copies, a master, a server with data, a disk
-                 with data on it, blocks that match their checksums, room.
-    safe         nothing is missing.
+                 with data on it, blocks that match their checksums, free space. Or names or data
+                 cannot be written, a server is not who it claims to be, or a schedule does not run.
+                 Or the cluster may well work, but its leader does not answer this machine.
+    safe         nothing of all that. A cluster without any chunkserver yet is safe, too.
 
 Each `Finding` has a code for programs, which never changes, and a sentence for people. A finding
 with the state safe is a note. It reports something that is no problem: a drain, a maintenance, or
 an empty server that may be removed. A dead server or a failed disk without chunks is a note, too,
 since the data does not need it.
+
+This module judges chunks and chunkservers; `master_health` and `setup_health` judge the rest.
 """
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
-from dfs.cli.operators import chunkservers
+from dfs.cli.operators import chunkservers, master_health, setup_health
 from dfs.cli.operators.chunkservers import Chunkserver, Disk
+from dfs.cli.operators.findings import STALLED_S
+from dfs.cli.operators.findings import Finding as Finding
+from dfs.cli.operators.findings import Health as Health
+from dfs.cli.operators.findings import State as State
+from dfs.cli.operators.master_health import AWAITED_MAX as AWAITED_MAX
+from dfs.cli.operators.master_health import CLOCK_OFF_S as CLOCK_OFF_S
+from dfs.cli.operators.master_health import LATE_S as LATE_S
 from dfs.cli.output import counted, duration
-from dfs.client.masters.asking import Answer, best_view, is_member, leader_among
+from dfs.client.masters.asking import Answer, best_view, leader_among
 from dfs.messages.cluster import ClusterStatus, RepairStatus, ServerMode
 
 DISK_FULL_PERCENT = 95
-CLOCK_OFF_S = 10.0
-LATE_S = 300.0  # a scheduled snapshot may take that long
-AWAITED_MAX = 6  # nodes named in a sentence
-
-_LINES = {  # the meaning of each state, in one line
-    "safe": "every chunk has all its copies",
-    "degraded": "all data can be read, but something lacks",
-    "endangered": "data has its last copy left, or cannot be read",
-    "unavailable": "nothing can be read or changed",
-}
-
-
-class State(enum.IntEnum):
-    SAFE = 0
-    DEGRADED = 1
-    ENDANGERED = 2
-    UNAVAILABLE = 3
-
-    @property
-    def word(self) -> str:
-        return self.name.lower()
-
-    @property
-    def meaning(self) -> str:
-        return _LINES[self.word]
-
-
-@dataclass(frozen=True)
-class Finding:
-    """One finding. `state` is the best state that the cluster can have with it."""
-
-    state: State
-    code: str
-    text: str
-
-    def as_dict(self) -> dict[str, str]:
-        """Return the finding for `--json`."""
-        return {"state": self.state.word, "code": self.code, "text": self.text}
-
-
-@dataclass(frozen=True)
-class Health:
-    """The state and the findings, worst first."""
-
-    state: State
-    findings: tuple[Finding, ...]
-
-    @property
-    def problems(self) -> tuple[Finding, ...]:
-        return tuple(f for f in self.findings if f.state > State.SAFE)
-
-    @property
-    def notes(self) -> tuple[Finding, ...]:
-        return tuple(f for f in self.findings if f.state is State.SAFE)
 
 
 def judge(answers: Sequence[Answer]) -> Health:
     """Return the health of the cluster whose masters gave these answers."""
     leader, view = leader_among(answers), best_view(answers)
-    found = [finding for answer in answers for finding in _master(answer, view)]
+    found = list(master_health.of_each(answers, view))
     if leader is None or leader.status is None:
-        found.append(_without_leader(answers, view))
+        found.append(master_health.without_leader(answers, view))
     else:
         status, repair = leader.status, leader.repair
-        found += [*_missed(answers, status), *_clocks(status), *_recovering(status)]
-        found += [*_upgrade(status), *_schedules(status)]
-        found += [*_repair(leader), *_chunks(status, repair)]
+        found += master_health.of_leader(answers, status)
+        found += [*_repair(leader), *_writing(status), *_chunks(status, repair)]
         for server in chunkservers.joined(status, repair):
             found += _server(server)
+    if view is not None:
+        found += setup_health.of_servers(answers, view)
     found.sort(key=lambda finding: -finding.state)
-    return Health(found[0].state if found else State.SAFE, tuple(found))
-
-
-# -- masters
-
-
-def _without_leader(answers: Sequence[Answer], view: ClusterStatus | None) -> Finding:
-    told = sum(a.status is not None and is_member(a.status, view) for a in answers)
-    members = len(view.masters) if view is not None else len(answers)
-    text = "no master leads"
-    if told <= members // 2:
-        text += f": {told} of {members} masters answer, {members // 2 + 1} are needed"
-    return Finding(State.UNAVAILABLE, "NO_LEADER", text)
-
-
-def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Finding]:
-    """Report masters that the leader cannot reach, unless they did not answer us either."""
-    told = [answer.address for answer in answers if answer.status is None]
-    missed = [m for m in leader.masters if not m.reachable and m.id != leader.master]
-    for master in missed:
-        if master.address not in told:
-            text = f"master {master.id} at {master.address}: not reachable from the leader"
-            yield Finding(State.DEGRADED, "MASTER_UNREACHABLE", text)
-    members = len(leader.masters)
-    if missed and members - len(missed) == members // 2 + 1:
-        text = f"{members - len(missed)} of {members} masters are up: one more loss stops all"
-        yield Finding(State.DEGRADED, "BARE_MAJORITY", text)
-
-
-def _clocks(leader: ClusterStatus) -> Iterator[Finding]:
-    for master in leader.masters:
-        if abs(master.clock_ahead_s) >= CLOCK_OFF_S:
-            which = "ahead of" if master.clock_ahead_s > 0 else "behind"
-            off = f"{duration(abs(master.clock_ahead_s))} {which} the other masters'"
-            text = f"master {master.id} at {master.address}: its clock is {off}; set it (NTP)"
-            yield Finding(State.DEGRADED, "CLOCK_OFF", text)
-
-
-def _recovering(status: ClusterStatus) -> Iterator[Finding]:
-    if status.recovering:
-        text = f"recovering from {status.recovering}: nothing can be changed (dfs meta recovered)"
-        yield Finding(State.DEGRADED, "RECOVERING", text)
-
-
-def _upgrade(status: ClusterStatus) -> Iterator[Finding]:
-    awaited = status.level_awaits
-    if awaited:
-        more = f" and {len(awaited) - AWAITED_MAX} more" if len(awaited) > AWAITED_MAX else ""
-        text = f"an upgrade is not finished: it waits for {', '.join(awaited[:AWAITED_MAX])}{more}"
-        yield Finding(State.SAFE, "UPGRADE", text)
-
-
-def _schedules(status: ClusterStatus) -> Iterator[Finding]:
-    if status.history is not None and status.history.late_s >= LATE_S:
-        late = duration(status.history.late_s)
-        text = f"a scheduled snapshot is {late} late: the leader's log says why"
-        yield Finding(State.SAFE, "SNAPSHOT_LATE", text)
-
-
-def _master(answer: Answer, view: ClusterStatus | None) -> Iterator[Finding]:
-    if answer.status is not None:
-        if not is_member(answer.status, view):
-            text = f"master {answer.status.master} at {answer.address} runs but is no member: "
-            text += "stop it and take it out of client.toml, or add it"
-            yield Finding(State.SAFE, "NO_MEMBER", text)
-    elif view is None or any(m.address == answer.address for m in view.masters):
-        text = f"master at {answer.address}: {answer.problem}"
-        yield Finding(State.DEGRADED, "MASTER_SILENT", text)
-    else:
-        text = f"client.toml names a master at {answer.address}, which is no member and silent"
-        yield Finding(State.SAFE, "NO_MEMBER", text)
+    return Health(found[0].state if found else State.SAFE, tuple(found), leader is not None)
 
 
 # -- chunks
@@ -178,6 +64,24 @@ def _repair(leader: Answer) -> Iterator[Finding]:
     if leader.repair is None and leader.repair_problem:
         text = f"the leader does not tell about repair: {leader.repair_problem}"
         yield Finding(State.SAFE, "REPAIR_UNKNOWN", text)
+
+
+def _writing(status: ClusterStatus) -> Iterator[Finding]:
+    """Report chunkservers that are refused, and too few of them for a new chunk."""
+    for refusal in status.refused:
+        if refusal.role == "chunkserver":
+            text = f"chunkserver {refusal.id} at {refusal.address} is refused: {refusal.reason}"
+            yield Finding(State.DEGRADED, "SERVER_REFUSED", text)
+    if status.gathering or not status.min_copies:
+        return
+    able = sum(any(d.healthy and d.free_bytes for d in s.disks) for s in status.servers)
+    if not status.servers:
+        text = "no chunkserver has registered yet: only names and small files can be written"
+        yield Finding(State.SAFE, "NO_CHUNKSERVERS", text)
+    elif able < status.min_copies:
+        text = f"data cannot be written: it needs {counted(status.min_copies, 'chunkserver')} with"
+        text += f" a working disk and free space (`limits.min_replicas`), and has {able}"
+        yield Finding(State.DEGRADED, "CANNOT_WRITE", text)
 
 
 def _chunks(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Finding]:
@@ -220,6 +124,12 @@ def _server(server: Chunkserver) -> Iterator[Finding]:
         if not server.awaited:
             yield _dead(server)
         return
+    if server.status.unreached:
+        text = f"{server.name}: the leader cannot connect to it, nor to any other chunkserver: "
+        yield Finding(State.DEGRADED, "SERVER_OUT_OF_REACH", text + server.status.unreached)
+    if server.status.stalled_s >= STALLED_S:
+        text = f"{server.name}: no progress on a disk for {duration(server.status.stalled_s)}"
+        yield Finding(State.DEGRADED, "STALLED", text)
     if server.mode == ServerMode.MAINTENANCE:
         left_s = server.repair.until_s if server.repair else 0
         left = f", {duration(left_s)} left" if left_s > 0 else " until it is taken back"
@@ -262,6 +172,11 @@ def _disk(server: Chunkserver, disk: Disk) -> Iterator[Finding]:
         if holds:
             yield Finding(State.DEGRADED, "DISK_FAILED", f"{name}: not reported by its server")
         return
+    if report.missing:
+        text = f"{name}: {report.problem or 'being read'}, and not used: mount the disk, or if it "
+        text += f"was replaced, run `dfs disk accept {server.id} {disk.path}`"
+        yield Finding(State.DEGRADED, "DISK_MISSING", text)
+        return
     if not report.healthy:
         state = State.DEGRADED if holds else State.SAFE
         code = "DISK_FAILED" if holds else "EMPTY_DISK_FAILED"
@@ -276,6 +191,11 @@ def _disk(server: Chunkserver, disk: Disk) -> Iterator[Finding]:
     if 100 * used > DISK_FULL_PERCENT * total:
         text = f"{name}: {100 * used // total}% full"
         yield Finding(State.DEGRADED, "DISK_NEARLY_FULL", text)
+    if report.slow_sync_s:
+        text = (
+            f"{name}: a sync takes {1000 * report.slow_sync_s:.0f} ms; others get new chunks first"
+        )
+        yield Finding(State.SAFE, "DISK_SLOW", text)
     if report.quarantined_files:
         text = f"{name}: {counted(report.quarantined_files, 'file')} in quarantine"
         yield Finding(State.SAFE, "QUARANTINE", text)

@@ -89,7 +89,7 @@ class Notice:
     def text(self) -> str:
         """Return the text for people: a headline and the findings."""
         state, problems = self.health.state, self.health.problems
-        lines = [f"dfs cluster {printable(self.cluster)}: {state.name}, {state.meaning}"]
+        lines = [f"dfs cluster {printable(self.cluster)}: {state.name}, {self.health.meaning}"]
         seen = f"seen from {printable(self.seen_from)} at {iso(self.time_ns)}"
         lines[0] += f" (was {self.was.name}; {seen})"
         lines += [f"- {printable(finding.text)}" for finding in problems[:FINDINGS_MAX]]

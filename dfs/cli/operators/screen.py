@@ -36,7 +36,7 @@ def report(
     cluster: str, answers: Sequence[Answer], health: Health, now_ns: int, *, colour: bool = False
 ) -> list[str]:
     """Return the whole report."""
-    made = [_headline(cluster, health.state, colour), *_findings(health.findings)]
+    made = [_headline(cluster, health, colour), *_findings(health.findings)]
     leader = leader_among(answers)
     if leader is None or leader.status is None:
         return [*made, "", "masters", *_indented(_masters(answers))]
@@ -59,11 +59,11 @@ def report(
     ]
 
 
-def _headline(cluster: str, state: State, colour: bool) -> str:
-    word = state.name
+def _headline(cluster: str, health: Health, colour: bool) -> str:
+    word = health.state.name
     if colour:
-        word = click.style(word, fg=_COLOURS[state], bold=True)
-    return f"cluster {printable(cluster)}: {word}, {state.meaning}"
+        word = click.style(word, fg=_COLOURS[health.state], bold=True)
+    return f"cluster {printable(cluster)}: {word}, {health.meaning}"
 
 
 def _findings(findings: Sequence[Finding]) -> list[str]:

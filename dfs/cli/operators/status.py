@@ -14,7 +14,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.operators import chunkservers, screen
 from dfs.cli.operators.health import Health, State, judge
 from dfs.cli.target import Target, cluster_options
-from dfs.client.masters.asking import Answer, ask_all, leader_among
+from dfs.client.masters.asking import Answer, ask_patiently, leader_among
 from dfs.other_cluster import difference
 
 ASK_TIMEOUT_S = 3.0
@@ -47,7 +47,8 @@ def command(
 ) -> int:
     """Show whether the data is safe, why not, and what is being done about it.
 
-    SAFE: nothing lacks. DEGRADED: all data can be read, but copies, servers, masters or room lack.
+    SAFE: nothing lacks, names and data can be written, and schedules run. DEGRADED: all data can be
+    read, but something else is wrong.
     ENDANGERED: some data has its last copy left, or cannot be read now. UNAVAILABLE: no master
     leads.
 
@@ -70,7 +71,7 @@ def command(
     env = RealEnv("cli")
 
     async def ask() -> list[Answer]:
-        return await ask_all(env, settings, timeout_s, digest=digest, repair=True)
+        return await ask_patiently(env, settings, timeout_s, digest=digest)
 
     answers = trio.run(ask)
     _point_out_other_names(settings.cluster, answers)
@@ -102,7 +103,7 @@ def _point_out_other_names(configured: str, answers: Sequence[Answer]) -> None:
 
 def exit_code(health: Health, *, check: bool) -> Exit:
     """Return whether the status could be determined or, with `check`, whether it is good."""
-    if health.state is State.UNAVAILABLE:
+    if health.state is State.UNAVAILABLE or not health.is_seen:
         return Exit.UNREACHABLE
     return Exit.FAILURE if check and health.state is not State.SAFE else Exit.OK
 

@@ -27,7 +27,7 @@ from dfs.cli.operators import screen
 from dfs.cli.operators.health import Health, State, judge
 from dfs.cli.operators.notices import Notice, Steady, iso
 from dfs.cli.operators.webhook import Webhook, parse
-from dfs.client.masters.asking import Answer, ask_all
+from dfs.client.masters.asking import Answer, ask_patiently
 from dfs.errors import Code, Failure, printable
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -156,7 +156,7 @@ async def watch(env: Env, settings: Settings, show: Show, notifier: Notifier | N
             nursery.start_soon(notifier.run)
         while True:
             now = settings()
-            answers = await ask_all(env, now, ASK_TIMEOUT_S, repair=True)
+            answers = await ask_patiently(env, now, ASK_TIMEOUT_S)
             health = judge(answers)
             if notifier is not None:
                 notifier.see(now.cluster, health)
@@ -203,7 +203,7 @@ def _changes(env: Env, line: Callable[[str, int, Health], str]) -> Show:
 
 def _text_line(cluster: str, now_ns: int, health: Health) -> str:
     problems = "; ".join(printable(problem.text) for problem in health.problems)
-    said = problems or health.state.meaning
+    said = problems or health.meaning
     return f"{output.timestamp(now_ns)} cluster {printable(cluster)}: {health.state.name}, {said}"
 
 

@@ -1,7 +1,8 @@
 """Questions to single masters, whether they lead or not: for status commands and `dfs meta`.
 
 The client library begins a session, looks for the leader and retries. Here each master is asked
-once, and all at the same time. So a cluster without a majority still says how it is.
+once, and all at the same time. So a cluster without a majority still says how it is. Members that
+the configuration does not name are asked where the others have them registered.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from dfs.messages.cluster import (
     GetClusterStatus,
     GetRepairStatus,
     GetStateDigest,
+    MasterStatus,
     RepairStatus,
 )
 from dfs.other_cluster import check_master
@@ -28,6 +30,9 @@ from dfs.rpc import Connection, Endpoint, Identity, connect
 from dfs.runtime import Env
 
 R = TypeVar("R")
+
+ELECTION_S = 2.5  # for how long a running election is waited for
+_AGAIN_S = 0.25
 
 
 @dataclass(frozen=True)
@@ -43,6 +48,7 @@ class Answer:
     problem: str = ""
     repair: RepairStatus | None = None
     repair_problem: str = ""
+    code: Code | None = None  # of `problem`
 
     @property
     def leads(self) -> bool:
@@ -67,9 +73,9 @@ async def ask_all(
     digest: bool = False,
     repair: bool = False,
 ) -> list[Answer]:
-    """Ask every master of the configuration; answers in its order. Raises Failure(CONFIG).
+    """Ask every master of the configuration, then the other members. Raises Failure(CONFIG).
 
-    With `repair` the leader is asked about that, too.
+    The answers are in that order. With `repair` the leader is asked about that, too.
     """
     endpoint = endpoint_of(env, settings)
     answers: dict[str, Answer] = {}
@@ -91,12 +97,57 @@ async def ask_all(
             status, repairs, problem = await _converse(endpoint, address, talk)
             answers[address] = Answer(address, status, "", repairs, problem)
         except Failure as failure:
-            answers[address] = Answer(address, None, failure.message)
+            answers[address] = Answer(address, None, failure.message, code=failure.code)
 
-    async with trio.open_nursery() as nursery:
-        for address in settings.masters:
-            nursery.start_soon(ask, address)
-    return [answers[address] for address in settings.masters]
+    asked: list[str] = []
+    addresses = list(dict.fromkeys(settings.masters))
+    while addresses:
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                nursery.start_soon(ask, address)
+        asked += addresses
+        addresses = _unasked(list(answers.values()))
+    return [answers[address] for address in asked]
+
+
+def _unasked(answers: list[Answer]) -> list[str]:
+    """The registered addresses of members that have not answered, and were not asked there."""
+    view, asked = best_view(answers), [answer.address for answer in answers]
+    heard = [answer.status.master for answer in answers if answer.status is not None]
+    members = view.masters if view is not None else ()
+    found = (m.address for m in members if m.id not in heard and m.address not in asked)
+    return list(dict.fromkeys(found))
+
+
+async def ask_patiently(
+    env: Env, settings: config.Client, timeout_s: float, *, digest: bool = False
+) -> list[Answer]:
+    """Like `ask_all` with `repair`, but an election or a busy leader gets some time."""
+    answers = await ask_all(env, settings, timeout_s, digest=digest, repair=True)
+    until = env.clock.monotonic() + min(ELECTION_S, timeout_s)
+    while _may_get_leader(answers) and env.clock.monotonic() < until:
+        await env.clock.sleep(_AGAIN_S)
+        answers = await ask_all(env, settings, timeout_s, digest=digest, repair=True)
+    return answers
+
+
+def _may_get_leader(answers: list[Answer]) -> bool:
+    """Whether no leader serves, though enough masters may be running."""
+    leader, view = leader_among(answers), best_view(answers)
+    if leader is not None and leader.status is not None:
+        return leader.status.lacks_lease
+    if view is None:
+        return any(answer.code is Code.TIMEOUT for answer in answers)
+    told = sum(answer.status is not None for answer in answers)
+    return 2 * told > len(view.masters) or named_leader(answers) is not None
+
+
+def named_leader(answers: Iterable[Answer]) -> MasterStatus | None:
+    """The master whom those of the highest term follow, and have a working link to."""
+    told = [answer.status for answer in answers if answer.status is not None]
+    term, heard = max((s.term for s in told), default=0), [s.master for s in told]
+    named = (m for s in told if s.term == term for m in s.masters if m.id == s.leader)
+    return next((m for m in named if m.reachable and m.id not in heard), None)
 
 
 def leader_among(answers: Iterable[Answer]) -> Answer | None:

@@ -215,6 +215,7 @@ class RealDisk:
         return DiskSpace(
             total_bytes=status.f_blocks * status.f_frsize,
             free_bytes=status.f_bavail * status.f_frsize,
+            lacks_inodes=status.f_files > 0 and status.f_favail == 0,
         )
 
     def encryption(self, path: str) -> Encryption:

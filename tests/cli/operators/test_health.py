@@ -64,10 +64,10 @@ def test_an_upgrade_that_is_not_finished_is_a_note_with_whom_it_waits_for() -> N
     assert texts(health).endswith("and 3 more")
 
 
-def test_a_late_schedule_is_a_note() -> None:
+def test_a_late_schedule_degrades() -> None:
     assert found(judge(answers(status(history=History(3, 9e3, 1, 20.0, 0))))) == []
     health = judge(answers(status(history=History(3, 9e3, 1, 600.0, 0))))
-    assert found(health) == [(SAFE, "SNAPSHOT_LATE")]
+    assert found(health) == [(DEGRADED, "SNAPSHOT_LATE")]
     assert "10 min late" in texts(health)
 
 

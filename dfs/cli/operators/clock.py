@@ -1,0 +1,50 @@
+"""`dfs clock`: sets the cluster's time back after the masters' clocks were ahead."""
+
+from __future__ import annotations
+
+import click
+
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.target import Session, Target, cluster_options
+from dfs.errors import Code, Failure
+
+AGREE_S = 60.0  # this machine's clock is a second opinion on the masters' clocks
+
+
+@click.group("clock")
+def command() -> None:
+    """The cluster's time: set it back after the masters' clocks were ahead."""
+
+
+@command.command("reset")
+@cluster_options
+@click.option("--force", is_flag=True, help="Even if this machine's clock differs from theirs.")
+def reset_command(target: Target, force: bool) -> int:
+    """Set the cluster's time back to the masters' clocks. Correct these first.
+
+    The cluster's time stands still while the clocks are behind it, and `dfs status` says so. Files
+    that were changed meanwhile keep their times.
+    """
+
+    async def work(session: Session) -> int:
+        from dfs.cli.operators.overview import ask, look
+        from dfs.messages.cluster import ResetTime
+
+        time = (await look(session)).status.time
+        if time is None:
+            raise Failure(Code.CONFIG, "the leader runs a release before 0.4.0: upgrade it first")
+        if time.ahead_s < 1:
+            output.line("the cluster's time is not ahead of the masters' clocks")
+            return Exit.OK
+        off_s = (time.clock_ns - session.env.clock.wall_ns()) / 1e9
+        if abs(off_s) >= AGREE_S and not force:
+            text = (
+                f"the masters' clocks differ from this machine's by {output.duration(abs(off_s))}"
+            )
+            raise Failure(Code.CONFIG, f"{text}: correct them first, or say --force")
+        await ask(session, ResetTime())
+        output.line(f"the cluster's time is set back by {output.duration(time.ahead_s)}")
+        return Exit.OK
+
+    return target.run(work)

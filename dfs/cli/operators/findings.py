@@ -1,0 +1,65 @@
+"""The states of a cluster, and the findings that lead to them. `health` describes both."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+
+STALLED_S = 5.0  # a disk without progress for so long hangs
+
+_LINES = {  # the meaning of each state, in one line
+    "safe": "every chunk has all its copies",
+    "degraded": "all data can be read, but something lacks",
+    "endangered": "data has its last copy left, or cannot be read",
+    "unavailable": "nothing can be read or changed",
+}
+
+
+class State(enum.IntEnum):
+    SAFE = 0
+    DEGRADED = 1
+    ENDANGERED = 2
+    UNAVAILABLE = 3
+
+    @property
+    def word(self) -> str:
+        return self.name.lower()
+
+    @property
+    def meaning(self) -> str:
+        return _LINES[self.word]
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One finding. `state` is the best state that the cluster can have with it."""
+
+    state: State
+    code: str
+    text: str
+
+    def as_dict(self) -> dict[str, str]:
+        """Return the finding for `--json`."""
+        return {"state": self.state.word, "code": self.code, "text": self.text}
+
+
+@dataclass(frozen=True)
+class Health:
+    """The state and the findings, worst first. `is_seen`: a leader has answered."""
+
+    state: State
+    findings: tuple[Finding, ...]
+    is_seen: bool = True
+
+    @property
+    def meaning(self) -> str:
+        is_known = self.is_seen or self.state is State.UNAVAILABLE
+        return self.state.meaning if is_known else "its state cannot be seen from this machine"
+
+    @property
+    def problems(self) -> tuple[Finding, ...]:
+        return tuple(f for f in self.findings if f.state > State.SAFE)
+
+    @property
+    def notes(self) -> tuple[Finding, ...]:
+        return tuple(f for f in self.findings if f.state is State.SAFE)

@@ -1,0 +1,176 @@
+"""Leaps of the state's time, and the way back from them.
+
+Each log entry has the time of the leader's clock, and the state's time is the highest one so far.
+The leader makes an entry at least every few minutes (`master.timekeeping`). So a longer step
+forward, a *leap*, means that the masters were stopped, or that their clocks were set. Nobody can
+tell which, or whether the new time is right. From level 3 on the state remembers its last leaps,
+and:
+
+- What is kept for some time goes by `steady_ns`, which disregards recent leaps.
+- A snapshot that became due within a leap waits as if there had been none, for an hour at most.
+- If the clocks come back to where they would be without a leap, the state's time follows at once.
+- If they are set further back, the state's time stands still, since the clocks may be wrong now. An
+  operator decides (`reset_time`).
+
+The record is in `settings` under "leaps": the byte of its format, 1, then for each leap the times
+before and after it (ns since 1970 UTC, 64 bits each), the oldest leap first.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from dfs.errors import Failure
+from dfs.messages.cluster import NoteTime, ResetTime
+from dfs.messages.common import Done
+from dfs.namespace.records import FORMAT
+from master.state import records, snapshots
+from master.state.level import level_at_least
+from master.state.transaction import Transaction
+from master.tables import COUNTERS, SETTINGS, Tables
+
+LEVEL = 3
+NS = 10**9
+LEAP_NS = 600 * NS  # a shorter step is no leap
+BEHIND_NS = 60 * NS  # clocks that are less behind the state's time simply catch up
+SCHEDULES_WAIT_NS = 3600 * NS
+LEAPS_MAX = 8
+KEY = b"leaps"
+_LEAP = struct.Struct(">qq")
+
+
+class Leap(NamedTuple):
+    before_ns: int
+    after_ns: int
+
+    @property
+    def length_ns(self) -> int:
+        return self.after_ns - self.before_ns
+
+
+# -- looking
+
+
+def time_of(tables: Tables) -> int:
+    """Return the state's time; 0 for an empty state."""
+    stored = tables.get(COUNTERS, records.COUNTERS_KEY)
+    return 0 if stored is None else records.Counters.decode(stored).now_ns
+
+
+def _stored(tables: Tables) -> list[Leap]:
+    """A damaged record counts as none: it must not stop every entry of the log."""
+    value = tables.get(SETTINGS, KEY) or b""
+    if value[:1] != bytes([FORMAT]) or (len(value) - 1) % _LEAP.size:
+        return []
+    return [Leap(*times) for times in _LEAP.iter_unpack(value[1:])]
+
+
+def _until(tables: Tables, clock_ns: int) -> list[Leap]:
+    """Return the leaps, with the one that the next entry is going to make."""
+    if not level_at_least(tables, LEVEL):
+        return []
+    coming = Leap(time_of(tables), clock_ns)
+    return [*_stored(tables), *([coming] if coming.length_ns >= LEAP_NS else [])]
+
+
+def _with_age(leaps: list[Leap], now_ns: int) -> Iterator[tuple[Leap, int]]:
+    """Yield the leaps, the newest first, each with the time since that was no leap."""
+    for leap in reversed(leaps):
+        yield leap, now_ns - leap.after_ns
+        now_ns -= leap.length_ns
+
+
+def doubted(tables: Tables, clock_ns: int, doubt_s: float) -> tuple[int, int]:
+    """Return the sum of the leaps of the last `doubt_s`, and for how long it is not 0 (ns)."""
+    aged = _with_age(_until(tables, clock_ns), max(clock_ns, time_of(tables)))
+    recent = [(leap, age_ns) for leap, age_ns in aged if age_ns < doubt_s * NS]
+    left_ns = int(doubt_s * NS) - recent[0][1] if recent else 0
+    return sum(leap.length_ns for leap, _ in recent), left_ns
+
+
+def steady_ns(tables: Tables, clock_ns: int, doubt_s: float) -> int:
+    """Return the time as if there had been no leap in the last `doubt_s`."""
+    return clock_ns - doubted(tables, clock_ns, doubt_s)[0]
+
+
+def postponed(tables: Tables, due_ns: int, clock_ns: int, doubt_s: float) -> int:
+    """Return when a snapshot is to be taken that its schedule has due at `due_ns`."""
+    wait_ns = min(SCHEDULES_WAIT_NS, int(doubt_s * NS))
+    for leap in _until(tables, clock_ns):
+        if leap.before_ns < due_ns <= leap.after_ns:
+            due_ns = min(due_ns + leap.length_ns, leap.after_ns + wait_ns)
+    return due_ns
+
+
+def is_ahead(tables: Tables, clock_ns: int) -> bool:
+    """Whether the state's time stands still, far ahead of the clock."""
+    return time_of(tables) - clock_ns >= BEHIND_NS
+
+
+def has_returned(tables: Tables, clock_ns: int) -> bool:
+    """Whether the clock is behind the state's time, by no more than the leaps explain."""
+    leapt_ns = sum(leap.length_ns for leap in _stored(tables))
+    return bool(leapt_ns) and BEHIND_NS <= time_of(tables) - clock_ns < leapt_ns + BEHIND_NS
+
+
+# -- changing
+
+
+def follow(transaction: Transaction) -> bool:
+    """Note a leap, or go back from one, before the commands of an entry are applied.
+
+    Returns whether anything has changed.
+    """
+    tables, clock_ns = transaction.tables, transaction.clock_ns
+    if -BEHIND_NS < clock_ns - transaction.counters.now_ns < LEAP_NS:
+        return False
+    if not level_at_least(tables, LEVEL):
+        return False
+    if clock_ns > transaction.counters.now_ns:
+        _put(tables, _until(tables, clock_ns))
+    elif has_returned(tables, clock_ns):
+        _set_back(transaction)
+    else:
+        return False
+    return True
+
+
+def reset_time(transaction: Transaction, command: ResetTime) -> Done:
+    """See `ResetTime`."""
+    if transaction.clock_ns < transaction.now_ns:
+        _set_back(transaction)
+    return Done()
+
+
+def note_time(transaction: Transaction, command: NoteTime) -> Done:
+    """See `NoteTime`. A leap that the state's time has not made is ignored."""
+    leap, known = Leap(*command.leap or (0, 0)), _stored(transaction.tables)
+    if not known and 0 < leap.before_ns < leap.after_ns <= transaction.now_ns:
+        _put(transaction.tables, [leap])
+    return Done()
+
+
+def _set_back(transaction: Transaction) -> None:
+    """Give the state the entry's time. The newest leaps are undone as far as that goes."""
+    tables, leaps = transaction.tables, _stored(transaction.tables)
+    back_ns = transaction.now_ns - transaction.clock_ns
+    while leaps and back_ns > 0:
+        leap = leaps.pop()
+        back_ns -= leap.length_ns
+        if -back_ns >= LEAP_NS:
+            leaps.append(Leap(leap.before_ns, leap.before_ns - back_ns))
+    _put(tables, leaps)
+    transaction.now_ns = transaction.counters.now_ns = transaction.clock_ns
+    with suppress(Failure):  # a damaged schedule must not stop the entry; `dfs fsck` finds it
+        snapshots.bring_forward(tables, transaction.now_ns)
+
+
+def _put(tables: Tables, leaps: list[Leap]) -> None:
+    if leaps:
+        packed = b"".join(_LEAP.pack(*leap) for leap in leaps[-LEAPS_MAX:])
+        tables.put(SETTINGS, KEY, bytes([FORMAT]) + packed)
+    else:
+        tables.delete(SETTINGS, KEY)

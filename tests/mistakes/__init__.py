@@ -1,0 +1,1 @@
+"""Operators' mistakes, and what `dfs status` and the cluster make of them."""
