@@ -17,7 +17,7 @@ from markdown_it import MarkdownIt
 from markdown_it.token import Token
 from msgspec import Struct, json
 
-from dfs.web.shrinker import LIMITS, confine
+from dfs.web.confinement import LIMITS, NO_SECCOMP, confine
 
 _PROGRAM = "import sys; sys.path += sys.argv[1:]; from dfs.web.markdown import main; main()"
 COMMAND = sys.executable, "-I", "-c", _PROGRAM  # the places of the code follow
@@ -50,7 +50,11 @@ def main() -> None:
     """Read a text, and write its document as JSON."""
     elements_of("[a](http://ü)")  # this loads what cannot be loaded later
     data = sys.stdin.buffer.read().decode("utf-8-sig", errors="replace")
-    confine(LIMITS | {resource.RLIMIT_AS: MEMORY_BYTES})
+    try:
+        confine(LIMITS | {resource.RLIMIT_AS: MEMORY_BYTES})
+    except OSError:
+        sys.stdout.buffer.write(NO_SECCOMP)
+        return
     sys.stdout.buffer.write(json.encode(Document(elements_of(data))))
 
 

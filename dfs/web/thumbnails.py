@@ -20,6 +20,8 @@ from dfs.messages.common import Attributes
 from dfs.runtime import Env
 from dfs.runtime.programs import filtered
 from dfs.web import errors
+from dfs.web.confinement import NO_LIBHEIF, NO_SECCOMP
+from dfs.web.shrinker import COMMAND
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +32,10 @@ PICTURE_MAX_BYTES = 64 << 20
 KEPT_BYTES = 32 << 20
 THUMBNAIL_MAX_BYTES = 8 << 20
 ENTRY_BYTES = 500  # what a kept thumbnail takes beside its bytes
-_SHRINKER = os.path.join(os.path.dirname(__file__), "shrinker.py")
+_REMEDIES = {
+    NO_SECCOMP: "previews cannot be confined: install libseccomp2, and allow seccomp filters",
+    NO_LIBHEIF: "HEIC pictures get no thumbnails: install libheif1",
+}
 
 
 class Thumbnails:
@@ -57,7 +62,7 @@ class Thumbnails:
             return self._kept[key]
 
     async def _shrunk(self, data: bytearray, size: int) -> bytes:
-        command = sys.executable, "-I", _SHRINKER, str(size)
+        command = *COMMAND, str(size)
         return await output_of(self._env, command, data, THUMBNAIL_MAX_BYTES)
 
     def _keep(self, key: tuple[Stamp, int], thumbnail: bytes) -> None:
@@ -73,10 +78,14 @@ async def output_of(env: Env, command: Sequence[str], data: bytearray, most_byte
     command = *command, *filter(os.path.isabs, sys.path)
     work = partial(filtered, command, cast(bytes, data), TIMEOUT_S, most_bytes)
     try:
-        return await env.run_blocking(work, "previews")
+        output = await env.run_blocking(work, "previews")
     except OSError as error:
         log.warning("%s: no process for a preview: %s", env.name, error)
         raise errors.internal() from None
+    if output in _REMEDIES:
+        log.warning("%s: %s", env.name, _REMEDIES[output])
+        raise errors.WebError(415, "no_preview", "The server lacks a library.", "Its log names it.")
+    return output
 
 
 async def start_of(files: Files, inode: int, most_bytes: int) -> bytearray:

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import pillow_heif
 import pytest
 from PIL import Image
 from playwright.sync_api import Route, expect, sync_playwright
@@ -22,6 +21,7 @@ from playwright.sync_api import Route, expect, sync_playwright
 from dfs.people.factors import code_at
 from tests.local.driver import Local
 from tests.web.browser import AXE, PASSWORD, PATIENCE_MS, Office, Tab
+from tests.web.test_previews import HEIC
 
 CHROMIUM = shutil.which("chromium")
 HOSTILE = '<img src=x onerror=alert(1)> "it\'s" & שלום.html'
@@ -263,7 +263,7 @@ def make_kinds(home: Path) -> None:
     picture = Image.radial_gradient("L").convert("RGB")
     picture.save(home / "a.png")
     picture.save(home / "a.pdf")
-    pillow_heif.from_pillow(picture.resize((64, 64))).save(home / "a.heic")
+    (home / "a.heic").write_bytes(HEIC)
     svg = f'<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9">{SCRIPT}</svg>'
     (home / "a.svg").write_text(svg)
     (home / "a.md").write_text(f"### A title\n{SCRIPT}\n\n[here](javascript:alert(1))")

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import io
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import msgspec
-import pillow_heif
 import pytest
 import trio
 from PIL import Image
 
-from dfs.web import shrinker
 from dfs.web.markdown import elements_of
 from tests.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.web.test_previews import HEIC
 
 
 def names(delta: Any) -> list[str]:
@@ -71,12 +68,9 @@ def test_news_are_waited_for_and_tell_only_of_what_one_may_list(tmp_path: Path) 
 
 def picture(format: str) -> bytes:
     data, image = io.BytesIO(), Image.new("RGB", (400, 200), "red")
-    if format == "HEIF":
-        pillow_heif.from_pillow(image).save(data)
-    else:
-        exif = Image.Exif()
-        exif[0x112] = 6  # the camera was turned
-        image.save(data, format, exif=exif)
+    exif = Image.Exif()
+    exif[0x112] = 6  # the camera was turned
+    image.save(data, format, exif=exif)
     return data.getvalue()
 
 
@@ -85,7 +79,7 @@ def test_search_and_previews(tmp_path: Path) -> None:
         ann, bob = await site.user(ANN), await site.user(BOB)
         await site.folder(ANN, "/ann/cafe")
         jpeg = await site.put(ANN, "/ann/cafe/Café 1.jpg", picture("JPEG"))
-        heic = await site.put(ANN, "/ann/b.heic", picture("HEIF"))
+        heic = await site.put(ANN, "/ann/b.heic", HEIC)
         text = await site.put(ANN, "/ann/cafe.md", b"# Hi")
         for query, expected, complete in (
             ("q=CAFE", ["cafe", "cafe.md", "Café 1.jpg"], True),
@@ -136,17 +130,3 @@ def test_markdown_has_only_harmless_elements() -> None:
     tree = msgspec.json.encode(elements_of(text + ">" * 500 + "*_" * 500 + "x" + "_*" * 500))
     assert tree.count(b'"href"') == tree.count(b'"tag":"a","href":"https://example.com/c"') == 1
     assert b'"text":"<script>x</script>' in tree
-
-
-def test_the_decoder_of_pictures_gets_no_file_no_socket_and_little_memory() -> None:
-    program = f"""
-import runpy, socket
-runpy.run_path({shrinker.__file__!r})["confine"]()
-for step in (lambda: open("/dev/null"), socket.socket, lambda: bytearray(2 << 30)):
-    try:
-        step()
-    except (OSError, MemoryError):
-        print("refused")
-"""
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
-    assert done.stdout.split() == [b"refused"] * 3
