@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.files.documents import Documents
 from dfs.http.memory import Budget, Claim
 from dfs.http.server import Server
 from dfs.runtime import Stream
@@ -17,7 +18,7 @@ from dfs.runtime.network import send_all
 from dfs.s3 import server as s3_server
 from dfs.web import gateway
 from tests.conftest import ExpectedLogs
-from tests.files.doors import KEY, S3
+from tests.files.doors import KEY, S3, stat
 from tests.s3.requests import signed
 from tests.web.site import ANN, BOB, Site, on_site
 
@@ -185,5 +186,24 @@ def test_a_doubtful_request_ends_its_connection(
             answer = await answer_on(site, await sent(site, data))
         assert answer[9:12] == status
         assert b"\r\nConnection: close\r\n" in answer
+
+    on_site(tmp_path, work)
+
+
+def test_names_that_strangers_ask_for_are_not_remembered_without_end(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        client = site.gateways[0].parts.client
+        held, keys = client.shared.leases.held, Documents(client.shared.env, client, int, "keys")
+        await Documents(site.mount.shared.env, site.mount, int, "keys").add("one", 1)
+        for number in range(300):  # more than come with a look-up, so the listing is not known
+            await site.put(ANN, f"/.dfs-s3/keys/{number}")
+        await site.scene.clock.sleep(1.0)
+        held.most_bytes, folder = 20_000, (await stat(site, "/.dfs-s3/keys")).inode
+        for number in range(100):
+            assert await keys.read(f"wrong-{number}") is None
+        assert held.find_name(folder, b"wrong-0") == b""
+        await site.scene.clock.sleep(2.0)
+        assert held.find_name(folder, b"wrong-0") is None
+        assert await keys.read("one") == 1
 
     on_site(tmp_path, work)

@@ -148,9 +148,10 @@ class Leases:
         """
         most = self._limits.leased_inodes
         count = len(self.held) - min(most, self._share or most)
-        if count <= 0:
+        oldest = self.held.oldest(min(count, RETURNED_AT_ONCE)) if count > 0 else []
+        oldest = list(dict.fromkeys((*self.held.heaviest(RETURNED_AT_ONCE), *oldest)))
+        if not oldest:
             return False
-        oldest = self.held.oldest(min(count, RETURNED_AT_ONCE))
         unused = [i for i in oldest if not (self._is_in_use(i) or self.caches.holds(i))]
         for inode in unused:
             self._drop(inode)
