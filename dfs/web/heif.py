@@ -54,7 +54,7 @@ class Decoder:
         plane = self._call(
             "heif_image_get_plane_readonly", c_void_p, image, _INTERLEAVED, byref(stride)
         )
-        pixels = memoryview((ctypes.c_char * (stride.value * height)).from_address(plane))
+        pixels: Any = memoryview((ctypes.c_char * (stride.value * height)).from_address(plane))
         # Without an alpha channel Pillow scales it without a second copy.
         mode = (
             "RGBA" if self._call("heif_image_handle_has_alpha_channel", c_int, handle) else "RGBX"

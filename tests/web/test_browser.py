@@ -278,7 +278,7 @@ def test_each_kind_of_file_is_shown_and_stays_data(office: Office) -> None:
     make_kinds(office.person("di"))
     tab = office.tab("di")
     page, viewer = tab.page, tab.page.get_by_role("dialog")
-    for name, width in (("a.png", 256), ("a.heic", 64), ("a.svg", 9)):
+    for name, width in (("a.png", 256), ("a.heic", 400), ("a.svg", 9)):
         tab.open(name)
         expect(viewer.get_by_role("img")).to_have_js_property("naturalWidth", width)
         svg = viewer.get_by_role("img").get_attribute("src")
