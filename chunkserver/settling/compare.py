@@ -126,3 +126,13 @@ def runs(blocks: Iterable[int], length_bytes: int, limit_bytes: int) -> Iterator
 def _range(start: int, stop: int, length_bytes: int) -> tuple[int, int]:
     offset = start * BLOCK_BYTES
     return offset, min(stop * BLOCK_BYTES, length_bytes) - offset
+
+
+def furthest_end(own: Table, peers: Sequence[Table]) -> End:
+    """Return the furthest end of the file that a replica with the source's data was told.
+
+    A replica whose newest end is damaged has the one before, and cannot know that. A complete
+    replica with the same data could be the source just as well, so its end is as good.
+    """
+    trusted = (ReplicaState.SETTLED, ReplicaState.UNSETTLED)
+    return max([own.end, *(p.end for p in peers if p.state in trusted and p.is_like(own))])

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
@@ -20,7 +21,7 @@ import trio
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Entry, Store
-from chunkserver.settling.compare import Cure, Table, cures, missing, runs
+from chunkserver.settling.compare import Cure, Table, cures, furthest_end, missing, runs
 from chunkserver.settling.member import SettlingMember, describe
 from chunkserver.settling.peers import Peers
 from dfs.checksums import checksum, pack_checksums, verify
@@ -79,6 +80,11 @@ class SettlingSource:
         peers = await self._fence_others(message)
         await self._cure(entry, message.version, peers)
         own = await self._own_table(entry)
+        if (end := furthest_end(own, peers)) != own.end:
+            async with self._store.turns.enter(entry.handle):
+                self._must_be_fenced(entry, message.version)
+                await self._store.change(entry, lambda r: r.take_end(end), waits=True)
+            own = replace(own, end=end)
         equalize = partial(self._equalize, entry, message.version, own, on_sent)
         copied = await _all_of([partial(equalize, peer) for peer in peers])
         async with self._store.turns.enter(entry.handle):

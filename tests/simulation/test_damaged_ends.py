@@ -1,0 +1,32 @@
+"""Damage to the newest end that a replica was told costs no synced append."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from chunkserver.disk import told_end
+from tests.conftest import ExpectedLogs
+from tests.simulation.test_open_ends import Log, kill_writer, run
+
+
+@pytest.mark.parametrize("spared", [1, 2, 3])
+def test_the_end_of_another_replica_counts(
+    tmp_path: Path, spared: int, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def meanwhile(log: Log) -> None:
+        world = log.cluster.world
+        await kill_writer(log)
+        for n in log.cluster.chunkservers:
+            media = world.disk(name := f"chunkserver-{n}")
+            (path,) = (path for path in media.files("/") if "/replicas/" in path)
+            slots = media.inode(path).read_all()[told_end.OFFSET :]
+            newest = max((0, told_end.SLOT_BYTES), key=lambda at: slots[at + 16 : at + 24])
+            if n != spared:
+                media.flip_bit(path, told_end.OFFSET + newest + 39)
+            world.restart(name)
+
+    run(tmp_path, meanwhile)
