@@ -72,7 +72,7 @@ def the_earlier_release_refuses_the_data(cluster: Cluster, earlier: Path) -> Non
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize(("commit", "level"), [(EARLIER, 0), (LATER, 1)])
+@pytest.mark.parametrize(("commit", "level"), [(EARLIER, 0), (LATER, 1), ("07e69c4f", 2)])
 def test_three_masters_and_three_chunkservers(
     cluster: Cluster, tmp_path: Path, commit: str, level: int
 ) -> None:

@@ -1,0 +1,37 @@
+"""0.3.0 and this release each go on from the write-ahead log that the other one was killed with."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from dfs.runtime import ahead
+from tests.whole.earlier import Cluster, source_of
+
+EARLIER = "07e69c4f"
+
+pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(400)]
+
+
+def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:
+    cluster, earlier = Cluster(tmp_path), source_of(EARLIER, tmp_path / EARLIER)
+    config = ("--config", cluster.root / "client.toml")
+    try:
+        cluster.source = earlier
+        cluster.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", cluster.mount)
+        cluster.until(lambda: cluster.overview()["leader"]["level"] == 2)
+        for number, source in enumerate((None, earlier, None)):
+            assert cluster.dfs(*config, "mkdir", f"/{number}").returncode == 0
+            os.kill(cluster.pids()["master", 1], signal.SIGKILL)
+            cluster.until(lambda: ("master", 1) not in cluster.pids())
+            log = (cluster.root / "master-1" / f"state.mdb{ahead.SUFFIX}").read_bytes()
+            assert (ahead.END_MAGIC if source else ahead.MAGIC) in log
+            cluster.source = source
+            cluster.ok("up")
+        assert cluster.dfs(*config, "ls", "/").stdout.split() == ["0", "1", "2"]
+    finally:
+        cluster.source = None
+        cluster("down", "--force", "--purge", "--yes")
