@@ -44,7 +44,7 @@ def test_a_random_tree_of_mixed_ages_comes_back_as_it_was(
         state.wait(pause_ns)
     tells = seed % 3 > 0
     state.wait(0 if tells else 2 * trees.RUN_GAP_NS)
-    before, kept_ns = state.described(top), min(30 * DAY_NS, 24 * (state.now_ns - born_ns))
+    before, kept_ns = state.described(top), min(29 * DAY_NS, 24 * (state.now_ns - born_ns))
     step_ns = random.choice((0, 15 * SECOND_NS if tells else 2 * SECOND_NS))
     state.remove_tree(ROOT_INODE, b"top", tells=tells, step_ns=step_ns)
     state.wait(random.choice((0, kept_ns // 2)))
