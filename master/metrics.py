@@ -233,6 +233,11 @@ class MasterMetrics:
         yield gauge("dfs_master_snapshot_late_seconds", about, late_s)
         about = "On the leader: names in the trash."
         yield gauge("dfs_master_trash_names", about, found.trash_names)
+        about = "On the leader: names that have left the trash early in the last week."
+        yield gauge("dfs_master_evicted_names", about, sum(day.names for day in found.evicted))
+        about = "On the leader: snapshots that were removed early in the last week."
+        early = sum(day.snapshots for day in found.evicted)
+        yield gauge("dfs_master_evicted_snapshots", about, early)
 
     def _leases(self, leases: Leases) -> Iterator[Metric]:
         book, now = leases.book, leases.attendance.now()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 
 from dfs.levels import Release
+from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
 
 # -- chunkserver to master
@@ -341,6 +342,7 @@ class History(Message, tag=316):
     late_s: float  # for how long a scheduled snapshot has been due
     trash_names: int
     problem: str = ""  # why the last attempt at a scheduled snapshot has failed
+    evicted: tuple[Evicted, ...] = ()  # in the last week
 
 
 class MasterDisk(Message, tag=454):

@@ -292,7 +292,8 @@ class MoveAway(Message, tag=80):
 
     A writer sends this when it cannot drop these servers, because too few replicas would be left.
     Answers Done when another server is to take the chunk; the client then sees a new version.
-    Otherwise answers DISK with ENOSPC.
+    Otherwise answers DISK with ENOSPC. The handle 0 stands for a chunk that is being made: then
+    Done says that other servers have space for it.
     """
 
     handle: int

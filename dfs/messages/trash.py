@@ -229,7 +229,7 @@ class Evicted(Message, tag=405):
     last_ns: int
     names: int
     snapshots: int
-    snapshot: bytes
+    snapshot: str
 
 
 class ShowLost(Message, tag=335):

@@ -503,6 +503,11 @@ class Chunkservers:
             raise failure
         return chosen
 
+    def can_place_without(self, full: tuple[int, ...]) -> bool:
+        """Whether enough other servers have space for a new chunk."""
+        others = [server for server in _fit(self.alive()) if server.id not in full]
+        return len(others) >= self._limits.min_replicas
+
     def _choose(
         self, found: list[placement.Candidate], jitters: list[float], avoid: frozenset[int]
     ) -> tuple[int, ...]:

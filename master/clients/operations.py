@@ -120,12 +120,17 @@ class Operations:
 
     def _move_away(self, request: Request) -> Done:
         message: MoveAway = request.message
-        if not self._repair.has_room_elsewhere(message.handle, message.servers):
+        if message.handle:
+            has_room = self._repair.has_room_elsewhere(message.handle, message.servers)
+        else:
+            has_room = self._chunkservers.can_place_without(message.servers)
+        if not has_room:
             text = f"no other chunkserver has room for chunk {message.handle:x}"
             if self._chunkservers.makes_room():
                 raise Failure(Code.OVERLOADED, f"{text}; the trash makes room")
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)
-        self._repair.move_away(message.handle, message.servers, hurried=True)
+        if message.handle:
+            self._repair.move_away(message.handle, message.servers, hurried=True)
         return Done()
 
     async def _apply(self, sender: Sender, message: Submit) -> Submitted:

@@ -94,7 +94,7 @@ class StepWork:
         if scope.tree is not None and not step.after:
             self._check_days(source, scope.tree)
         may_read = may(source, self.asked.caller, READ | EXECUTE)
-        wanted, directory_ns = list[Restoring](), _time_before(directory, scope, page, self.now_ns)
+        wanted, directory_ns = list[Restoring](), _time_before(directory, scope, page)
         for name, versions in page:
             present = find_inode(self.tables, inode_at(self.tables, directory.number, name))
             shown = [one for one in versions if self._may_see(one[1])]
@@ -213,14 +213,14 @@ class StepWork:
         return [(choice.lost, replace(command, covers_ns=choice.covers_ns))]
 
 
-def _time_before(directory: Inode, scope: Scope, page: trash.Page, now_ns: int) -> int:
+def _time_before(directory: Inode, scope: Scope, page: trash.Page) -> int:
     """Return the mtime that a restored directory had before its removal began; 0 for any other.
 
     The first removal has recorded it, and may be on any page. All other times are of the removal.
     """
     if scope.tree is None:
         return 0
-    since_ns = scope.tree.since_ns
+    since_ns, now_ns = scope.tree.since_ns, directory.ctime_ns
     found = (one for _, versions in page for one in versions if scope.in_tree(*one))
     times = [directory.mtime_ns, *(lost.directory_ns for _, lost in sorted(found)[:1])]
     return min(times, key=lambda time_ns: (since_ns <= time_ns <= now_ns, time_ns))

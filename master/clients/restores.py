@@ -43,7 +43,7 @@ class Restores:
     """The handlers that bring names back."""
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
-        self._tables, self._clock, self._leases = shared.tables, shared.raft.clock, leases
+        self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
 
     def handlers(self) -> Handlers:
         return {BringBack: self._bring_back, RestorePage: self._restore_page}
@@ -108,7 +108,7 @@ class Restores:
 
     async def _try(self, asked: RestorePage) -> StepTaken:
         """Commit a page, and the next phase if the page ends this one."""
-        work = StepWork(self._tables, asked, self._clock.now_ns())
+        work = StepWork(self._tables, asked, self._retention_ns())
         step: RestoreStep | None = asked.step
         while step is not None:
             wanted, rest = work.plan(step)

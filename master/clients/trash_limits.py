@@ -82,6 +82,9 @@ class TrashLimits:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._room = shared.limits, Room(shared)
         self._leases, self._chunkservers = leases, chunkservers
+        self._retention_ns = (
+            shared.retention_ns
+        )  # a clock that leaps ahead must not empty the trash
         self._short_since = math.inf  # the chunkservers have been nearly full since then
         self._asked_at = -math.inf  # when a writer has last found no room on them
         self._room_until = self._names_until = -math.inf  # when all that was freed shows
@@ -154,7 +157,7 @@ class TrashLimits:
 
     async def _forget_due(self) -> None:
         """Go through what is due once. A damaged entry of the index is passed over."""
-        now_ns, after = self._raft.clock.now_ns(), b""
+        now_ns, after = self._retention_ns(), b""
         while page := list(islice(records.by_end(self._tables, now_ns, after), AT_ONCE)):
             after = page[-1][0]
             await self._forget([at for place, at in page if self._stands_at(place, at)])
@@ -175,7 +178,7 @@ class TrashLimits:
         """Commit `ForgetLost`. A record that needs an unreadable row holds up no other one."""
         try:
             if keys:
-                await self._leases.propose(ForgetLost(tuple(keys)))
+                await self._leases.propose(ForgetLost(tuple(keys), now_ns=self._retention_ns()))
         except Failure as failure:
             if failure.code is not Code.DISK:
                 raise

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs.messages.cluster import History
-from master.state import snapshots, trash
+from master.state import evictions, snapshots, trash
 from master.tables import Tables
 
 
@@ -17,6 +17,5 @@ def summary(tables: Tables, now_ns: int) -> History:
         count -= 1
     due = [schedule.due_ns for schedule in snapshots.schedules(tables)]
     age_s = max(0, now_ns - newest_ns) / 1e9 if count else 0.0
-    return History(
-        count, age_s, len(due), (now_ns - min([now_ns, *due])) / 1e9, trash.count(tables)
-    )
+    late_s, evicted = (now_ns - min([now_ns, *due])) / 1e9, evictions.recent(tables, now_ns)
+    return History(count, age_s, len(due), late_s, trash.count(tables), evicted=evicted)

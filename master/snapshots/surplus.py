@@ -33,7 +33,7 @@ class Surplus:
 
     def __init__(self, shared: Shared, trash: TrashLimits) -> None:
         self._clock, self._tables, self._limits = shared.env.clock, shared.tables, shared.limits
-        self._trash, self._group_clock = trash, shared.raft.clock
+        self._trash, self._retention_ns = trash, shared.retention_ns
         self._scheduled: dict[int, list[Record]] = {}
         self._read_at: object = None  # what the catalog was when they were read
         self._gave_way_at = -math.inf  # monotonic
@@ -81,7 +81,7 @@ class Surplus:
     def _unprotected(self) -> list[Record]:
         """Return the scheduled snapshots that may be evicted, the oldest first."""
         scheduled = self.scheduled().values()
-        before_ns = self._group_clock.now_ns() - PROTECTED_NS
+        before_ns = self._retention_ns() - PROTECTED_NS
         old = sorted(one for its in scheduled for one in its if one.taken_ns < before_ns)
         newest = {its[0].number for its in scheduled}
         return [record for record in old[:-1] if record.number not in newest]

@@ -333,6 +333,7 @@ class ForgetLost(Message, tag=214):
 
     records: tuple[bytes, ...]
     wholly: bool = False
+    now_ns: int = 0  # the time that counts, if the leader doubts that of the state
 
 
 class EvictLost(Message, tag=410):

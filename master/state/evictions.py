@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 
+from dfs.errors import quoted
 from dfs.messages.trash import Evicted
 from dfs.namespace.records import FORMAT, fields_of, key
 from dfs.namespace.tables import Readable
@@ -35,10 +36,10 @@ def add(transaction: Transaction, reason: int, *, names: int = 0, snapshot: byte
     for old, _ in list(tables.scan(SETTINGS, PREFIX, _first_kept(now_ns))):
         tables.delete(SETTINGS, old)
     at = PREFIX + key(now_ns // _DAY_NS) + bytes([reason % 256])
-    stored = tables.get(SETTINGS, at)
-    before = Evicted(reason, 0, 0, 0, b"") if stored is None else decode(at, stored)
+    stored = tables.get(SETTINGS, at) or _ENTRY.pack(FORMAT, 0, 0, 0)
+    before, last = decode(at, stored), snapshot or stored[_ENTRY.size :]
     counts = before.names + names, before.snapshots + bool(snapshot)
-    tables.put(SETTINGS, at, _ENTRY.pack(FORMAT, now_ns, *counts) + (snapshot or before.snapshot))
+    tables.put(SETTINGS, at, _ENTRY.pack(FORMAT, now_ns, *counts) + last)
 
 
 def recent(tables: Readable, now_ns: int) -> tuple[Evicted, ...]:
@@ -49,7 +50,7 @@ def recent(tables: Readable, now_ns: int) -> tuple[Evicted, ...]:
 
 def decode(at: bytes, value: bytes) -> Evicted:
     last_ns, names, snapshots = fields_of(_ENTRY, value[: _ENTRY.size], "settings")
-    return Evicted(at[-1], last_ns, names, snapshots, value[_ENTRY.size :])
+    return Evicted(at[-1], last_ns, names, snapshots, quoted(value[_ENTRY.size :]))
 
 
 def _first_kept(now_ns: int) -> bytes:

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from dfs.cli.operators.health import State
+from dfs.client.restore import Restore
 from dfs.errors import Failure
 from dfs.messages.cluster import ResetTime
 from dfs.messages.common import ROOT
-from dfs.messages.operations import MakeDirectory
+from dfs.messages.operations import ALL_LISTED, MakeDirectory, RemoveDirectory
 from dfs.messages.snapshots import ListSnapshots, Schedule, SetSchedule
 from master.state import leaps
 from master.state.level import level_of
@@ -83,6 +84,19 @@ def test_clocks_that_jump_again_and_again_cost_no_snapshot(tmp_path: Path) -> No
             await site.set_clocks(-YEAR_S)
             await site.wait(5)
         assert await numbers(site) == kept
+
+    at_site(tmp_path, scenario, masters=1, chunkservers=2)
+
+
+def test_clocks_that_jump_ahead_do_not_empty_the_trash(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        async with site.client() as client:
+            await client.perform(MakeDirectory(client.root_inode, b"d", 0o755, ROOT))
+            await client.perform(RemoveDirectory(client.root_inode, b"d", ROOT, listed=ALL_LISTED))
+        await site.set_clocks(YEAR_S)
+        await site.wait(20)
+        async with site.client() as client:
+            assert (await Restore(client, ROOT).path(b"/d")).names == 1
 
     at_site(tmp_path, scenario, masters=1, chunkservers=2)
 

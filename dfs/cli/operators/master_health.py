@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from dfs.cli.operators.findings import STALLED_S, Finding, State
-from dfs.cli.output import duration, human_bytes
+from dfs.cli.output import counted, duration, human_bytes
 from dfs.client.masters.asking import Answer, is_member, named_leader
 from dfs.errors import Code
 from dfs.messages.cluster import ClusterStatus, MasterDisk
+from dfs.messages.trash import Eviction
 
 CLOCK_OFF_S = 10.0
 TIME_AHEAD_S = 60.0
@@ -119,6 +120,7 @@ def of_leader(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Find
     yield from _refusing(leader)
     yield from _upgrade(leader)
     yield from _schedules(leader)
+    yield from _evictions(leader)
 
 
 def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Finding]:
@@ -190,3 +192,17 @@ def _schedules(status: ClusterStatus) -> Iterator[Finding]:
         late = f"{duration(history.late_s)} late" if history.late_s >= 1 else "late"
         why = history.problem or "the leader's log says why"
         yield Finding(State.DEGRADED, "SNAPSHOT_LATE", f"a scheduled snapshot is {late}: {why}")
+
+
+def _evictions(status: ClusterStatus) -> Iterator[Finding]:
+    evicted = () if status.history is None else status.history.evicted
+    for reason in Eviction:
+        days = [day for day in evicted if day.reason == reason]
+        names, snapshots = sum(day.names for day in days), sum(day.snapshots for day in days)
+        what = [f"{counted(names, 'name')} of the trash"] * bool(names)
+        if snapshots:
+            last = [day.snapshot for day in days if day.snapshot][-1]
+            what.append(f"{counted(snapshots, 'snapshot')} (the last one was {last})")
+        if what:
+            text = f"removed early in the last week, since {reason.text}: {' and '.join(what)}"
+            yield Finding(State.SAFE, "REMOVED_EARLY", text)

@@ -7,6 +7,7 @@ and its servers are told to delete it.
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Callable
 
@@ -20,13 +21,15 @@ from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ChunkChanged, SyncChunk, WriteChunk
-from dfs.messages.metadata import ChunkLocation
+from dfs.messages.common import Done
+from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
 from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)
 
 PIECE_BYTES = 1 << 20
+FULL_FOR_S = 2.0  # after so long a refusal for lack of space is out of date
 
 
 class Copies:
@@ -46,10 +49,13 @@ class Copies:
         self._shared, self._locations, self._session = shared, locations, session
         self._reader = ChunkReader(shared, locations)
 
-    async def replace(self, location: ChunkLocation, *, is_last: bool) -> bool:
+    async def replace(
+        self, location: ChunkLocation, *, is_last: bool, full: dict[int, None] | None = None
+    ) -> bool:
         """Put a copy in the chunk's place; whether that succeeded.
 
         Only the last attempt raises its Failure. ENOSPC, when no server has room, is always raised.
+        `full` collects the servers that have had no space in these attempts.
         """
         place = None
         try:
@@ -61,8 +67,25 @@ class Copies:
             log.warning("%s: no copy at %s: %s", about, servers, failure.message)
             if is_last or (place is None and not failure.retryable):
                 raise
+            if place is not None and full is not None and failure.errno == errno.ENOSPC:
+                full.update(dict.fromkeys(await self._to_blame(place, failure)))
+                await self._until_others_have_space(full, failure)
             return False
         return True
+
+    async def _until_others_have_space(self, full: dict[int, None], failure: Failure) -> None:
+        """Wait while the masters free space. Raises the failure if they can free none.
+
+        A server with less space than one piece needs still counts as having some.
+        """
+        clock = self._shared.env.clock
+        asked_at = clock.monotonic()
+        try:
+            await self._shared.leader.call(MoveAway(0, tuple(full)), Done)
+        except Failure as refusal:
+            if not refusal.retryable and clock.monotonic() < asked_at + FULL_FOR_S:
+                raise failure from refusal
+            full.clear()
 
     async def _copy(self, location: ChunkLocation, place: Place) -> None:
         chain = tuple(replica.address for replica in place.replicas)

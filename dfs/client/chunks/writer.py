@@ -31,7 +31,7 @@ from typing import Any
 
 import trio
 
-from dfs.client.chunks.copying import Copies
+from dfs.client.chunks.copying import FULL_FOR_S, Copies
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.probes import SILENT, find_silent, probe
@@ -58,7 +58,6 @@ STALE_AGAIN = 0.125  # of the timeout, for versions after the first that does no
 MEND_AGAIN_S = 1.0  # in a long outage, for each chunk
 KEPT_WHEN_FULL = 2  # replicas that must remain when one leaves for want of space
 
-FULL_FOR_S = 2.0  # after so long a refusal for lack of space is out of date
 _LINK_FAILED = (*SILENT, Code.DISK, Code.UNAUTHENTICATED)
 _NOT_NOW = (Code.UNAVAILABLE, Code.OVERLOADED)
 _AWAY = (Code.CHAIN_BROKEN, Code.UNAUTHENTICATED)  # a server is away, though not `retryable`
@@ -87,6 +86,7 @@ class _Request:
     stale_first: float | None = None  # when a replica first did not serve the version, any version
     stale_version: int = -1  # the version that was last not served, and since when
     stale_since: float = 0.0
+    full: dict[int, None] = field(default_factory=dict)  # servers that had no space for a copy
     # By server and version of the chunk: why it could not sync.
     unsynced: dict[tuple[int, int], Failure] = field(default_factory=dict)
 
@@ -221,7 +221,8 @@ class ChunkWriter:
             async with self._copying:
                 self._must_go_on()
                 is_due, is_last = self._locations.is_current(location), request.backoff.is_over
-                if is_due and not await self._copies().replace(location, is_last=is_last):
+                replace = partial(self._copies().replace, is_last=is_last, full=request.full)
+                if is_due and not await replace(location):
                     await request.backoff.wait()
 
     async def _until_valid(self) -> None:

@@ -67,9 +67,10 @@ def forget_lost(transaction: Transaction, command: ForgetLost) -> Done:
     """See `ForgetLost`."""
     tables = transaction.tables
     name_ages.sweep(tables, transaction.now_ns)
+    now_ns = command.now_ns or transaction.now_ns
     for at in command.records:
         lost = None if command.wholly else records.find(tables, at)
-        ends_ns = 0 if lost is None else _later_end(transaction, at, lost)
+        ends_ns = 0 if lost is None else _later_end(tables, at, lost, now_ns)
         if lost is not None and ends_ns:
             records.change(transaction, at, lost._replace(ends_ns=ends_ns))
         else:
@@ -77,15 +78,14 @@ def forget_lost(transaction: Transaction, command: ForgetLost) -> Done:
     return Done()
 
 
-def _later_end(transaction: Transaction, at: bytes, lost: Lost) -> int:
+def _later_end(tables: Tables, at: bytes, lost: Lost, now_ns: int) -> int:
     """Return the end of a record that has to stay; 0 if it may go."""
-    tables = transaction.tables
     needed_ns = records.needed_until(tables, lost.inode)
     if not level_at_least(tables, TREES_LEVEL):
         return needed_ns and needed_ns + 1
     # Of equal ends, those in a directory come before the directory's own: their ids are lower.
     ends_ns = max(needed_ns, trees.kept_until(tables, at, lost))
-    return ends_ns if needed_ns or ends_ns >= transaction.now_ns else 0
+    return ends_ns if needed_ns or ends_ns >= now_ns else 0
 
 
 def evict_lost(transaction: Transaction, command: EvictLost) -> Done:

@@ -10,6 +10,7 @@ from dfs.cli.operators.chunkservers import joined
 from dfs.cli.operators.health import Health, State, judge
 from dfs.client.masters.asking import Answer, leader_among
 from dfs.messages.cluster import History, RepairStatus, ServerMode
+from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
 SAFE, DEGRADED, ENDANGERED = State.SAFE, State.DEGRADED, State.ENDANGERED
@@ -62,6 +63,13 @@ def test_an_upgrade_that_is_not_finished_is_a_note_with_whom_it_waits_for() -> N
     assert found(health) == [(SAFE, "UPGRADE")]
     assert "waits for chunkserver 1 (0.1), chunkserver 2 (0.1)" in texts(health)
     assert texts(health).endswith("and 3 more")
+
+
+def test_early_removals_are_a_note_with_their_reason() -> None:
+    days = (Evicted(4, 1, 7, 1, "monday"), Evicted(4, 2, 3, 0, ""))
+    health = judge(answers(status(history=History(3, 9e3, 1, 0.0, 0, evicted=days))))
+    assert found(health) == [(SAFE, "REMOVED_EARLY")]
+    assert "full: 10 names of the trash and 1 snapshot (the last one was monday)" in texts(health)
 
 
 def test_a_late_schedule_degrades() -> None:

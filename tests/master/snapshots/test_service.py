@@ -168,7 +168,33 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
             assert caught.value.errno == errno.ENOSPC
             assert (await snapshots.listed(client)).snapshots == before[:2] + before[3:]
             [told] = evictions.recent(s.cluster.leading().tables, client.now_ns())
-            assert (told.snapshots, told.snapshot) == (1, before[2].name)
+            assert (told.snapshots, told.snapshot) == (1, before[2].name.decode())
+
+    play(tmp_path, main, knobs=SLOW)
+
+
+def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    """The servers still have some space, but less than the copy of a chunk needs."""
+    expected_logs("No space left")
+
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            await until_possible(s, client)
+            inode = await write_file(client, b"file", content(1, 2 * MIB), sync=True)
+            await take_scheduled(s, client)
+            for server in s.servers:
+                s.world.disk(server).capacity_bytes = ChunkserverLimits().reserve_bytes + 3 * MIB
+            await s.clock.sleep(2)
+            file = await client.open_file(inode, ROOT, write=True)
+            await file.write(0, b"rewritten")
+            began = s.clock.monotonic()
+            with pytest.raises(Failure) as caught:
+                await file.sync()
+            assert (caught.value.errno, await intervals(client)) == (errno.ENOSPC, [3600])
+            assert s.clock.monotonic() < began + 5
+            await file.close()
 
     play(tmp_path, main, knobs=SLOW)
 
