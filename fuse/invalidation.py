@@ -18,7 +18,7 @@ import mmap
 import os
 import struct
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -114,8 +114,9 @@ class MountedKernel:
     STORE = 4  # FUSE_NOTIFY_STORE
     EXPIRE_ONLY = 1  # FUSE_EXPIRE_ONLY
 
-    def __init__(self, mountpoint: str = "") -> None:
-        self._mountpoint = mountpoint
+    def __init__(self, stat: Callable[[int], None] = lambda _: None) -> None:
+        """`stat` has the kernel ask this mount for an inode's attributes."""
+        self._stat = stat
         self._unreadable = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE, prot=0)
         self.descriptor: int | None = None  # of /dev/fuse, once mounted; None if it is not known
 
@@ -160,9 +161,7 @@ class MountedKernel:
 
     def ask_size(self, inode: int) -> None:
         try:
-            from fuse import mountpoints  # it imports this module, through others
-
-            mountpoints.look_at_inode(self._mountpoint, inode)
+            self._stat(inode)
         except OSError as error:  # only root may do this
             log.debug("inode %d: the kernel does not ask for its size: %s", inode, error)
 

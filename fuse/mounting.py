@@ -174,7 +174,7 @@ class Mounting:
             "sync": place.sync,
             "snapshots": os.fsdecode(place.snapshots),
         }
-        self._kernel = MountedKernel(place.mountpoint)
+        self._kernel = MountedKernel(partial(mountpoints.look_at_inode, place.mountpoint))
         self.kernel_cache = KernelCache(env, config, backend, self._kernel)
         self.operations = Operations(
             backend,
