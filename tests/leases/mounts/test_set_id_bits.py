@@ -160,6 +160,13 @@ def modes_after(made: Path, changed: Path, caller: str) -> dict[str, tuple[str, 
     return dict(zip(cases, zip(seen, there, strict=True), strict=True))
 
 
+def on_a_local_disk(directory: Path, caller: str) -> dict[str, tuple[str, str]]:
+    """In Linux 6.1, ext4 ignores a hole behind the end. Later it clears the bits for every hole."""
+    found = modes_after(directory, directory, caller)
+    holes = {f"{size}, punch hole behind the end": found[f"{size}, punch hole"] for size in SIZES}
+    return found | holes
+
+
 # The other two do the same every time to files that another mount has made: the next test.
 @pytest.mark.parametrize(
     "caller",
@@ -168,14 +175,14 @@ def modes_after(made: Path, changed: Path, caller: str) -> dict[str, tuple[str, 
 def test_set_id_bits_go_as_on_a_local_disk(
     sides: tuple[Path, Path], tmp_path: Path, caller: str
 ) -> None:
-    assert modes_after(sides[0], sides[0], caller) == modes_after(tmp_path, tmp_path, caller)
+    assert modes_after(sides[0], sides[0], caller) == on_a_local_disk(tmp_path, caller)
 
 
 @pytest.mark.parametrize("caller", ["a stranger", "a member by a supplementary group"])
 def test_set_id_bits_go_from_files_that_another_mount_has_made(
     sides: tuple[Path, Path], tmp_path: Path, caller: str
 ) -> None:
-    assert modes_after(*sides, caller) == modes_after(tmp_path, tmp_path, caller)
+    assert modes_after(*sides, caller) == on_a_local_disk(tmp_path, caller)
 
 
 @pytest.mark.parametrize("size", SIZES)
