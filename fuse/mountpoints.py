@@ -175,7 +175,7 @@ def look_at_inode(mountpoint: str, number: int) -> None:
 def sync_file_system(mountpoint: str) -> None:
     """Have the kernel write all its dirty pages of the mount, as far as it can. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
-    descriptor = os.open(mountpoint, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(mountpoint, os.O_RDONLY | os.O_NONBLOCK)  # a bind mount may be a file
     try:
         if libc.syncfs(descriptor) != 0:
             raise OSError(ctypes.get_errno(), "syncfs", mountpoint)

@@ -73,6 +73,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "scrub": "The background verification of all replicas; the quarantine.",
         "master": "Run and manage master servers.",
         "chunkserver": "Run chunkservers.",
+        "linger": "At a shutdown, wait until mounts no longer need this machine's servers.",
         "meta": "Dump, check and load the metadata; recovery.",
         "upgrade": "Convert data of the release before 0.1.",
     },

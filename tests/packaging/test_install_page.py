@@ -14,9 +14,8 @@ from dfs.config import Chunkserver, Client, Master, load
 from tests.packaging.page import blocks
 
 UNITS = Path(__file__).parents[2] / "packaging" / "systemd"
-EVERY_UNIT = pytest.mark.parametrize(
-    "unit", sorted(UNITS.glob("*.service")), ids=lambda path: path.name
-)
+RUNNING = [unit for unit in sorted(UNITS.glob("*.service")) if "ExecStart=" in unit.read_text()]
+EVERY_UNIT = pytest.mark.parametrize("unit", RUNNING, ids=lambda path: path.name)
 FILES = {"master.toml": Master, "chunkserver.toml": Chunkserver, "client.toml": Client}
 
 

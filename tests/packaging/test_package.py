@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from packaging.utils import canonicalize_name
+
+from tests.packaging import machines
+from tests.packaging.test_pins import pins
 
 ROOT = Path(__file__).parents[2]
 # Some containers allow no overlay, and some machines reach no packages.
@@ -56,10 +60,11 @@ test "$(command -v dfs)" = /usr/bin/dfs
 test "$(stat -c %U /var/lib/dfs)" = dfs
 test -f /usr/share/doc/dfs/docs/operations.md
 test -f /usr/share/man/man1/dfs-mount.1.gz
+test -x /sbin/umount.fuse.dfs
 test -f /usr/share/bash-completion/completions/dfs
 /usr/lib/dfs/bin/python3 -c 'import fuse._calls, master.server, chunkserver.server, dfs.s3.process'
-/usr/lib/dfs/bin/python3 -c 'import dfs.web.process, PIL.Image, PIL._webp, pi_heif, _pi_heif'
-units="master chunkserver s3 web notify mount@mnt-dfs"
+/usr/lib/dfs/bin/python3 -c 'import dfs.web.process, PIL.Image, PIL._webp'
+units="master chunkserver s3 web notify linger mount@mnt-dfs"
 ! command -v systemd-analyze || systemd-analyze verify --man=no $(printf 'dfs-%s.service ' $units)
 echo mine >/etc/dfs/key
 echo data >/var/lib/dfs/data
@@ -86,9 +91,25 @@ def test_it_is_installed_and_removed_and_data_stays(package: Path) -> None:
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-4000:]
 
 
+def test_it_has_exactly_the_pinned_libraries(package: Path) -> None:
+    listing = subprocess.run(["dpkg", "--contents", package], capture_output=True, check=True)
+    found = re.findall(
+        r"site-packages/([^/]+)-([^/-]+)\.dist-info/$", listing.stdout.decode(), re.M
+    )
+    assert {canonicalize_name(name): version for name, version in found if name != "dfs"} == pins()
+
+
+needs_systemd = pytest.mark.skipif(not machines.can_boot(), reason="needs systemd, ip and cgroup2")
+
+
 @pytest.mark.long
-def test_the_installation_page_leads_to_a_mounted_cluster(package: Path) -> None:
-    play = [sys.executable, "-m", "tests.packaging.play", str(package)]
-    isolated = ["unshare", "-mnpf", "--kill-child", "--mount-proc", *play]
-    done = subprocess.run(isolated, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-4000:]
+@needs_systemd
+def test_the_installation_page_leads_to_a_cluster_whose_units_work(package: Path) -> None:
+    machines.play("tests.packaging.services", package)
+
+
+@pytest.mark.long
+@needs_systemd
+@pytest.mark.parametrize("networking", [machines.IFUPDOWN, machines.NETWORKD])
+def test_reboots_and_power_offs_lose_nothing(package: Path, networking: str) -> None:
+    machines.play("tests.packaging.shutdowns", package, networking)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.packaging import machines
 from tests.packaging.test_package import ROOT, is_possible
 from tests.whole.earlier import source_of
 
@@ -23,11 +23,8 @@ def packed(source: Path, directory: Path) -> Path:
 
 
 def test_programs_go_on_for_a_year(tmp_path: Path) -> None:
-    if not is_possible():
-        pytest.skip("needs root on Debian, its packages, and overlay mounts")
+    if not (is_possible() and machines.can_boot()):
+        pytest.skip("needs root on Debian, its packages, overlay mounts, systemd and cgroup2")
     earlier = packed(source_of(EARLIER, tmp_path / "source"), tmp_path / "earlier")
     later = packed(ROOT, tmp_path / "later")
-    play = [sys.executable, "-m", "tests.packaging.year", str(earlier), str(later)]
-    isolated = ["unshare", "-mnpf", "--kill-child", "--mount-proc", *play]
-    done = subprocess.run(isolated, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout[-20000:] + done.stderr[-4000:]
+    machines.play("tests.packaging.year", earlier, later)

@@ -1,6 +1,6 @@
 """Plays a year of a cluster on six machines, with the packages EARLIER and LATER:
 
-    unshare -mnpf --kill-child --mount-proc python -m tests.packaging.year EARLIER LATER
+    machines.play(THIS, EARLIER, LATER)
 
 The machines 1 to 3 are installed as docs/install.md says, 4 is a server that is added, and 5 and 6
 only mount the cluster. There two programs write and verify all the time, and every event tells the
@@ -19,9 +19,8 @@ from typing import Any
 
 from tests.crash.power import Disk
 from tests.packaging import machines
+from tests.packaging.install import SAFE, install, mount, prepare
 from tests.packaging.machines import Machine
-from tests.packaging.page import blocks
-from tests.packaging.play import install
 from tests.whole.writer import Writer
 
 PATIENCE_S = 180.0
@@ -30,15 +29,6 @@ LOSS_S = 3.0
 TRIES = 3
 PROCESSES = 10  # that a call passes
 SERVERS = (1, 2, 3, 4)
-SAFE = "until dfs status --check; do sleep 0.5; done"
-# A disk in a file, as nothing else can be plugged in.
-MAKE_DISK = """
-truncate -s 1G /root/disk-2
-mkfs.ext4 -q -F /root/disk-2
-mkdir -p /disk2
-mount -o loop /root/disk-2 /disk2
-install -d -o dfs -g dfs -m 700 /disk2/dfs
-"""
 
 
 class Year:
@@ -119,50 +109,37 @@ class Year:
         return int(address.partition(":")[0].rpartition(".")[2])
 
 
-def prepare(on: dict[int, Machine], number: int) -> None:
-    """Do what docs/install.md says up to the start of the servers."""
-    on[number].type(f"id={number}")
-    for block in blocks():
-        if "systemctl" in block.text:
-            break
-        if len(block.machines) > 1:
-            on[number].type(block.text)
-        if "apt-get" in block.text:
-            on[number].wait()
-            on[1].type(f"scp -p /etc/dfs/key 10.0.0.{number}:/etc/dfs/key")
-            on[1].wait()
-    on[number].wait()
-
-
-def mount(machine: Machine) -> None:
-    machine.type(next(block.text for block in blocks() if "/etc/fstab" in block.text))
-    machine.wait()
-
-
 def add_a_server(year: Year) -> None:
     prepare(year.on, 4)
     year.type("systemctl enable --now dfs-chunkserver", 4)
     year.until(lambda: len(year.told("node list")) == 4)
 
 
+def make_disk(machine: Machine) -> None:
+    with machine.new_disk(1 << 30) as device:
+        machine.do(f"mkfs.ext4 -q {device}; mkdir -p /disk2; mount {device} /disk2")
+    machine.do("install -d -o dfs -g dfs -m 700 /disk2/dfs")
+
+
 def add_a_disk(year: Year) -> None:
+    make_disk(year.on[4])
     data = 's#^data_dirs = .*#data_dirs = ["/srv/dfs", "/disk2/dfs"]#'
-    year.type(f"{MAKE_DISK}\nsed -i '{data}' /etc/dfs/chunkserver.toml", 4)
+    year.type(f"sed -i '{data}' /etc/dfs/chunkserver.toml", 4)
     year.type("systemctl restart dfs-chunkserver", 4)
     year.until(lambda: len(year.told("disk list 4")) == 2)
 
 
 def lose_a_master(year: Year) -> None:
     leader = year.leader()
-    year.type("kill -9 $(cat /run/units/dfs-master.pid)", next(n for n in SERVERS if n != leader))
+    year.type("systemctl kill -s KILL dfs-master", next(n for n in SERVERS if n != leader))
 
 
 def lose_the_leading_master(year: Year) -> None:
-    year.type("kill -9 $(cat /run/units/dfs-master.pid)", year.leader())
+    year.type("systemctl kill -s KILL dfs-master", year.leader())
 
 
 def lose_a_chunkserver(year: Year) -> None:
-    year.type("kill -9 $(cat /run/units/dfs-chunkserver.pid)", 3)
+    year.type("systemctl kill -s KILL dfs-chunkserver", 3)
 
 
 def lose_a_disk(year: Year) -> None:
@@ -174,7 +151,8 @@ def replace_the_disk(year: Year) -> None:
     """See "Replacing a dead disk"."""
     year.until(lambda: not any(d["chunks"] for d in year.told("disk list 4") if not d["healthy"]))
     year.type("dfs node maintenance 4 --for 1h && systemctl stop dfs-chunkserver", 4)
-    year.type(f"umount /disk2\n{MAKE_DISK}", 4)
+    year.type("umount /disk2", 4)
+    make_disk(year.on[4])
     year.type("systemctl start dfs-chunkserver\ndfs node back 4", 4)
     year.until(lambda: all(disk["healthy"] for disk in year.told("disk list 4")))
 
@@ -185,7 +163,7 @@ def lose_a_machine(year: Year) -> None:
     year.on[lost].switch_off()
     year.go_on()
     year.on[lost].switch_on()
-    year.type("systemctl boot && mount -a", lost)
+    year.on[lost].wait()
 
 
 def lose_the_leading_machine(year: Year) -> None:
@@ -193,7 +171,7 @@ def lose_the_leading_machine(year: Year) -> None:
     year.on[lost].switch_off()
     year.go_on()
     year.on[lost].switch_on()
-    year.type("systemctl boot && mount -a", lost)
+    year.on[lost].wait()
 
 
 def lose_a_cable(year: Year) -> None:
@@ -260,6 +238,13 @@ def upgrade(year: Year) -> None:
         year.type(f"systemctl restart dfs-chunkserver\n{SAFE}", number)
 
 
+def reboot_with_an_old_mount(year: Year) -> None:
+    """The first shutdown after the upgrade waits for a mount that the earlier release has made."""
+    year.type("head -c 20M /dev/urandom >data; cp data /mnt/dfs/data", 3)
+    year.on[3].reboot()
+    year.type("cmp data /mnt/dfs/data", 3)
+
+
 def mount_anew(year: Year) -> None:
     again = "umount /mnt/dfs && mount /mnt/dfs"
     year.type(again, 1, 2, 3)
@@ -280,6 +265,7 @@ LOSSES = (
 EVENTS = (
     add_a_server,
     upgrade,
+    reboot_with_an_old_mount,
     mount_anew,
     add_a_disk,
     *LOSSES,
@@ -298,8 +284,7 @@ LIMITS_S: dict[Callable[[Year], None], float] = {
 }
 
 
-def begin(earlier: str, later: str) -> Year:
-    on = machines.make(range(1, 7))
+def begin(on: dict[int, Machine], earlier: str) -> Year:
     machines.give(on.values(), Path(earlier))
     install(on)
     for number in (5, 6):
@@ -309,15 +294,16 @@ def begin(earlier: str, later: str) -> Year:
 
 
 def main(earlier: str, later: str) -> None:
-    year = begin(earlier, later)
-    with year.local, year.writers[5], year.writers[6]:
-        year.go_on()
-        for event in EVENTS:
-            if event is upgrade:
-                machines.give(year.on.values(), Path(later))
-            year.event(event)
-    for writer in year.writers.values():
-        writer.check_all()
+    with machines.made(range(1, 7), machines.IFUPDOWN) as on:
+        year = begin(on, earlier)
+        with year.local, year.writers[5], year.writers[6]:
+            year.go_on()
+            for event in EVENTS:
+                if event is upgrade:
+                    machines.give(on.values(), Path(later))
+                year.event(event)
+        for writer in year.writers.values():
+            writer.check_all()
 
 
 if __name__ == "__main__":

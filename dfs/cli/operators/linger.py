@@ -1,0 +1,151 @@
+"""`dfs linger`: delays the shutdown of a server's machine until mounts have written their data.
+
+The package runs it before it stops a machine's servers. It waits for the mounts of this machine. It
+waits for all mounts if the cluster may not be writable without this machine: because it is too
+small, because a server is away, or because another machine shuts down, too.
+
+Machines recognize each other by the descriptions of their sessions. So no state is needed, and
+masters of any release will do.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs import config
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.numbers import Seconds
+from dfs.errors import Code, Failure
+
+if TYPE_CHECKING:
+    from dfs.client import Client
+    from dfs.messages.cluster import ClusterStatus
+    from dfs.messages.sessions import SessionStatus
+    from dfs.runtime import Env
+
+SERVER_FILES = ("/etc/dfs/chunkserver.toml", "/etc/dfs/master.toml")
+TIMEOUT_S = 90.0
+GATHER_S = 3.0  # for other machines to show that they shut down, too
+LOOK_S = 0.25
+NO_LEADER_S = 5.0  # more than a failover; after that the masters have stopped
+ENOUGH = 3  # masters, and chunkservers, so that one of them may be away
+SHUTTING_DOWN = " is shutting down"
+_MOUNT = re.compile(r"(\S+) pid \d+ /.*", re.DOTALL)  # as `fuse.mounting` describes itself
+
+
+@click.command("linger")
+@click.argument("files", metavar="[FILE]...", nargs=-1)
+@click.option(
+    "--timeout",
+    type=Seconds(min=0.1),
+    default=TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait at most.",
+)
+def command(files: tuple[str, ...], timeout: float) -> int:
+    """Wait until this machine's servers may stop without failing the last writes of mounts.
+
+    Waits for the mounts of this machine. If other servers are away or shut down as well, it waits
+    for all mounts. Exits with 1 if some are left after the timeout.
+
+    FILE is the configuration of a master or chunkserver; the first one that exists counts. The
+    default is those in /etc/dfs.
+    """
+    import trio
+
+    from dfs.runtime.real import RealEnv
+
+    settings = settings_of(files or SERVER_FILES)
+    logging.basicConfig(level=logging.CRITICAL)
+    left = trio.run(linger, RealEnv("cli"), settings, os.uname().nodename, timeout)
+    if left:
+        output.complain(f"still mounted after {timeout:g} s: {_named(left)}")
+    return Exit.FAILURE if left else Exit.OK
+
+
+def settings_of(files: Sequence[str]) -> config.Client:
+    """A client's settings, from the first of these servers' files that exists."""
+    path = next(filter(os.path.exists, files), None)
+    if path is None:
+        text = f"{', '.join(files)}: no such file; name that of a master or a chunkserver"
+        raise Failure(Code.CONFIG, text)
+    server: config.Master | config.Chunkserver
+    try:
+        server = config.load(config.Chunkserver, path)
+        masters = server.masters
+    except Failure:
+        server = config.load(config.Master, path)
+        masters = tuple(server.masters.values())
+    limits = config.ClientLimits(retry_for_s=NO_LEADER_S)
+    about = server.cluster, server.key_file, masters, server.rpc, limits
+    return config.Client(*about, encrypt=server.encrypt)
+
+
+async def linger(env: Env, settings: config.Client, host: str, timeout_s: float) -> list[str]:
+    """Return when the servers of `host` may stop. Returns the mounts that time ran out for."""
+    from dfs.client import open_client
+
+    left: list[str] = []
+    try:
+        async with open_client(env, settings, host + SHUTTING_DOWN) as client:
+            with env.clock.move_on_after(timeout_s):
+                await _wait(client, host, left)
+    except Failure as failure:
+        if not failure.retryable:
+            raise
+        output.remark(f"no master leads, so mounts cannot write: {failure.message}")
+        return []
+    return left
+
+
+async def _wait(client: Client, host: str, left: list[str]) -> None:
+    """Keep `left` up to date, until it is empty."""
+    from dfs.messages.cluster import GetClusterStatus
+
+    clock, is_needed = client.shared.env.clock, False
+    gathered_at = clock.monotonic() + GATHER_S
+    while True:
+        is_gathered = clock.monotonic() >= gathered_at
+        sessions = await _live_sessions(client)
+        mounts = [(s.client, m[1]) for s in sessions if (m := _MOUNT.fullmatch(s.client))]
+        others = (s for s in sessions if s.session != client.session)
+        is_needed = is_needed or any(s.client.endswith(SHUTTING_DOWN) for s in others)
+        waits_for_all = is_needed or not is_gathered
+        if not waits_for_all:
+            waits_for_all = not _has_spare(await client.cluster_call(GetClusterStatus()))
+        awaited = sorted(name for name, where in mounts if waits_for_all or where == host)
+        if awaited and awaited != left:
+            output.remark(f"waiting for {_named(awaited)}")
+        left[:] = awaited
+        if not left:
+            return
+        await clock.sleep(LOOK_S)
+
+
+async def _live_sessions(client: Client) -> list[SessionStatus]:
+    from dfs.messages.sessions import GetSessions, SessionState
+
+    found: list[SessionStatus] = []
+    while True:
+        page = await client.cluster_call(GetSessions(found[-1].session if found else 0))
+        found += page.sessions
+        if page.ends or not page.sessions:
+            return [s for s in found if s.state in (SessionState.ALIVE, SessionState.AWAITED)]
+
+
+def _has_spare(status: ClusterStatus) -> bool:
+    """Whether all servers are there, and enough of them that one machine may be away."""
+    kinds = [m.reachable for m in status.masters], [s.alive for s in status.servers]
+    return all(all(kind) and len(kind) >= ENOUGH for kind in kinds)
+
+
+def _named(mounts: Sequence[str]) -> str:
+    return ", ".join(mounts[:3]) + (f" and {len(mounts) - 3} more" if len(mounts) > 3 else "")

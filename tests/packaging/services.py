@@ -1,0 +1,135 @@
+"""Installs the package DEB on three machines, and tries its units: `machines.play(THIS, DEB)`."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from ctypes.util import find_library
+from pathlib import Path
+
+from PIL import Image
+
+from tests.packaging import machines
+from tests.packaging.install import SAFE, install
+from tests.packaging.machines import Machine
+from tests.waiting import until
+
+PASSWORD = "a long password"
+HEIC = machines.ROOT / "tests/web/red-blue.heic"
+
+
+def servers_are_confined_and_restarted(machine: Machine) -> None:
+    machine.do("""
+        chunkserver=$(systemctl show -P MainPID dfs-chunkserver)
+        grep 'Seccomp:.*2' /proc/$chunkserver/status
+        head -c 100M /dev/urandom >/mnt/dfs/large && sync /mnt/dfs/large
+        kill -9 $chunkserver
+        until [ "$(systemctl show -P NRestarts dfs-chunkserver)" = 1 ]; do sleep 0.1; done
+        dfs cat /large | cmp - /mnt/dfs/large
+    """)
+
+
+def servers_reload_with_what_the_package_depends_on(machine: Machine) -> None:
+    machine.do("systemctl reload dfs-master dfs-chunkserver")
+    owner = machine.ask("dpkg --search /bin/kill || dpkg --search /usr/bin/kill").partition(":")[0]
+    assert owner in machine.ask("dpkg-query -W -f '${Depends}\\n' dfs").split(", ")
+
+
+def a_mount_outlives_an_upgrade_and_its_process(machine: Machine) -> None:
+    machine.do("dpkg --install dfs_*.deb; grep hello /mnt/dfs/first")
+    described = "from fuse.mountpoints import describe; print(describe('/mnt/dfs')['pid'])"
+    machine.do(f"""
+        kill -9 $(/usr/lib/dfs/bin/python3 -c "{described}")
+        until grep hello /mnt/dfs/first; do sleep 0.1; done
+        until systemctl show -P After mnt-dfs.mount | grep network.target; do sleep 0.1; done
+    """)
+
+
+def umount_does_what_it_does_elsewhere(machine: Machine) -> None:
+    """For a busy mount, a bound one, a lazy unmount, and the mount of a killed process."""
+    assert "busy" in machine.ask("(cd /mnt/dfs; umount /mnt/dfs 2>&1 || true)")
+    machine.do("""
+        mkdir /mnt/bound /mnt/dfs/part; touch /mnt/file
+        mount --bind /mnt/dfs/part /mnt/bound; mount --bind /mnt/dfs/first /mnt/file
+        timeout 60 umount /mnt/bound /mnt/file
+        umount -l /mnt/dfs
+        dfs mount /mnt/bound; systemctl kill -s KILL 'dfs-mount-*.scope'
+        until ! ls /mnt/bound; do sleep 0.1; done; umount /mnt/bound
+        mount /mnt/dfs
+    """)
+    assert machine.ask("findmnt -rn -t fuse.dfs -o TARGET | xargs") == "/mnt/dfs"
+
+
+def the_mount_service_makes_its_directory(machine: Machine) -> None:
+    machine.do("""
+        systemctl start dfs-mount@srv-new-place
+        grep hello /srv/new/place/first
+        systemctl kill -s KILL dfs-mount@srv-new-place
+        until [ "$(systemctl show -P NRestarts dfs-mount@srv-new-place)" = 1 ]; do sleep 0.1; done
+        until grep hello /srv/new/place/first; do sleep 0.1; done
+        systemctl stop dfs-mount@srv-new-place
+    """)
+    assert machine.ask("findmnt /srv/new/place || echo gone") == "gone"
+
+
+def a_master_says_how_to_move_its_directory(machine: Machine) -> None:
+    machine.do("""
+        systemctl stop dfs-master
+        cp -a /var/lib/dfs/master /srv/meta
+        sed -i 's#/var/lib/dfs/master#/srv/meta#' /etc/dfs/master.toml
+        systemctl start --no-block dfs-master
+    """)
+    until(lambda: "ReadWritePaths=/srv/meta" in machine.journal("-u", "dfs-master"))
+    text = "[Service]\nReadWritePaths=/srv/meta\n"
+    machine.do("mkdir /etc/systemd/system/dfs-master.service.d")
+    machine.write("/etc/systemd/system/dfs-master.service.d/override.conf", text)
+    machine.do(f"systemctl daemon-reload; systemctl restart dfs-master; {SAFE}")
+
+
+def the_s3_gateway_starts(machine: Machine) -> None:
+    machine.do("systemctl start dfs-s3; dfs s3 key create --uid 0; dfs s3 bucket list")
+
+
+def the_web_gateway_makes_a_thumbnail(machine: Machine) -> None:
+    machine.do(f"systemctl start dfs-web; echo {PASSWORD} | dfs user create ann --password-stdin")
+    site = "http://127.0.0.1:8080"
+    curl = f"curl -fsS --noproxy '*' -b jar -c jar -H 'Origin: {site}'"
+    machine.do(f"{curl} -d name=ann -d 'password={PASSWORD}' {site}/login")
+    names = ["picture.jpg", "picture.png"]
+    for name in names:
+        Image.new("RGB", (1600, 1200), "red").save(machine.root / "root" / name)
+    if find_library("heif"):  # the package only recommends it
+        names.append(Path(shutil.copy(HEIC, machine.root / "root")).name)
+    for name in names:
+        machine.do(f"install -m 644 {name} /mnt/dfs/home/ann/")
+        file = json.loads(machine.ask(f"{curl} {site}/api/v1/files?path=/home/ann/{name}; echo"))
+        machine.do(f"{curl} -o small {site}/api/v1/files/{file['file_id']}/thumbnail")
+        with Image.open(machine.root / "root/small") as small:
+            red, green, _ = small.convert("RGB").getpixel((0, 0))
+            assert (small.width < 1600, red > 200, green < 50) == (True, True, True)
+
+
+CHECKS = (
+    servers_are_confined_and_restarted,
+    servers_reload_with_what_the_package_depends_on,
+    a_mount_outlives_an_upgrade_and_its_process,
+    umount_does_what_it_does_elsewhere,
+    the_mount_service_makes_its_directory,
+    a_master_says_how_to_move_its_directory,
+    the_s3_gateway_starts,
+    the_web_gateway_makes_a_thumbnail,
+)
+
+
+def main(package: str) -> None:
+    with machines.made((1, 2, 3)) as on:
+        machines.give(on.values(), Path(package))
+        install(on)
+        for check in CHECKS:
+            print(check.__name__)
+            check(on[3])
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
