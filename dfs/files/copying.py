@@ -71,7 +71,7 @@ class Copier:
         """
         files, version = self._writer, await Version.of(self._reader, source)
         like = version.attributes
-        mode = PRIVATE if self._exact else like.mode & 0o777  # until it has its permissions
+        mode = PRIVATE if self._exact else _mode_like(like)  # until it has its permissions
         namer = self._hide if self.top is None else None  # a tree is swept as a whole
         try:
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
@@ -94,7 +94,7 @@ class Copier:
     async def _one(self, item: Item, directory: int, name: bytes) -> Attributes:
         found, files = item.attributes, self._writer
         if item.is_folder:
-            mode = 0o700 if self._exact else found.mode & 0o777 | 0o700
+            mode = 0o700 if self._exact else _mode_like(found) | 0o700
             return await files.make_directory(directory, name, mode)
         if stat.S_ISLNK(found.mode):
             target = await self._client.read_link(found.inode)
@@ -146,3 +146,8 @@ def _for_another_group(acl: bytes) -> bytes:
             for one in entries
         )
     )
+
+
+def _mode_like(source: Attributes) -> int:
+    """A group that may read also gets to write, where a default ACL takes the umask's place."""
+    return source.mode & 0o777 | (source.mode & stat.S_IRGRP) >> 1

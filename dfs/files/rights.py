@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import errno
 import stat
+import unicodedata
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -146,6 +147,16 @@ def check_name(name: bytes) -> None:
         raise os_failure(errno.EINVAL, "a name")
 
 
+def spellings(name: bytes) -> list[bytes]:
+    """Return a name, and then its other Unicode forms (NFC, NFD), which look the same."""
+    if name.isascii():
+        return [name]
+    text = name.decode(errors="surrogateescape")
+    forms = unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)
+    others = (form.encode(errors="surrogateescape") for form in forms)
+    return list(dict.fromkeys((name, *(one for one in others if len(one) <= NAME_MAX_BYTES))))
+
+
 class Finder:
     """Finds files for one visitor. Every method raises ENOENT for what he cannot reach."""
 
@@ -191,10 +202,10 @@ class Finder:
             raise os_failure(errno.ENAMETOOLONG)
         way: Way = (Step(b"", await self._client.attributes(self._client.root_inode)),)
         for name in filter(None, path.split(b"/")):
-            found = await self._entry(way[-1].attributes.inode, name)
+            found = await self.alike(way[-1].attributes.inode, name)
             if found is None:
                 raise os_failure(errno.ENOENT)
-            way = (*way, Step(name, found))
+            way = (*way, found)
         node = await self._reached(way, own=True)
         if node is None:
             raise os_failure(errno.ENOENT)
@@ -205,6 +216,13 @@ class Finder:
         folder.caller_for(EXECUTE)
         found = await self._entry(folder.inode, name)
         return None if found is None else folder.below(name, found)
+
+    async def alike(self, directory: int, name: bytes) -> Step | None:
+        """Return the entry of that name, in any of its `spellings`. It checks no permissions."""
+        for spelling in spellings(name):
+            if (found := await self._entry(directory, spelling)) is not None:
+                return Step(spelling, found)
+        return None
 
     async def _entry(self, directory: int, name: bytes) -> Attributes | None:
         if name in (b".", b".."):

@@ -1,4 +1,4 @@
-"""Slows down the guessing of secrets. Each gateway counts for itself, in memory.
+"""Slows down the guessing of secrets. These are the rules, on counts in memory.
 
 An attempt counts as wrong until it is forgiven, so many at once gain nothing. After the free ones
 each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts are
@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
+from typing import Protocol
 
 from dfs.http.proxies import network_of as network_of
-from dfs.runtime import Clock
 
 KEPT = 100_000
 PAUSE_MAX_S = 60.0
@@ -24,6 +24,14 @@ FORGOTTEN_S = 300.0  # for each wrong attempt
 FREE, FREE_TOGETHER = 5, 10  # attempts at a secret: of one network, and of all
 TOGETHER_PAUSE_MAX_S = 15.0  # shorter than a network's own, so that one alone leaves free moments
 FIRST_FORGOTTEN_S = 86_400.0
+
+Wrong = dict[str, tuple[float, float]]  # for each key: how many attempts, and the latest one's time
+
+
+class Clock(Protocol):
+    """Tells the time in seconds."""
+
+    def monotonic(self) -> float: ...
 
 
 class Guesses:
@@ -39,6 +47,14 @@ class Guesses:
         self._clock, self._free = clock, free
         self._pause_max_s, self._forgotten_s = pause_max_s, forgotten_s
         self._wrong: OrderedDict[str, tuple[float, float]] = OrderedDict()  # how many, and when
+
+    def load(self, wrong: Wrong) -> None:
+        """Replace all counts."""
+        self._wrong = OrderedDict(wrong)
+
+    def latest(self, most: int) -> Wrong:
+        """Return the latest counts that are not forgotten yet."""
+        return dict([item for item in self._wrong.items() if self._left(item[0])][-most:])
 
     def is_free(self, key: str) -> bool:
         """Whether a free attempt is left."""
@@ -69,7 +85,7 @@ class Guesses:
 
     def _left(self, key: str) -> float:
         count, last_s = self._wrong.get(key, (0, 0.0))
-        return max(count - (self._clock.monotonic() - last_s) / self._forgotten_s, 0.0)
+        return max(count - max(self._clock.monotonic() - last_s, 0.0) / self._forgotten_s, 0.0)
 
 
 class Attempt:
@@ -101,11 +117,18 @@ class Attempts:
     ) -> None:
         self._each, self._together = Guesses(clock, FREE), Guesses(clock, free, pause_max_s)
         self._first = Guesses(clock, FREE, 0.0, FIRST_FORGOTTEN_S)
+        self._known = Guesses(clock, FREE)  # apart, so that strangers do not displace these
+
+    @property
+    def tables(self) -> dict[str, Guesses]:
+        """All its counts, by name."""
+        tables = {"each": self._each, "together": self._together}
+        return tables | {"first": self._first, "known": self._known}
 
     def at(self, name: str, network: str, *, is_known: bool = False) -> Attempt:
         """Return a network's next attempt at the secret of that name. It is not counted yet."""
         key = f"{network} {name}"
         if is_known:
-            return Attempt((self._each, key))
+            return Attempt((self._known, key))
         shared = f"{'first' if self._first.is_free(key) else 'later'} {name}"
         return Attempt((self._each, key), (self._first, key), (self._together, shared))

@@ -14,7 +14,8 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.acting import HIDDEN, Files
 from dfs.files.documents import Documents
-from dfs.messages.common import ROOT
+from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.people.accounts import Account, Accounts, Role
 from dfs.people.groups import Group
 from dfs.people.machine import Machine
@@ -37,7 +38,7 @@ def home_names(home: str) -> list[bytes]:
     names = [name for name in os.fsencode(home).split(b"/") if name]
     is_odd = any(name in (b".", b"..") or name.startswith(HIDDEN) for name in names)
     if is_odd or not home.startswith("/") or not home.isprintable() or ":" in home:
-        raise refusal(f"{home!r} cannot be a home: give a path of the cluster, such as /home/ann")
+        raise refusal(f"{home!r} cannot be used: give a path of the cluster, such as /home/ann")
     return names
 
 
@@ -47,9 +48,9 @@ class Registry:
     def __init__(self, env: Env, client: Client, machine: Machine) -> None:
         self.accounts = Accounts(env, client, machine)
         self.sessions, self.tokens = Sessions(env, client), Tokens(env, client)
-        self._shares = Shares(env, client)
+        self.shares = Shares(env, client)
         self._numbers = Documents(env, client, str, "numbers")
-        self._files, self._machine = Files(env, client, ROOT), machine
+        self.files, self._machine = Files(env, client, ROOT), machine
 
     async def named(self, name: str) -> Account:
         """Return the account with that name."""
@@ -91,23 +92,37 @@ class Registry:
 
     async def make_home(self, account: Account) -> None:
         """Make the home, with mode 0700. A directory that exists stays as it is."""
-        names, at = home_names(account.home or "/"), self._files.client.root_inode
+        names = home_names(account.home or "/")
+        found, is_new = await self.make_folder(account.home or "/", 0o700)
+        if is_new:
+            await self.files.give(found.inode, account.uid, account.gid)
+        await self.files.commit()
+        if is_new or not names or found.uid == account.uid:
+            return
+        is_namesakes = found.uid != 0 and names[-1] == os.fsencode(account.name)
+        if is_namesakes or not may(found, account.credentials, READ | EXECUTE):
+            remedy = "move it away, or choose another --home"
+            if found.uid and await self.accounts.find(found.uid) is None:
+                remedy += f"; for the same person, create the account with --uid {found.uid}"
+            raise refusal(f"{account.home} exists and belongs to uid {found.uid}: {remedy}")
+
+    async def make_folder(self, path: str, mode: int) -> tuple[Attributes, bool]:
+        """Return a directory, and whether it was missing. Those above it get mode 0755."""
+        names, is_new = home_names(path), False
+        found = await self.files.attributes(self.files.client.root_inode)
         for depth, name in enumerate(names, 1):
-            found, is_last = await self._files.child(at, name), depth == len(names)
-            if found is None:
-                found = await self._files.make_directory(at, name, 0o700 if is_last else 0o755)
-                if is_last:
-                    await self._files.give(found.inode, account.uid, account.gid)
+            child = await self.files.child(found.inode, name)
+            is_new, wanted = child is None, mode if depth == len(names) else 0o755
+            found = child or await self.files.make_directory(found.inode, name, wanted)
             if not stat.S_ISDIR(found.mode):
-                raise refusal(f"a file is in the way of {account.home}: choose another --home")
-            at = found.inode
-        await self._files.commit()
+                raise refusal(f"a file is in the way of {path}: choose another path")
+        return found, is_new
 
     async def remove(self, uid: int) -> None:
         """Remove an account with its sessions, tokens and shares. Its files stay."""
         await self.accounts.set(uid, enabled=False)
         await self.sessions.end_all(uid)
-        await self._shares.end_all(uid)
+        await self.shares.end_all(uid)
         for name in await self.tokens.of(uid):
             await self.tokens.documents.remove(name)
         await self.accounts.documents.remove(str(uid))

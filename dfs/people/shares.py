@@ -5,12 +5,15 @@ or what a person (`to-UID`) or a group (`group-GID`) has received. An id is list
 document is written, and it counts only while that exists.
 
 A link's token has 128 random bits, and only its SHA-256 is stored. The link's id is the start of
-that digest, so logs may have it.
+that digest, so logs may have it. While `settings/links` says `false`, no link counts.
+
+A share that was made with a token ends with that token.
 """
 
 from __future__ import annotations
 
 import hmac
+from collections.abc import AsyncIterator
 
 import msgspec
 
@@ -18,9 +21,10 @@ from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.http import memory
 from dfs.people.accounts import Account
-from dfs.people.tokens import digest_of
+from dfs.people.tokens import Tokens, digest_of
 from dfs.runtime import Env
 
+LEVEL = 3  # from which links can be forbidden
 ID_BYTES = 8
 TOKEN_BYTES = 16
 GIVEN_MAX = 1000  # shares of one person
@@ -32,7 +36,7 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
     It belonged to `owner`, and `has_name` tells whether `inode` had the name at `seen_ns`
-    (`dfs.web.heirs`).
+    (`dfs.web.heirs`). `token` is the digest of the token with which it was made.
     """
 
     id: str
@@ -50,6 +54,7 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     owner: int = 0
     seen_ns: int = 0
     has_name: bool = True
+    token: str = ""
 
     @property
     def lists(self) -> list[str]:
@@ -65,6 +70,18 @@ class Shares:
         self._env = env
         self._shares = Documents(env, client, Share, "shares")
         self._lists = Documents(env, client, tuple[str, ...], "share-lists")
+        self._settings = Documents(env, client, bool, "settings")
+        self.tokens = Tokens(env, client)
+
+    async def allows_links(self) -> bool:
+        return await self._settings.read("links") is not False
+
+    async def set_links(self, *, allowed: bool) -> None:
+        """Allow or forbid public links. Forbidden ones work again once they are allowed."""
+        if allowed:
+            await self._settings.remove("links")
+        else:
+            await self._settings.add("links", False)
 
     def new_id(self) -> str:
         return self._env.random.token(ID_BYTES).hex()
@@ -99,17 +116,23 @@ class Shares:
         await self._shares.change(share.id, lambda old: new if old == share else old)
 
     async def all(self) -> list[Share]:
-        found = [await self.find(id) for id in await self._shares.names()]
-        return [share for share in found if share is not None]
+        return [share async for share in self.each()]
+
+    async def each(self) -> AsyncIterator[Share]:
+        """Yield all shares, one at a time."""
+        async for _, share in self._shares.each():
+            if not await self._has_ended(share):
+                yield share
 
     async def find(self, id: str) -> Share | None:
         share = await self._shares.read(id) if id.isalnum() else None
-        return None if share is None or self._has_ended(share) else share
+        return None if share is None or await self._has_ended(share) else share
 
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)
         share = await self.find(digest[: 2 * ID_BYTES])
-        return share if share and hmac.compare_digest(share.digest, digest) else None
+        is_right = share is not None and hmac.compare_digest(share.digest, digest)
+        return share if is_right and await self.allows_links() else None
 
     async def given(self, uid: int) -> list[Share]:
         return await self._listed(f"from-{uid}")
@@ -125,7 +148,7 @@ class Shares:
         """Remove those of the person's shares that have ended."""
         for id in await self._lists.read(f"from-{uid}") or ():
             share = await self._shares.read(id)
-            if share is not None and self._has_ended(share):
+            if share is not None and await self._has_ended(share):
                 await self.remove(share)
 
     async def end_all(self, uid: int) -> None:
@@ -140,5 +163,7 @@ class Shares:
         found = [await self.find(id) for id in ids]
         return [share for share in found if share is not None]
 
-    def _has_ended(self, share: Share) -> bool:
+    async def _has_ended(self, share: Share) -> bool:
+        if share.token and await self.tokens.by_digest(share.token) is None:
+            return True
         return 0 < share.expires_ns <= self._env.clock.wall_ns()

@@ -1,6 +1,7 @@
 """Tokens for programs: one document for each, at `tokens/DIGEST`.
 
 A token has 256 random bits. Only its SHA-256 is stored, so neither a dump nor a snapshot has it.
+A token that another one has made counts only as long as that does.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ SECRET_BYTES = 32
 
 
 class Token(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a token allows. `directory` is an inode, and `expires_ns` a time; 0: no limit."""
+    """What a token allows. `directory` is an inode, and `expires_ns` a time; 0: no limit.
+
+    `parent` is the digest of the token that has made it.
+    """
 
     uid: int
     name: str = ""
@@ -27,6 +31,7 @@ class Token(msgspec.Struct, frozen=True, omit_defaults=True):
     directory: int = 0
     created_ns: int = 0
     expires_ns: int = 0
+    parent: str = ""
 
 
 def digest_of(secret: str) -> str:
@@ -49,12 +54,32 @@ class Tokens:
 
     async def find(self, secret: str) -> Token | None:
         """Return the token with that secret; None if there is none, or it has ended."""
-        token = await self.documents.read(digest_of(secret))
-        if token is None or 0 < token.expires_ns <= self._env.clock.wall_ns():
-            return None
-        return token
+        return await self.by_digest(digest_of(secret))
+
+    async def by_digest(self, digest: str) -> Token | None:
+        """Like `find`."""
+        line, now_ns = list((await self.line(digest)).values()), self._env.clock.wall_ns()
+        return None if any(0 < one.expires_ns <= now_ns for one in line) or not line else line[0]
+
+    async def line(self, digest: str) -> dict[str, Token]:
+        """Return a token, the one that has made it, and so on; nothing if one of them is gone."""
+        found: dict[str, Token] = {}
+        while digest and digest not in found:
+            token = await self.documents.read(digest)
+            if token is None:
+                return {}
+            found[digest], digest = token, token.parent
+        return found
 
     async def of(self, uid: int) -> dict[str, Token]:
-        """Return a person's tokens by digest, the oldest first. Ended ones are among them."""
-        his = [(name, token) async for name, token in self.documents.each() if token.uid == uid]
+        """Return a person's tokens by digest, the oldest first. Expired ones are among them.
+
+        Those that were made by a token that is gone are removed.
+        """
+        his = []
+        async for name, token in self.documents.each():
+            if token.uid == uid and await self.line(name):
+                his.append((name, token))
+            elif token.uid == uid:
+                await self.documents.remove(name)
         return dict(sorted(his, key=lambda item: item[1].created_ns))

@@ -12,7 +12,8 @@ class Visitor:
     """A person, and what the token or the session that he has shown allows.
 
     `top` is the directory to which a token is limited; 0 for none. `session` names the session of
-    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never.
+    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` is the
+    token's digest; "" for a browser.
     """
 
     account: Account
@@ -20,3 +21,4 @@ class Visitor:
     top: int = 0
     session: str = ""
     ends_ns: int = 0
+    token: str = ""

@@ -164,6 +164,8 @@ async def put_policy(call: Call) -> Response:
     body = await call.payload.whole(POLICY_MAX_BYTES)
     try:
         policy = json.loads(body)
+    except json.JSONDecodeError as error:
+        raise S3Error("MalformedPolicy", f"Policies must be valid JSON: {_fault(error)}") from None
     except (ValueError, RecursionError):
         raise S3Error("MalformedPolicy", "Policies must be valid JSON") from None
     access.check_policy(policy, call.bucket.name)
@@ -171,6 +173,15 @@ async def put_policy(call: Call) -> Response:
     if block.get("BlockPublicPolicy") == "true" and access.is_public_policy(policy):
         raise S3Error("AccessDenied", "the bucket takes no public policies")
     return await _with_policy(call, policy)
+
+
+def _fault(error: json.JSONDecodeError) -> str:
+    """Say where the text is wrong. Python before 3.13 points behind a trailing comma."""
+    comma = error.doc.rfind(",", 0, error.pos + 1)
+    after = error.doc[comma + 1 :].lstrip()
+    if comma >= 0 and after.startswith(("]", "}")) and len(error.doc) - len(after) >= error.pos:
+        error = json.JSONDecodeError(f"remove the comma before {after[0]}", error.doc, comma)
+    return f"line {error.lineno}, column {error.colno}: {error.msg}"
 
 
 async def delete_policy(call: Call) -> Response:

@@ -18,6 +18,8 @@ from dfs.web.conditions import Conditions, range_of
 from dfs.web.errors import WebError
 
 FILE_POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox"
+# The browser's own player fetches the file again, which a page without an origin may not.
+MEDIA_POLICY = f"media-src 'self'; {FILE_POLICY} allow-same-origin"
 PDF_POLICY = "frame-ancestors 'self'"  # with `sandbox` Chromium shows no PDF
 PDF, TEXT, BYTES = "application/pdf", "text/plain; charset=utf-8", "application/octet-stream"
 
@@ -80,8 +82,14 @@ def headers_for(name: bytes, *, inline: bool = False) -> dict[str, str]:
     return {
         "Content-Type": kind,
         "Content-Disposition": f"{'inline' if inline else 'attachment'}; {names}",
-        "Content-Security-Policy": PDF_POLICY if inline and kind == PDF else FILE_POLICY,
+        "Content-Security-Policy": _policy(kind) if inline else FILE_POLICY,
     }
+
+
+def _policy(kind: str) -> str:
+    if kind.startswith(("audio/", "video/")):
+        return MEDIA_POLICY
+    return PDF_POLICY if kind == PDF else FILE_POLICY
 
 
 def _served_as(kind: str) -> str:

@@ -47,8 +47,11 @@ PREFLIGHT = FOR_TOKENS | {
 class Gateway:
     """The answers of one process."""
 
-    def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
-        self._env, self.parts, self._router = env, Parts(env, client, machine), Router(ROUTES)
+    def __init__(
+        self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
+    ) -> None:
+        self._env, self._router = env, Router(ROUTES)
+        self.parts = Parts(env, client, machine, url)
         self.meter = Meter(METRICS)
 
     async def answer(self, request: Request) -> Response:
@@ -66,7 +69,7 @@ class Gateway:
         except Exception:  # a bug in one answer must not end the others
             log.exception("%s: answering %s", self._env.name, request.operation)
             response = refused(errors.internal())
-        shared = FOR_TOKENS if "authorization" in request.headers else {}
+        shared = FOR_TOKENS if admission.secret_of(request) is not None else {}
         response.headers = ALWAYS | shared | response.headers
         return response
 

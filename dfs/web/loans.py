@@ -2,6 +2,7 @@
 
 A loan is used on behalf of its maker, as his account is now. So it never gives more than he has,
 and it rests while he is disabled. A token's limits hold for what is lent to its owner, too.
+A share that was made with a token for one directory rests while its file is outside of that.
 """
 
 from __future__ import annotations
@@ -38,7 +39,11 @@ class Loans:
         for share in await self._shares.received(visitor.account) if limit in depths else ():
             is_near = share.inode in depths or share.folder in depths
             right = await self._right(share) if is_near else None
-            if right is not None and right.top in depths:
+            if (
+                right is not None
+                and right.top in depths
+                and await self._is_within(share, right, way)
+            ):
                 top = max(right.top, limit, key=depths.__getitem__)
                 may_change = right.may_change and visitor.may_change
                 rights.append(right._replace(top=top, may_change=may_change))
@@ -51,7 +56,7 @@ class Loans:
             raise os_failure(errno.ENOENT)
 
         async def rights_on(way: Way) -> list[Right]:
-            return [right]
+            return [right] if await self._is_within(share, right, way) else []
 
         finder = Finder(self._client, self._ways, rights_on)
         return finder, await finder.by_id(right.top)
@@ -67,6 +72,14 @@ class Loans:
     async def top_of(self, share: Share) -> int:
         """Return the inode that is lent now. A file is looked for by its name first."""
         return (share.folder and await self.heirs.lent_at_name(share)) or share.inode
+
+    async def _is_within(self, share: Share, right: Right, way: Way) -> bool:
+        """Whether the way reaches the share's top through the directory of its token."""
+        token = await self._shares.tokens.by_digest(share.token) if share.token else None
+        if token is None or not token.directory:
+            return token is not None or not share.token
+        inodes = (step.attributes.inode for step in way)
+        return next((i for i in inodes if i in (token.directory, right.top)), 0) == token.directory
 
     async def _right(self, share: Share) -> Right | None:
         maker = await self._accounts.active(share.maker)

@@ -49,13 +49,23 @@ class Document(Struct):
 def main() -> None:
     """Read a text, and write its document as JSON."""
     elements_of("[a](http://ü)")  # this loads what cannot be loaded later
-    data = sys.stdin.buffer.read().decode("utf-8-sig", errors="replace")
+    data = _decoded(sys.stdin.buffer.read())
     try:
         confine(LIMITS | {resource.RLIMIT_AS: MEMORY_BYTES})
     except OSError:
         sys.stdout.buffer.write(NO_SECCOMP)
         return
     sys.stdout.buffer.write(json.encode(Document(elements_of(data))))
+
+
+def _decoded(data: bytes) -> str:
+    """UTF-16 has a byte order mark. What is not UTF-8 either counts as Windows-1252."""
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
+        return data.decode("utf-16", errors="replace")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        return data.decode("cp1252", errors="replace")
 
 
 def elements_of(text: str) -> list[Element]:

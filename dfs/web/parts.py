@@ -12,7 +12,6 @@ from dfs.files.names import Way, Ways
 from dfs.files.rights import Finder, Right
 from dfs.people.accounts import Accounts
 from dfs.people.factors import Factors
-from dfs.people.guesses import Attempts
 from dfs.people.invitations import Invitations
 from dfs.people.machine import Machine
 from dfs.people.passwords import Passwords
@@ -32,8 +31,11 @@ from dfs.web.uploads import Uploads
 class Parts:
     """The client of the cluster, and what stands on it. None of it is state of the gateway."""
 
-    def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
+    def __init__(
+        self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
+    ) -> None:
         self.env, self.client = env, client
+        self.url = url  # the public address, if the administrator has named one
         self.ways = Ways(client)
 
         self.accounts = Accounts(env, client, machine)
@@ -42,11 +44,10 @@ class Parts:
         self.passwords = Passwords(env)
         self.factors = Factors(env, self.accounts)
         self.invitations = Invitations(env, self.accounts)
-        self.proofs = Proofs(env, self.accounts, self.passwords, self.factors)
+        self.proofs = Proofs(env, self.accounts, self.passwords, self.factors, client)
 
         self.shares = Shares(env, client)
         self.loans = Loans(env, client, self.ways, self.accounts, self.shares)
-        self.guesses = Attempts(env.clock)  # at the passwords of links
         self.thumbnails = Thumbnails(env)
         self.parsing = trio.Lock()  # of Markdown: one process at a time
         self.feed = Feed(env, client)

@@ -19,14 +19,16 @@ async def run(
     wanted: Listening,
     stop: trio.Event,
     *,
+    url: str = "",
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve until `stop` is set. Raises Failure."""
+    """Serve until `stop` is set. `url` is the public address. Raises Failure."""
 
     def make(client: Client, certificate: Certificate | None) -> Service:
-        gateway = Gateway(env, client, Machine(env, rules=settings.people == "system"))
+        gateway = Gateway(env, client, Machine(env, rules=settings.people == "system"), url)
         server = Server(env, gateway, certificate, wanted.proxies)
-        chores = gateway.parts.uploads.run, gateway.parts.loans.heirs.run
+        parts = gateway.parts
+        chores = parts.uploads.run, parts.loans.heirs.run, parts.proofs.counts.run
         return Service(server, gateway.meter, chores)
 
     await serve(env, settings, "web", wanted, make, stop, task_status)

@@ -1,16 +1,20 @@
 """Checks passwords and codes that are typed, and makes those wait who guess.
 
 Wrong passwords count for the name, whether it has an account or not, and for the client's network.
-Wrong codes count for the account. `dfs.people.guesses` has the rules. Guesses from elsewhere never
-delay a network from which the owner has logged in, nor a browser that is logged in.
+Wrong codes count for the account, and wrong passwords of a link for that link. All gateways count
+together (`dfs.people.guess_counts`). Guesses from elsewhere never delay a network from which the
+owner has logged in, nor a browser that is logged in.
 """
 
 from __future__ import annotations
 
+from dfs.client import Client
 from dfs.people.accounts import Account, Accounts
 from dfs.people.factors import Factors
-from dfs.people.guesses import FREE, PAUSE_MAX_S, Attempt, Attempts, Guesses, network_of
+from dfs.people.guess_counts import Begun, Count, Counts, Networks, Secrets
+from dfs.people.guesses import FREE, FREE_TOGETHER, PAUSE_MAX_S, TOGETHER_PAUSE_MAX_S, network_of
 from dfs.people.passwords import Passwords
+from dfs.people.shares import Share
 from dfs.runtime import Env
 from dfs.web.errors import WebError
 
@@ -23,57 +27,75 @@ class Proofs:
     """The checks of one gateway. They raise 429 for an attempt that comes too soon."""
 
     def __init__(
-        self, env: Env, accounts: Accounts, passwords: Passwords, factors: Factors
+        self,
+        env: Env,
+        accounts: Accounts,
+        passwords: Passwords,
+        factors: Factors,
+        client: Client | None = None,
     ) -> None:
         self._accounts, self._passwords, self._factors = accounts, passwords, factors
-        self._names = Attempts(env.clock)
-        self._addresses = Guesses(env.clock, FREE_FOR_ADDRESS)
-        self._codes = Attempts(env.clock, FREE, PAUSE_MAX_S)  # there are only a million
+        self.counts = Counts(env, client)
+        self._names = Secrets(env, "password", FREE_TOGETHER, TOGETHER_PAUSE_MAX_S)
+        self._links = Secrets(env, "link", FREE_TOGETHER, TOGETHER_PAUSE_MAX_S)
+        self._addresses = Networks(env, FREE_FOR_ADDRESS)
+        self._codes = Secrets(env, "code", FREE, PAUSE_MAX_S)  # there are only a million
 
     async def by_password(self, name: str, password: str, address: str) -> Account | None:
         """Return the account if this is its password, and it may be used."""
         network = network_of(address)
-        of_network = self._addresses, network
-        _refuse_if_early(Attempt(of_network))  # before all accounts are read
+        of_network = self._addresses.of(network)
+        _refuse_if_early(await self.counts.pause_s(of_network))  # before all accounts are read
         account = await self._accounts.by_name(name) or await self._accounts.by_name(name.lower())
         is_known = account is not None and network in account.networks
-        of_name = self._names.at(name.lower()[:64], network, is_known=is_known)
-        return await self._check(account, password, Attempt(of_network, *of_name.counts))
+        of_name = self._names.at(
+            account and account.uid, name.lower()[:64], network, is_known=is_known
+        )
+        return await self._check(account, password, of_network, of_name)
 
     async def again(self, account: Account, password: str) -> Account | None:
         """Like `by_password`, for somebody who is logged in."""
-        attempt = self._names.at(str(account.uid), LOGGED_IN, is_known=True)
+        attempt = self._names.at(account.uid, str(account.uid), LOGGED_IN, is_known=True)
         return await self._check(account, password, attempt)
 
     async def _check(
-        self, account: Account | None, password: str, attempt: Attempt
+        self, account: Account | None, password: str, *counts: Count
     ) -> Account | None:
-        _begin(attempt)
+        begun = await self._begin(*counts)
         is_right = await self._passwords.matches(account.password if account else "", password)
         now = await self._accounts.active(account.uid) if account and is_right else None
         if now is None or account is None or now.password != account.password:
             return None
-        attempt.forgive()
+        await self.counts.forgive(begun)
         return now
 
     async def by_code(self, account: Account, code: str, address: str) -> bool:
         """Whether this is a code of the account's second factor."""
         network = network_of(address)
-        attempt = self._codes.at(str(account.uid), network, is_known=network in account.networks)
-        _begin(attempt)
+        uid, is_known = account.uid, network in account.networks
+        attempt = self._codes.at(uid, str(uid), network, is_known=is_known)
+        begun = await self._begin(attempt)
         is_right = await self._factors.use(account.uid, code)
         if is_right:
-            attempt.forgive()
+            await self.counts.forgive(begun)
         return is_right
 
     async def confirm(self, account: Account, code: str) -> list[str]:
         """Like `Factors.confirm`."""
-        attempt = self._codes.at(str(account.uid), LOGGED_IN, is_known=True)
-        _begin(attempt)
+        attempt = self._codes.at(account.uid, str(account.uid), LOGGED_IN, is_known=True)
+        begun = await self._begin(attempt)
         recovery = await self._factors.confirm(account, code)
         if recovery:
-            attempt.forgive()
+            await self.counts.forgive(begun)
         return recovery
+
+    async def of_link(self, link: Share, password: str, address: str) -> bool:
+        """Whether this is the link's password."""
+        begun = await self._begin(self._links.at(link.id, link.id, network_of(address)))
+        is_right = await self._passwords.matches(link.password, password)
+        if is_right:
+            await self.counts.forgive(begun)
+        return is_right
 
     async def remember(self, account: Account, address: str) -> None:
         """Note from where the owner has logged in, with his second factor if he has one."""
@@ -81,13 +103,13 @@ class Proofs:
         if networks != account.networks:
             await self._accounts.set(account.uid, networks=networks)
 
+    async def _begin(self, *counts: Count) -> Begun:
+        begun = await self.counts.begin(*counts)
+        _refuse_if_early(begun.pause_s)
+        return begun
 
-def _begin(attempt: Attempt) -> None:
-    _refuse_if_early(attempt)
-    attempt.count()
 
-
-def _refuse_if_early(attempt: Attempt) -> None:
-    if pause_s := attempt.pause_s():
+def _refuse_if_early(pause_s: int) -> None:
+    if pause_s:
         text, help = "There were too many wrong attempts.", f"Try again in {pause_s} s."
         raise WebError(429, "slow_down", text, help, headers={"Retry-After": str(pause_s)})

@@ -15,7 +15,7 @@ from dfs.files.acting import CHANGE, Files
 from dfs.files.leftovers import Leftovers
 from dfs.files.names import Step
 from dfs.files.replacing import NewFile, Place
-from dfs.files.rights import Node, check_name
+from dfs.files.rights import Node, check_name, spellings
 from dfs.http.connection import FIRST_BYTES, Body
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import SetAttributes
@@ -77,17 +77,23 @@ class Destination:
 
     async def place(self) -> Place:
         """Return the name that the file would get now, and the file that it would replace."""
-        wish, folder = self.wish, self.folder.inode
-        name, old = wish.name, await self.files.child(folder, wish.name)
+        wish, (name, old) = self.wish, await self._alike(self.wish.name)
         wish.conditions.check(old)
         if old is None:
             return Place(name, None)
         if wish.on_conflict == "replace":
             return Place(name, old, wish.conditions.is_of_version, self._replacer(old))
         for number in range(2, NUMBERS_MAX if wish.on_conflict == "keep_both" else 0):
-            if await self.files.child(folder, other := numbered(name, number)) is None:
+            if (await self._alike(other := numbered(name, number)))[1] is None:
                 return Place(other, None)
         raise os_failure(errno.EEXIST)
+
+    async def _alike(self, name: bytes) -> tuple[bytes, Attributes | None]:
+        """Return the file whose name looks like this one, and how that is spelled."""
+        for spelling in spellings(name):
+            if (found := await self.files.child(self.folder.inode, spelling)) is not None:
+                return spelling, found
+        return name, None
 
     def _replacer(self, old: Attributes) -> Credentials:
         """Return a user whose right fits the old file, too. Raises EISDIR, EEXIST, EACCES."""

@@ -137,7 +137,8 @@ class Work:
         to.caller_for(CHANGE)
         if source is not None and _is_within(to, source):
             raise WebError(400, "invalid", "A folder cannot go into itself.", "Choose another one.")
-        old = await self._call.finder.child(to, name)
+        alike = await self._call.finder.alike(to.inode, name)
+        old = None if alike is None else to.below(*alike)
         if old is None:
             return Place(to, name)
         if self._on_conflict == "skip":
@@ -151,12 +152,12 @@ class Work:
             raise os_failure(errno.EEXIST)
         if self._on_conflict == "fail":
             raise _folder_exists() if is_folder else os_failure(errno.EEXIST)
-        return Place(to, name, old)
+        return Place(to, old.name, old)
 
     async def _free_name(self, to: Node, name: bytes) -> bytes:
         for number in range(2, NUMBERED_MAX):
             other = numbered(name, number)
-            if await self._call.finder.child(to, other) is None:
+            if await self._call.finder.alike(to.inode, other) is None:
                 return other
         raise os_failure(errno.EEXIST)
 

@@ -2,8 +2,8 @@
 
 The folders are walked first, so the answer has a length. If one version of a file cannot be read
 with the planned size, the answer stops short of that length, and the client knows that it is
-broken. Links, special files, ciphertext and what the visitor may not read are left out, and a note
-in the archive names them.
+broken. Links, special files, ciphertext, paths that are too long and what the visitor may not read
+are left out, and a note in the archive names them.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import re
 import stat
+import unicodedata
 import zlib
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
@@ -47,9 +48,10 @@ ENTRY_BYTES = 500  # of memory, besides its path
 NOTE = "left out.txt"
 _NOTE_HEAD = (
     "These were left out. They are links or special files, or encrypted by S3, "
-    "or you may not read them:\n"
+    "or their paths are too long, or you may not read them:\n"
 )
-_LEADS_OUT = re.compile(r"\\|(?<=^[A-Za-z]):|^[. ]+$")  # on Windows
+_NOT_ON_WINDOWS = re.compile(r'[\\*?:"<>|]|[. ]+$')
+_DEVICE = re.compile(r"(con|prn|aux|nul|(com|lpt)[0-9¹²³])(?= *(\.|$))", re.IGNORECASE)
 
 Source = tuple[int, Credentials] | bytes  # an inode and its reader, or the bytes themselves
 
@@ -65,15 +67,21 @@ async def send_zip(call: Call, nodes: Sequence[Node], name: bytes) -> Response:
 
 
 def _free_name(name: str, taken: set[str]) -> str:
-    """Return a harmless name that differs from the taken ones in more than case, and take it."""
-    name = _LEADS_OUT.sub("_", UNPRINTABLE.sub("_", name)) or "files"
+    """Return a harmless name that no file system confuses with a taken one, and take it."""
+    name = _NOT_ON_WINDOWS.sub("_", UNPRINTABLE.sub("_", name)) or "files"
+    if _DEVICE.match(name):
+        name = f"_{name}"
     free = name
     for number in count(len(taken) + 1 if len(taken) > 100 else 2):  # many equal names stay cheap
-        if free.casefold() not in taken:
+        if _folded(free) not in taken:
             break
         free = text_of(numbered(name.encode(), number))
-    taken.add(free.casefold())
+    taken.add(_folded(free))
     return free
+
+
+def _folded(name: str) -> str:
+    return unicodedata.normalize("NFC", name.casefold())
 
 
 class _Archive:
@@ -114,7 +122,11 @@ class _Archive:
         memory.take(2 * len(path.encode()) + (node.weight if node.is_folder else 0) + ENTRY_BYTES)
         right = node.right_to(READ | EXECUTE if node.is_folder else READ)
         mode = stat.S_IFMT(found.mode) | found.mode & 0o777
-        if right is None or not (node.is_folder or await self._is_plain(found, right.caller)):
+        if (
+            right is None
+            or len(path.encode()) >= PATH_MAX_BYTES
+            or not (node.is_folder or await self._is_plain(found, right.caller))
+        ):
             self._left_out.append(path)
         elif node.is_folder:
             self._add(Entry(path.encode() + b"/", mode, 0, found.mtime_ns), b"")
@@ -131,16 +143,16 @@ class _Archive:
     def _count(self, path: str) -> None:
         self._names_bytes += len(path.encode())
         is_many = len(self) >= ENTRIES_MAX
-        if is_many or self._names_bytes > NAMES_MAX_BYTES or len(path) > PATH_MAX_BYTES:
-            text = "These folders have too many files for one zip, or are too deep."
+        if is_many or self._names_bytes > NAMES_MAX_BYTES:
+            text = "These folders have too many files for one zip."
             raise WebError(413, "too_large", text, "Download their subfolders one by one.")
         if len(self) >= SMALL_ENTRIES and sum(map(len, self._call.parts.zips)) >= ALL_ENTRIES_MAX:
             text = "The server is sending too many large zips."
             raise WebError(429, "too_many", text, "Try again later.", headers=RETRY)
 
     def _add(self, entry: Entry, source: Source) -> None:
-        entry.offset = self._offset
-        self._offset += len(entry.header()) + entry.size_bytes + len(entry.descriptor())
+        entry.offset, entry.in_blocks = self._offset, True
+        self._offset += len(entry.header()) + entry.packed_bytes + len(entry.descriptor())
         self._listed_bytes += len(entry.listed())
         self._entries.append((entry, source))
 
@@ -169,10 +181,13 @@ class _Archive:
     async def _records(self) -> AsyncGenerator[Buffer, None]:
         for entry, source in self._entries:
             yield entry.header()
+            start = 0
             async with aclosing(self._content(source, entry)) as content:
                 async for piece in content:
                     entry.crc = zlib.crc32(piece, entry.crc)
-                    yield piece
+                    for part in entry.blocks(start, piece):
+                        yield part
+                    start += len(piece)
             yield entry.descriptor()
         for entry, _ in self._entries:
             yield entry.listed()

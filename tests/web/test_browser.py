@@ -389,3 +389,69 @@ def test_a_folder_of_100_000_files_scrolls(office: Office) -> None:
     tab.page.get_by_role("grid").press("Escape")
     tab.page.get_by_label("Filter").fill("e 5432")
     expect(tab.page.locator("#count")).to_have_text("11 items")
+
+
+@pytest.mark.long
+def test_the_viewer_knows_old_encodings_and_goes_with_back(office: Office) -> None:
+    home, text = office.person("tess"), "Grüße für 5 €"
+    (folder := home / "texts").mkdir()
+    names = {"a.txt": "cp1252", "b.txt": "utf-16", "c.md": "cp1252", "d.md": "utf-16"}
+    for name, encoding in names.items():
+        (folder / name).write_text(text, encoding)
+    tab = office.tab("tess")
+    tab.open("texts")
+    for name in names:
+        tab.open(name)
+        expect(tab.page.locator("dialog article")).to_have_text(text)
+        tab.page.go_back()
+        expect(tab.page.locator("dialog")).to_have_count(0)
+    for name in ("a.txt", "b.txt"):
+        tab.open(name)
+        tab.close_dialog()
+    tab.page.evaluate("history.back()")  # one step, though viewers were open
+    expect(tab.row("texts")).to_be_visible()
+    assert tab.errors == []
+
+
+@pytest.mark.long
+def test_a_shared_folder_takes_copies_and_its_owner_ends_a_readers_link(office: Office) -> None:
+    home, other = office.person("vera"), office.person("ugo")
+    (folder := home / "common").mkdir()
+    make_kinds(other)
+    give(home, folder)
+    vera, ugo = office.tab("vera"), office.tab("ugo")
+    vera.do("Share", "common")
+    vera.page.get_by_label("Permission").select_option("edit")
+    vera.page.get_by_label("Person or group").fill("ugo")
+    vera.button("Share").click()
+    expect(vera.page.get_by_role("list", name="Shared with")).to_contain_text("ugo")
+    vera.close_dialog()
+    ugo.do("Copy", "a.wav")
+    ugo.button("Shared").click()
+    ugo.button("common").click()
+    if AXE.exists():
+        ugo.judge("copy-to-shared")
+    ugo.press("Copy here")
+    ugo.note("Copied “a.wav”")
+
+    home.chmod(0o755)
+    file = ugo.page.request.get("/api/v1/files?path=/home/vera/common").json()
+    made = ugo.page.request.post(
+        f"/api/v1/files/{file['file_id']}/share", data={"link": True}, headers=OURS
+    )
+    link, stranger = made.json()["shares"][0]["url"], office.tab()
+    stranger.page.goto(f"{link}/a.wav")
+    stranger.page.get_by_role("link", name="Open").click()
+    expect(stranger.page.locator("video")).to_have_js_property("duration", 1)
+
+    vera.open("common")
+    vera.do("Share", "a.wav")
+    his = vera.page.get_by_role("listitem").filter(
+        has_text="shared by ugo with the folder “common”"
+    )
+    expect(his).to_be_visible()
+    if AXE.exists():
+        vera.judge("shared-by-others")
+    his.get_by_role("button", name="Stop sharing").click()
+    expect(his).to_be_hidden()
+    assert (stranger.page.request.get(link).status, vera.errors + ugo.errors) == (404, [])

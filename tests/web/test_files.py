@@ -14,6 +14,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetQuota, SetXattr
 from dfs.namespace import acls
 from tests.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.web.test_jobs import Jobs
 
 LONG = bytes(range(256)) * 1200
 HOSTILE = "a\"; x=\r\nSet-Cookie: <b>'\\\u202e+%ü.html"
@@ -162,6 +163,8 @@ def test_downloads_stay_data_and_short_forms_do_the_same(tmp_path: Path) -> None
             ("a.js", "text/plain", "inline"),
             ("a.svg", "image/svg+xml", "inline"),
             ("a.pdf", "application/pdf", "inline"),
+            ("a.mkv", "video/", "inline"),
+            ("a.m4v", "video/", "inline"),
             ("a.wasm", "application/octet-stream", "attachment"),
         ):
             await ann.good("POST", f"/upload?file_name={name}", b"x")
@@ -180,6 +183,7 @@ def test_downloads_stay_data_and_short_forms_do_the_same(tmp_path: Path) -> None
             why = await refusal(ann, "POST", "/upload?file_name=z", bad, content_type=kind)
             assert why == "400 invalid"
         assert await refusal(ann, "GET", "/metadata?path=/ann/z") == "404 not_found"
+        await site.scene.clock.sleep(1.0)  # discarded files are closed in the background
         assert not site.gateways[0].parts.client.open_count
 
     on_site(tmp_path, work)
@@ -225,5 +229,27 @@ def test_every_call_needs_its_right(tmp_path: Path) -> None:
         assert await refusal(ann, "GET", "content/public/link") == "409 not_file"
         assert await refusal(ann, "PUT", "content/public/link") == "409 exists"
         assert await refusal(ann, "GET", "content/public/../ann/a") == "404 not_found"
+
+    on_site(tmp_path, work)
+
+
+def test_names_that_look_the_same_count_as_one(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, composed, apart = await site.user(ANN), "M\u00fcller.txt", "Mu\u0308ller.txt"
+        top, other = await site.folder(ANN, "/ann/top"), await site.put(ANN, f"/ann/{apart}")
+        await site.put(ANN, f"/ann/top/{composed}", b"old")
+        for asked in (
+            ("PUT", f"files/{top}/children/{quote(apart)}", b"new"),
+            ("POST", f"files/{top}/children", {"file_name": apart}),
+            ("PATCH", f"files/{other}", {"parent_folder_id": top}),
+        ):
+            assert await refusal(ann, *asked) == "409 exists"
+        assert await Jobs(site).codes(ann, "move", other, to=top) == ["exists"]
+        new = await ann.good("PUT", f"content/ann/top/{quote(apart)}", b"new")
+        assert new["file_name"] == composed
+        assert (await ann.ask("GET", f"content/ann/top/{quote(apart)}")).data == b"new"
+        await ann.good("PATCH", f"files/{new['file_id']}", {"file_name": apart})
+        listed = (await ann.good("GET", f"files/{top}/children"))["files"]
+        assert [one["file_name"] for one in listed] == [apart]
 
     on_site(tmp_path, work)

@@ -6,7 +6,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import cast
 
+import trio
+
+from dfs.files.documents import Documents
 from dfs.people import factors
+from dfs.people.guess_counts import FORGOTTEN_S, Tables
 from dfs.people.guesses import Attempts
 from dfs.runtime import Clock
 from tests.web.site import ANN, BOB, Answer, Site, on_site
@@ -108,3 +112,61 @@ def test_those_who_guess_all_the_time_get_few_attempts_and_delay_no_newcomer() -
     assert len(times) <= 60 * 8
     assert attempts.at("ann", "0").pause_s() > 0
     assert attempts.at("ann", HOTEL).pause_s() == 0
+
+
+def test_more_gateways_give_no_more_guesses(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        file, ann = await site.put(ANN, "/ann/a"), await site.user(ANN)
+        made = await ann.good("POST", f"files/{file}/share", {"link": {"password": PASSWORD}})
+        link = made["shares"][0]["url"].removeprefix("http://localhost")
+        for target, name in ((link, ""), ("/login", "ann"), ("/login", "nobody")):
+
+            async def guess(one: Browser, to: str = target, name: str = name) -> Answer:
+                return await one.post(to, name=name, password="no")
+
+            assert await checked([Browser(site, at % 2, HOTEL) for at in range(8)], guess) == 5
+            many = [Browser(site, at % 2, f"127.0.2.{at}") for at in range(12)]
+            assert await checked(many, guess) == 5
+
+        statuses = []
+
+        async def at_once(gateway: int) -> None:
+            statuses.append((await Browser(site, gateway, HOME).log_in(BOB, "no")).status)
+
+        async with trio.open_nursery() as nursery:
+            for at in range(20):
+                nursery.start_soon(at_once, at % 2)
+        assert statuses.count(403) == 5
+        await site.scene.clock.sleep(2.0)
+        assert (await Browser(site, 1, HOME).log_in(BOB)).status == 303
+
+    on_site(tmp_path, work)
+
+
+def test_stored_counts_outlive_neither_their_time_nor_a_wrong_clock(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        stored = Documents(site.mount.shared.env, site.mount, Tables, "guesses")
+
+        async def shift(by_s: float) -> None:
+            def shifted(old: Tables) -> Tables:
+                return {
+                    name: {key: (count, at_s + by_s) for key, (count, at_s) in table.items()}
+                    for name, table in old.items()
+                }
+
+            for name in await stored.names():
+                await stored.change(name, shifted)
+
+        assert await checked(crowd(site, 1) * 6, lambda one: one.log_in(ANN, "no")) == 5
+        await shift(10**6)
+        assert (await Browser(site, 1, "127.0.2.0").log_in(ANN)).status == 303
+        counts = site.gateways[0].parts.proofs.counts
+        await counts.tidy()
+        assert len(await stored.names()) == 2
+        await shift(-2 * FORGOTTEN_S)
+        await counts.tidy()
+        assert await stored.names() == []
+
+    on_site(tmp_path, work)

@@ -162,6 +162,7 @@ def test_with_a_second_factor_neither_password_nor_invitation_is_enough(tmp_path
         invited = Browser(site, 1)
         await invited.post(f"/invite/{link}", new=OTHER, again=OTHER)
         assert (await invited.is_in(), await ann.is_in()) == (False, False)
+        await site.scene.clock.sleep(2.0)  # the other gateway's wrong codes count here, too
         await invited.post("/login/code", code=recovery[1])
         await invited.post("/account/factor/remove", password=OTHER)
         assert (await ann.log_in(ANN, OTHER)).headers["Location"] == "/"

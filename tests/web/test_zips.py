@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import io
+import random
+import struct
 import zipfile
+import zlib
 from pathlib import Path
 
 import pytest
@@ -40,7 +43,7 @@ def test_a_zip_has_harmless_names_and_only_what_the_visitor_may_read(tmp_path: P
             "top/C_x": b"C:x",
             "top/line_ü": "line\nü".encode(),
             "left out.txt": b"These were left out. They are links or special files, or encrypted "
-            b"by S3, or you may not read them:\n"
+            b"by S3, or their paths are too long, or you may not read them:\n"
             b"top/closed\ntop/link\ntop/private\n",
         }
         begun = await bob.gateway.answer(request)
@@ -81,5 +84,54 @@ def test_large_zips_wait_for_each_other(tmp_path: Path, monkeypatch: pytest.Monk
         assert first.pieces is not None
         assert sum([len(piece) async for piece in first.pieces]) == first.length_bytes
         assert (await ann.ask("GET", "content/ann")).status == 200
+
+    on_site(tmp_path, work)
+
+
+def test_windows_can_unpack_all_names_and_depth_leaves_out_one_branch(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, at = await site.user(ANN), await site.folder(ANN, "/ann/deep")
+        for name in ('a*?:"<>|b', "dot.", "NUL.txt", "null", "\u00fc", "u\u0308"):
+            await site.put(ANN, f"/ann/{name}")
+        for _ in range(20):
+            at = (await ann.good("POST", f"files/{at}/children", {"file_name": "x" * 255}))[
+                "file_id"
+            ]
+        archive = zipfile.ZipFile(io.BytesIO((await ann.ask("GET", "content/ann")).data))
+        files = {name.removeprefix("ann/") for name in archive.namelist() if name[-1] != "/"}
+        assert files == {
+            "a_______b",
+            "dot_",
+            "_NUL.txt",
+            "null",
+            "u\u0308",
+            "\u00fc (2)",
+            zips.NOTE,
+        }
+        assert archive.read(zips.NOTE).count(b"ann/deep/") == 1
+
+    on_site(tmp_path, work)
+
+
+def test_a_zip_can_be_read_as_a_stream(tmp_path: Path) -> None:
+    """By the rules of Java's ZipInputStream, which knows nothing of the directory at the end."""
+
+    async def work(site: Site) -> None:
+        sizes = 0, 1, zip_format.BLOCK_BYTES, zip_format.BLOCK_BYTES + 1, 1_300_000
+        files = {f"ann/{size}": random.Random(size).randbytes(size) for size in sizes}
+        for name, data in files.items():
+            await site.put(ANN, f"/{name}", data)
+        rest, found = (await (await site.user(ANN)).ask("GET", "content/ann")).data, {}
+        while rest.startswith(b"PK\3\4"):
+            flags, method, size, length, extra = struct.unpack_from("<2H12xI2H", rest, 6)
+            name, rest, data = rest[30 : 30 + length].decode(), rest[30 + length + extra :], b""
+            assert (flags & 8, method, size) in ((0, 0, 0), (8, 8, 0))
+            if method:
+                data = (inflater := zlib.decompressobj(-15)).decompress(rest)
+                packed, rest = len(rest) - len(inflater.unused_data), inflater.unused_data
+                assert struct.unpack_from("<3I", rest, 4) == (zlib.crc32(data), packed, len(data))
+                rest = rest[16:]
+            found[name] = data
+        assert found == files | {"ann/": b""}
 
     on_site(tmp_path, work)

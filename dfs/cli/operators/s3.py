@@ -132,6 +132,7 @@ def create_command(
             key.gid = account.gid if gid is None else gid
             made = await _create_for(session, account, key, access_key, name, email)
         else:
+            await _must_be_no_accounts(session, name)
             user = User(name or f"uid-{owner}", email) if name or email else None
             made = await Keys(session.env, session.client).create(key, user, access_key)
         if made is None:
@@ -154,6 +155,14 @@ async def _enabled_account(session: Session, uid: int) -> Account | None:
     if account is not None and not account.enabled:
         raise refusal(f"{account.name} is disabled: first `dfs user set {account.name} --enable`")
     return account
+
+
+async def _must_be_no_accounts(session: Session, name: str | None) -> None:
+    """Policies that name an account must not reach another uid."""
+    from dfs.people.registry import refusal
+
+    if name and (account := await registry_of(session).accounts.by_name(name)):
+        raise refusal(f"{name} is the account of uid {account.uid}: choose another --name")
 
 
 async def _create_for(

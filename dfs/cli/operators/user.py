@@ -11,6 +11,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.progress import shown_progress
 from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
@@ -31,7 +32,9 @@ def command() -> None:
     """Accounts for the web gateway, each for a user of the file system."""
 
 
-def _run(target: Target, work: Callable[[Session, Registry], Awaitable[None]]) -> int:
+def run_managed(target: Target, work: Callable[[Session, Registry], Awaitable[None]]) -> int:
+    """Run an administrator's work."""
+
     async def managed(session: Session) -> int:
         if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
             raise click.UsageError("Only root and the owner of / manage accounts: use sudo.")
@@ -60,6 +63,22 @@ async def _tell_s3(session: Session, registry: Registry, uid: int) -> None:
     await follow(keys, registry.accounts, uid)
     if old not in (new := await keys.name_of(uid), f"uid-{uid}"):
         output.remark(f"S3 calls him {new} now: change the bucket policies that name {old}")
+
+
+async def _must_be_free_in_s3(session: Session, uid: int, name: str, email: str) -> None:
+    """Policies and grants find users by name and address, so these must mean nobody else."""
+    from dfs.people.registry import refusal
+    from dfs.s3.keys import Keys
+
+    keys = Keys(session.env, session.client)
+    holders = await keys.uids_of(name) if name else []
+    if name.startswith("uid-") and name[4:].isascii() and name[4:].isdecimal():
+        holders.append(int(name[4:]))
+    if others := [one for one in holders if one != uid]:
+        remedy = f"choose another name, or --uid {others[0]} if it is the same person"
+        raise refusal(f"in S3 the name {name} means uid {others[0]}: {remedy}")
+    if (other := await keys.uid_by_email(email)) not in (None, uid):
+        raise refusal(f"in S3 {email} is the address of uid {other}: choose another one")
 
 
 async def _disable(session: Session, registry: Registry, uid: int) -> None:
@@ -180,6 +199,7 @@ def create_command(
         in_s3 = await keys.users.read(str(draft.uid))
         home, email = "" if role == "guest" else f"/home/{name}", in_s3.email if in_s3 else ""
         account = replace(draft, **{"home": home, "email": email} | values)
+        await _must_be_free_in_s3(session, account.uid, name, values.get("email", ""))
         await registry.add(account)
         await _tell_s3(session, registry, account.uid)
         invitation = {} if password else await _invite(session, registry, account.uid, url)
@@ -190,7 +210,7 @@ def create_command(
         if invitation:
             _print_invitation(name, invitation)
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 @command.command("list")
@@ -208,7 +228,7 @@ def list_command(target: Target, as_json: bool) -> int:
             head = ["name", "uid", "role", "groups", "home", "login"]
             output.lines(output.table([head, *map(_row, told)]))
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 def _row(one: dict[str, Any]) -> list[str]:
@@ -252,6 +272,8 @@ def set_command(
             await registry.check_name(details["name"])
         values = await _values(session, registry, password=password, **details)
         account = replace(old, **values)
+        new = {key: value for key, value in values.items() if value != getattr(old, key)}
+        await _must_be_free_in_s3(session, old.uid, new.get("name", ""), new.get("email", ""))
         if "home" in values:
             await registry.make_home(account)
         await registry.accounts.set(account.uid, **values)
@@ -261,7 +283,7 @@ def set_command(
         if as_json:
             output.emit_json(await _told(registry, account))
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 @command.command("disable")
@@ -277,7 +299,7 @@ def disable_command(target: Target, name: str, as_json: bool) -> int:
         if as_json:
             output.emit_json(await _told(registry, account) | {"enabled": False})
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 @command.command("delete")
@@ -298,7 +320,7 @@ def delete_command(target: Target, name: str, as_json: bool) -> int:
         if as_json:
             output.emit_json(await _told(registry, account) | {"enabled": False})
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 @command.command("invite")
@@ -321,7 +343,41 @@ def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
         else:
             _print_invitation(name, told)
 
-    return _run(target, work)
+    return run_managed(target, work)
+
+
+@command.command("folder")
+@cluster_options
+@click.argument("path")
+@click.option("--group", required=True, help="Its name or gid.")
+@click.option("-r", "--recursive", is_flag=True, help="Also open what is in it already.")
+@_json_option
+def folder_command(target: Target, path: str, group: str, recursive: bool, as_json: bool) -> int:
+    """Make a team folder, in which all members of a group may change everything.
+
+    PATH is a path of the cluster. It gets the group, mode 2770 and a default ACL. A folder that
+    exists keeps its owner, and what others may do.
+    """
+
+    async def work(session: Session, registry: Registry) -> None:
+        from dfs.people.registry import home_names, refusal
+        from dfs.people.team_folders import make_team_folder
+
+        gid = await registry.accounts.groups.gid_of(group)
+        if gid is None:
+            raise refusal(f"there is no group {group!r}: `dfs user set NAME --groups` makes one")
+        if not home_names(path):
+            raise refusal("/ cannot be a team folder: give a path such as /teams/design")
+        count = 0
+        with shown_progress(quiet=as_json) as progress:
+            async for name, found in make_team_folder(registry, path, gid, recursive=recursive):
+                count += 1
+                progress.begin(name, found.size_bytes)
+                progress.advance(found.size_bytes)
+        if as_json:
+            output.emit_json({"path": path, "gid": gid, "changed": count})
+
+    return run_managed(target, work)
 
 
 @command.command("export")
@@ -332,8 +388,14 @@ def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
 def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
     """Print a file for /var/lib/extrausers, so that other machines know the names.
 
-    Nobody can log in to a machine by it.
+    The accounts are locked and have no home there, so nobody can log in to a machine by it, not
+    with an SSH key either. The comment tells where his files are.
     """
+
+    if ":" in mount or not mount.isprintable():
+        raise click.UsageError(
+            "A line of passwd cannot hold that --mount: give a path without ':'."
+        )
 
     async def work(_session: Session, registry: Registry) -> None:
         accounts = sorted(await registry.accounts.all(), key=lambda account: account.uid)
@@ -346,13 +408,14 @@ def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
         else:
             output.lines([":".join(map(str, row.values())) for row in rows])
 
-    return _run(target, work)
+    return run_managed(target, work)
 
 
 def _passwd(account: Account, mount: str) -> dict[str, object]:
-    home = os.path.join(mount, account.home.lstrip("/")) if account.home else "/nonexistent"
-    numbers = {"name": account.name, "password": "*", "uid": account.uid, "gid": account.gid}
-    return numbers | {"comment": "", "home": home, "shell": "/usr/sbin/nologin"}
+    """sshd takes keys for the password `*`, and reads them from a home that its owner can fill."""
+    files = os.path.join(mount, account.home.lstrip("/")) if account.home else ""
+    numbers = {"name": account.name, "password": "!", "uid": account.uid, "gid": account.gid}
+    return numbers | {"comment": files, "home": "/nonexistent", "shell": "/usr/sbin/nologin"}
 
 
 def _groups(accounts: list[Account], named: dict[int, str]) -> list[dict[str, object]]:

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import os
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from dfs.cli import output
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
-from dfs.cli.target import Target, cluster_options
+from dfs.cli.operators.user import run_managed
+from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.http.proxies import Network
+    from dfs.people.registry import Registry
+    from dfs.people.shares import Share
 
 LISTEN = "127.0.0.1:8080"
+_ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
+_json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
 @click.group("web")
@@ -21,6 +30,14 @@ def command() -> None:
 
     `dfs user` makes the accounts with which people log in.
     """
+
+
+def _origin(_context: click.Context, _parameter: click.Parameter, told: str) -> str:
+    """Return an address as browsers spell it."""
+    url = told.lower().removesuffix("/")
+    if told and not _ORIGIN.fullmatch(url):
+        raise click.BadParameter("Give scheme and host without a path: https://files.example.org.")
+    return url.removesuffix(":443" if url.startswith("https:") else ":80")
 
 
 @command.command("run")
@@ -34,6 +51,9 @@ def command() -> None:
     callback=networks,
     help="The address or network of a proxy that does HTTPS: its X-Forwarded headers count.",
 )
+@click.option(
+    "--url", default="", callback=_origin, help="The public address, which links then have."
+)
 def run_command(
     target: Target,
     listen: str,
@@ -41,6 +61,7 @@ def run_command(
     tls_key: str | None,
     proxies: tuple[Network, ...],
     metrics_listen: str,
+    url: str,
     verbose: bool,
 ) -> None:
     """Run one gateway in the foreground until SIGTERM. Any number may serve one cluster.
@@ -51,20 +72,111 @@ def run_command(
     from dfs.http.process import Listening
     from dfs.http.proxies import Proxies
     from dfs.web import process
+    from dfs.web.admission import is_loopback
 
     certificate = certificate_of(tls_cert, tls_key)
-    if not (certificate or proxies or _is_local(listen)):
+    if not (certificate or proxies or is_loopback(listen)):
         remedy = "give --tls-cert and --tls-key, or --proxy ADDRESS"
         raise click.UsageError(f"On {listen} passwords would travel unencrypted: {remedy}.")
     wanted = Listening(listen, certificate, metrics_listen, Proxies(proxies))
-    run_gateway(target, "web", process.run, wanted, verbose=verbose)
+    run_gateway(target, "web", partial(process.run, url=url), wanted, verbose=verbose)
 
 
-def _is_local(listen: str) -> bool:
-    from ipaddress import ip_address
+@command.group("share")
+def share_group() -> None:
+    """The shares and public links of all people."""
 
-    host = listen.rpartition(":")[0].strip("[]")
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
+
+@share_group.command("list")
+@cluster_options
+@_json_option
+def list_command(target: Target, as_json: bool) -> int:
+    """Show who shares what with whom."""
+
+    async def work(session: Session, registry: Registry) -> None:
+        told = [await _told(session, registry, share) async for share in registry.shares.each()]
+        told.sort(key=lambda one: (one["maker"], one["path"] or ""))
+        if as_json:
+            output.emit_json(told)
+        else:
+            head = ["id", "maker", "with", "may", "until", "path"]
+            output.lines(output.table([head, *map(_row, told)]))
+
+    return run_managed(target, work)
+
+
+async def _told(session: Session, registry: Registry, share: Share) -> dict[str, Any]:
+    from contextlib import aclosing
+
+    from dfs.files.names import Ways
+    from dfs.web.loans import Loans
+
+    accounts, ways = registry.accounts, Ways(session.client)
+    top = await Loans(session.env, session.client, ways, accounts, registry.shares).top_of(share)
+    async with aclosing(ways.to(top)) as found:
+        way = await anext(found, None)
+    return {
+        "share_id": share.id,
+        "maker": await accounts.shown(share.maker),
+        "user": None if share.user is None else await accounts.shown(share.user),
+        "group": None if share.group is None else await accounts.groups.name_of(share.group),
+        "is_link": bool(share.digest),
+        "has_password": bool(share.password),
+        "permission": "edit" if share.may_change else "view",
+        "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
+        "path": way and os.fsdecode(b"/" + b"/".join(step.name for step in way[1:])),
+    }
+
+
+def _row(one: dict[str, Any]) -> list[str]:
+    link = "link with password" if one["has_password"] else "link"
+    receiver = link if one["is_link"] else one["user"] or f"group {one['group']}"
+    path = output.shown(os.fsencode(one["path"])) if one["path"] else "(gone)"
+    return [one["share_id"], one["maker"], receiver, one["permission"], one["expires"] or "-", path]
+
+
+@share_group.command("end")
+@cluster_options
+@click.argument("ids", metavar="ID...", nargs=-1, required=True)
+def end_command(target: Target, ids: tuple[str, ...]) -> int:
+    """End shares, on all gateways at once. If one of them does not exist, none is ended."""
+
+    async def work(_session: Session, registry: Registry) -> None:
+        from dfs.people.registry import refusal
+
+        found = []
+        for id in ids:
+            if (share := await registry.shares.find(id)) is None:
+                raise refusal(f"there is no share {id!r}: `dfs web share list` shows all")
+            found.append(share)
+        for share in found:
+            await registry.shares.remove(share)
+
+    return run_managed(target, work)
+
+
+@command.command("links")
+@cluster_options
+@click.argument("wanted", type=click.Choice(("allow", "forbid")), required=False)
+@_json_option
+def links_command(target: Target, wanted: str | None, as_json: bool) -> int:
+    """Allow or forbid public links, or show which it is.
+
+    While they are forbidden none can be made, and those that exist open nothing.
+    """
+
+    async def work(session: Session, registry: Registry) -> None:
+        from dfs.people.registry import refusal
+        from dfs.people.shares import LEVEL
+
+        if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
+            raise refusal("links can be forbidden once all nodes run 0.4.0 (docs/upgrading.md)")
+        if wanted:
+            await registry.shares.set_links(allowed=wanted == "allow")
+        is_allowed = await registry.shares.allows_links()
+        if as_json:
+            output.emit_json({"allowed": is_allowed})
+        else:
+            output.line(f"public links are {'allowed' if is_allowed else 'forbidden'}")
+
+    return run_managed(target, work)

@@ -1,6 +1,7 @@
 """A person's tokens and sessions: list them, make a token, end one.
 
 A token with a limit of any kind can do none of this, or it could make one without the limit.
+Removing a token ends the tokens and shares that were made with it.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ class NewToken(Struct, forbid_unknown_fields=True):
 
 
 class Token(Struct):
-    """A token. Its secret, `token`, is told only when it is made."""
+    """A token. Its secret, `token`, is told only when it is made.
+
+    `made_by` is the id of the token that has made it, and with which it ends.
+    """
 
     token_id: str
     name: str
@@ -40,6 +44,7 @@ class Token(Struct):
     created_at: datetime
     expires_at: datetime | None
     token: str | None
+    made_by: str | None = None
 
 
 class Tokens(Struct):
@@ -77,7 +82,8 @@ def _shown(name: str, token: tokens.Token, secret: str | None = None) -> Token:
     folder = str(token.directory) if token.directory else None
     ends = time_of(token.expires_ns) if token.expires_ns else None
     made = time_of(token.created_ns)
-    return Token(name[-ID_LENGTH:], token.name, token.scope, folder, made, ends, secret)
+    by = token.parent[-ID_LENGTH:] or None
+    return Token(name[-ID_LENGTH:], token.name, token.scope, folder, made, ends, secret, by)
 
 
 async def list_tokens(call: Call) -> Tokens:
@@ -101,14 +107,21 @@ async def make_token(call: Call, wanted: NewToken) -> Token:
     if len(await call.parts.tokens.of(uid)) >= TOKENS_MAX:
         raise WebError(409, "too_many", f"You have {TOKENS_MAX} tokens.", "Remove one first.")
     top, ends_ns = folder.inode if folder else 0, int(ends.timestamp() * 1e6) * 1000 if ends else 0
-    token = tokens.Token(uid, wanted.name, wanted.scope, top, now_ns, ends_ns)
+    token = tokens.Token(uid, wanted.name, wanted.scope, top, now_ns, ends_ns, call.visitor.token)
     secret = await call.parts.tokens.create(token)
     return _shown(tokens.digest_of(secret), token, secret)
 
 
 async def end_token(call: Call) -> None:
-    names = list(await call.parts.tokens.of(_owner(call).uid))
-    await call.parts.tokens.documents.remove(_among(names, call.segments["token_id"], "token"))
+    uid, parts, own = _owner(call).uid, call.parts, call.visitor.token
+    name = _among(list(await parts.tokens.of(uid)), call.segments["token_id"], "token")
+    if name != own and name in await parts.tokens.line(own):
+        text = "That token has made the one that you use, which would end with it."
+        raise WebError(409, "made_by", text, "Make the new token on the account's page.")
+    await parts.tokens.documents.remove(name)
+    # What it has made has ended by now. Gateways of 0.3.0 need the documents removed.
+    await parts.tokens.of(uid)
+    await parts.shares.tidy(uid)
 
 
 async def list_sessions(call: Call) -> Sessions:

@@ -96,6 +96,8 @@ async def make_folder(call: Call) -> File:
     folder = folders.must_be_folder(await call.node())
     files, name = call.files(folder.caller_for(CHANGE)), (await call.json(NewFolder)).file_name
     check_name(bytes_of(name))
+    if await call.finder.alike(folder.inode, bytes_of(name)):
+        raise os_failure(errno.EEXIST)
     made = await files.make_directory(folder.inode, bytes_of(name))
     await files.commit()
     call.note(str(made.inode), bytes_of(name))
@@ -133,6 +135,9 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
     check_name(name)
     if (target.inode, name) != (source.inode, node.name):
         files = call.files(_mover(source, target))
+        alike = await call.finder.alike(target.inode, name)
+        if alike and (target.inode, alike.name) != (source.inode, node.name):
+            raise os_failure(errno.EEXIST)
         await files.give_name(source.inode, node.name, target.inode, name, exclusive=True)
         call.note(str(node.inode), name)
         call.parts.ways.remember(node.inode, target.inode, name)

@@ -23,13 +23,17 @@ class Space(Struct):
 
 
 class Me(Struct):
-    """The visitor. For a token that is limited to a directory, the home is that directory."""
+    """The visitor. For a token that is limited to a directory, the home is that directory.
+
+    `public_url` is the gateway's address, if the administrator has named one.
+    """
 
     uid: int
     name: str
     role: Role
     home_folder_id: str | None
     space: Space
+    public_url: str | None = None
 
 
 class Named(Struct):
@@ -59,11 +63,12 @@ async def _home(call: Call) -> Node | None:
 
 async def me(call: Call) -> Me:
     account, home = call.visitor.account, await _home(call)
+    url = call.parts.url or None
     if home is None or not home.is_folder:
-        return Me(account.uid, account.name, account.role, None, Space(0, 0))
+        return Me(account.uid, account.name, account.role, None, Space(0, 0), url)
     found = await call.parts.client.stat_fs(home.inode)
     space = Space(found.total_bytes, found.available_bytes)
-    return Me(account.uid, account.name, account.role, str(home.inode), space)
+    return Me(account.uid, account.name, account.role, str(home.inode), space, url)
 
 
 async def people(call: Call) -> People:

@@ -29,6 +29,9 @@ _TYPES = mimetypes.MimeTypes().types_map[True] | {  # Python's own table: the sa
     ".ogg": "audio/ogg",
     ".flac": "audio/flac",
     ".m4a": "audio/mp4",
+    ".m4v": "video/mp4",
+    ".mkv": "video/x-matroska",
+    ".ogv": "video/ogg",
 }
 _EPOCH = datetime.fromtimestamp(0, UTC)
 

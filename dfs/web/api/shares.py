@@ -1,6 +1,7 @@
 """Giving, listing and ending shares, and editing a lent file.
 
-Nobody can lend what is only lent to him.
+Nobody can lend what is only lent to him. Whoever may read a file may lend it, so its owner sees
+and ends the shares that others have made. An administrator sees and ends all.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from dfs.errors import os_failure
+from dfs.errors import Failure, os_failure
+from dfs.files.acting import is_errno
 from dfs.files.rights import Node
+from dfs.http import memory
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
 from dfs.people import shares as stored
 from dfs.people.shares import GIVEN_MAX
@@ -22,7 +25,7 @@ from dfs.web.admission import origin_of
 from dfs.web.api.content import wish_of
 from dfs.web.api.files import described
 from dfs.web.api.shapes import File, Kind, text_of, time_of
-from dfs.web.call import API, Call, Route
+from dfs.web.call import API, Call, Route, bytes_of
 from dfs.web.errors import WebError, invalid
 from dfs.web.loans import reached
 from dfs.web.saving import Destination
@@ -71,11 +74,12 @@ class Made(Struct):
     shares: list[Share]
 
 
-class Shares(Struct):
-    """The shares of a person."""
+class Shares(Struct, omit_defaults=True):
+    """The shares of a person. `by_others`, if there are any, lend his files and lack messages."""
 
     given: list[Share]
     received: list[Share]
+    by_others: list[Share] = []
 
 
 async def give(call: Call) -> Made:
@@ -85,6 +89,7 @@ async def give(call: Call) -> Made:
     model = _model(call, node, wanted)
     new = [(one, "") for one in await _for_people(call, model, wanted)]
     if wanted.link is not False:
+        await _must_allow_link(call, node)
         new.append(await _link(call, model, wanted.link))
     await _must_have_room(call, len(new))
     for one, _ in new:
@@ -101,6 +106,17 @@ def _must_lend(node: Node) -> None:
         raise invalid("Only files and folders can be shared.", "Share what it leads to.")
 
 
+async def _must_allow_link(call: Call, node: Node) -> None:
+    if not await call.parts.shares.allows_links():
+        text = "The administrator has turned off public links."
+        raise WebError(403, "forbidden", text, "Share with people or groups.")
+    names, home = [step.name for step in node.way[1:]], call.visitor.account.home.split("/")
+    above_home = [bytes_of(name) for name in home if name][:-1]
+    if names == above_home[: len(names)]:
+        text = "A link to this folder would publish the homes in it, yours included."
+        raise WebError(403, "forbidden", text, "Choose a folder further down.")
+
+
 def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     """Return what all new shares have in common. None lasts longer than the token would."""
     end = wanted.expires_at
@@ -109,6 +125,7 @@ def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
         raise invalid("The share would have ended already.", "Choose a later day.")
     expires_ns = min(filter(None, (expires_ns, call.visitor.ends_ns)), default=0)
     model = stored.Share("", call.visitor.account.uid, node.inode, name=node.name.hex())
+    model = replace(model, token=call.visitor.token)
     if not node.is_folder:
         folder, now_ns = node.way[-2].attributes.inode, call.parts.env.clock.wall_ns()
         model = replace(model, folder=folder, owner=node.attributes.uid, seen_ns=now_ns)
@@ -151,9 +168,64 @@ async def _must_have_room(call: Call, count: int) -> None:
 
 async def listed(call: Call) -> Shares:
     id, shares, account = call.request.query.get("file_id"), call.parts.shares, call.visitor.account
-    only = (await call.node(id)).inode if id else 0
-    given, received = await shares.given(account.uid), await shares.received(account)
-    return Shares(await _reachable(call, given, only), await _reachable(call, received, only))
+    node, is_all = await call.node(id) if id else None, call.request.query.get("all") == "true"
+    if is_all and not _is_administrator(call):
+        text = "Only an administrator sees all shares."
+        raise WebError(403, "forbidden", text, "Leave out `all`.")
+    only = node.inode if node else 0
+    given = await _reachable(call, await shares.given(account.uid), only)
+    received = await _reachable(call, await shares.received(account), only)
+    by_others = []
+    async for share in shares.each():
+        if share.maker == account.uid:
+            continue
+        if is_all and node is None:
+            top = await reached(call.finder.by_id(await call.parts.loans.top_of(share)))
+        elif (top := await _of_own_file(call, share, node, of_any=is_all)) is None:
+            continue
+        memory.take(stored.SHARE_BYTES)
+        file = _missing(share) if top is None else await described(call, top)
+        by_others.append(await _shown(call, replace(share, message=""), file))
+    return Shares(given, received, by_others)
+
+
+def _is_administrator(call: Call) -> bool:
+    return call.visitor.account.role == "admin" and not call.visitor.top
+
+
+async def _of_own_file(
+    call: Call, share: stored.Share, node: Node | None, *, of_any: bool = False
+) -> Node | None:
+    """Return what a share lends, if the visitor owns that, or owns `node` and it is lent with it.
+
+    `of_any`: he need not own `node`.
+    """
+    account, top = call.visitor.account, await call.parts.loans.top_of(share)
+    if node is None:
+        is_owner = await _owner_of(call, top) == account.uid and account.role != "guest"
+        return await reached(call.finder.by_id(top)) if is_owner else None
+    is_owner = node.attributes.uid == account.uid and account.role != "guest"
+    if not (is_owner or of_any) or all(step.attributes.inode != top for step in node.way):
+        return None
+    if top != node.inode:
+        lent = await reached(_lent_with(call, share, node))
+        if lent is None or lent.right_to(EXECUTE if lent.is_folder else READ) is None:
+            return None
+    return await reached(call.finder.by_id(top))
+
+
+async def _lent_with(call: Call, share: stored.Share, node: Node) -> Node:
+    finder, _ = await call.parts.loans.open(share)
+    return await finder.by_id(node.inode)
+
+
+async def _owner_of(call: Call, inode: int) -> int | None:
+    try:
+        return (await call.parts.client.attributes(inode)).uid
+    except Failure as failure:
+        if is_errno(failure, errno.ENOENT):
+            return None
+        raise
 
 
 async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[Share]:
@@ -177,14 +249,30 @@ def _missing(share: stored.Share) -> File:
 
 
 async def end(call: Call) -> None:
-    """The maker ends a share, or the person who has received it."""
     share, visitor = await call.parts.shares.find(call.segments["share_id"]), call.visitor
-    is_his = share is not None and visitor.account.uid in (share.maker, share.user)
-    if share is None or not is_his or (visitor.top and not await _reachable(call, [share], 0)):
+    if share is None or not await _may_end(call, share):
         raise WebError(404, "not_found", "There is no such share.", "It may have ended.")
     if not visitor.may_change:
         raise os_failure(errno.EACCES)
     await call.parts.shares.remove(share)
+
+
+async def _may_end(call: Call, share: stored.Share) -> bool:
+    """Its maker and its receiver may, an administrator, and the owner of what it lends.
+
+    For the share of a folder above his file, the owner names that file. He cannot end what the
+    folder's own owner has shared.
+    """
+    visitor, id = call.visitor, call.request.query.get("file_id")
+    if visitor.account.uid in (share.maker, share.user):
+        return not visitor.top or bool(await _reachable(call, [share], 0))
+    if _is_administrator(call) or await _of_own_file(call, share, None):
+        return True
+    top = await _of_own_file(call, share, await call.node(id)) if id else None
+    if top is not None and top.attributes.uid == share.maker:
+        text = "The owner of the folder has shared it."
+        raise WebError(403, "forbidden", text, "Move your file out of that folder.")
+    return top is not None
 
 
 async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -> Share:
@@ -196,7 +284,7 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
         None if share.user is None else await accounts.shown(share.user),
         None if share.group is None else await accounts.groups.name_of(share.group),
         bool(share.digest),
-        f"{origin_of(call.request)}/s/{token}" if token else None,
+        f"{call.parts.url or origin_of(call.request)}/s/{token}" if token else None,
         bool(share.password),
         "edit" if share.may_change else "view",
         time_of(share.expires_ns) if share.expires_ns else None,
@@ -223,6 +311,10 @@ async def replace_content(call: Call) -> File:
 ROUTES = (
     Route("PUT", API + "/files/{file_id}/content", replace_content, "Replace a file", File, bytes),
     Route("POST", API + "/files/{file_id}/share", give, "Share", Made, NewShares, status=201),
-    Route("GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str}),
-    Route("DELETE", API + "/shares/{share_id}", end, "End a share", status=204),
+    Route(
+        "GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str, "all": bool}
+    ),
+    Route(
+        "DELETE", API + "/shares/{share_id}", end, "End a share", query={"file_id": str}, status=204
+    ),
 )

@@ -17,6 +17,7 @@ from dfs.web.call import Call
 from dfs.web.errors import invalid
 
 FORM_MAX_BYTES, FIELDS_MAX = 32 << 10, 20
+NEEDS_HTTPS = "Your browser keeps the login only with HTTPS. Open this page with https://."
 
 
 @functools.cache
@@ -52,7 +53,7 @@ class Form(dict[str, str]):
 
 async def form_of(call: Call) -> Form:
     """Return what one of our own pages has posted. Raises 403 for those of other sites."""
-    admission.require_own_page(call.request)
+    admission.require_own_page(call.request, call.parts.url)
     text = (await call.data(FORM_MAX_BYTES)).decode(errors="replace")
     try:
         return Form(parse_qsl(text, max_num_fields=FIELDS_MAX))

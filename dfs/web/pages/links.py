@@ -14,19 +14,20 @@ from urllib.parse import quote
 
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import is_errno
+from dfs.files.encrypted import EncryptedError
 from dfs.files.rights import Node
 from dfs.http.connection import Response, number_in
 from dfs.namespace.permissions import READ
-from dfs.people.guesses import network_of
 from dfs.people.shares import Share
-from dfs.web import folders
+from dfs.web import admission, folders
 from dfs.web.api.content import send
 from dfs.web.api.shapes import text_of, time_of, type_of
 from dfs.web.call import Call, Route, bytes_of
 from dfs.web.download import UNPRINTABLE, headers_for
-from dfs.web.pages import form_of, redirect, render
+from dfs.web.errors import WebError
+from dfs.web.pages import NEEDS_HTTPS, form_of, redirect, render
 
-COOKIE = "__Secure-dfs-link"
+COOKIE, LOCAL_COOKIE = "__Secure-dfs-link", "dfs-link"
 COOKIE_S = 12 * 3600
 ROWS = 1000
 _PICTURES = ("image/png", "image/jpeg", "image/gif", "image/webp")
@@ -46,6 +47,8 @@ class Row(NamedTuple):
 async def answer(call: Call) -> Response:
     try:
         response = await _answer(call)
+    except EncryptedError:
+        response = render("no_link.html", 409, is_encrypted=True)
     except Failure as failure:
         if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
             raise
@@ -63,7 +66,8 @@ async def _answer(call: Call) -> Response:
     if call.request.method == "POST":
         return await _unlock(call, share)
     if share.password and not _is_unlocked(call, share):
-        return render("link_password.html", action=_top_url(call))
+        problem = NEEDS_HTTPS if "insecure" in call.request.query else ""
+        return render("link_password.html", action=_top_url(call), problem=problem)
     way = [top]
     for name in filter(None, bytes_of(call.segments.get("path", "")).split(b"/")):
         node = await finder.child(folders.must_be_folder(way[-1]), name)
@@ -122,20 +126,22 @@ async def _unlock(call: Call, share: Share) -> Response:
     password, url = (await form_of(call))["password"], _top_url(call)
     if not share.password:
         return redirect(url)
-    attempt = call.parts.guesses.at(share.id, network_of(call.request.address))
-    if pause_s := attempt.pause_s():
-        problem = f"There were too many attempts. Try again in {pause_s} s."
-        page = render("link_password.html", 429, action=url, problem=problem)
-        page.headers["Retry-After"] = str(pause_s)
+    try:
+        is_right = await call.parts.proofs.of_link(share, password, call.request.address)
+    except WebError as error:
+        problem = f"{error.message} {error.help}"
+        page = render("link_password.html", error.status, action=url, problem=problem)
+        page.headers |= error.headers
         return page
-    attempt.count()
-    if not await call.parts.passwords.matches(share.password, password):
+    if not is_right:
         problem = "The password is wrong. Try again."
         return render("link_password.html", 403, action=url, problem=problem)
-    attempt.forgive()
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
-    terms = f"Secure; HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
-    return redirect(url, {"Set-Cookie": f"{COOKIE}={cookie}; {terms}"})
+    is_local = admission.is_local_page(call.request)
+    told = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
+    terms = f"HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
+    to = f"{url}?insecure" if admission.drops_cookies(call.request) else url
+    return redirect(to, {"Set-Cookie": f"{told}; {terms}"})
 
 
 def _cookie(call: Call, share: Share, ends_s: int) -> str:
@@ -144,10 +150,7 @@ def _cookie(call: Call, share: Share, ends_s: int) -> str:
 
 
 def _is_unlocked(call: Call, share: Share) -> bool:
-    pairs = (
-        one.strip().partition("=") for one in call.request.headers.get("cookie", "").split(";")
-    )
-    told = next((value for name, _, value in pairs if name == COOKIE), "")
+    told = admission.cookie_in(call.request, COOKIE, LOCAL_COOKIE)
     ends_s = number_in(told.partition(".")[0]) or 0
     is_right = told.isascii() and hmac.compare_digest(told, _cookie(call, share, ends_s))
     return is_right and ends_s * 10**9 > call.parts.env.clock.wall_ns()

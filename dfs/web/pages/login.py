@@ -16,7 +16,7 @@ from dfs.people.accounts import Account
 from dfs.web import admission
 from dfs.web.call import Call, Route
 from dfs.web.errors import WebError
-from dfs.web.pages import Form, form_of, redirect, render
+from dfs.web.pages import NEEDS_HTTPS, Form, form_of, redirect, render
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,11 @@ def _page(call: Call, template: str, error: WebError | None = None, **values: ob
 
 async def show(call: Call) -> Response:
     is_in = call.known is not None and call.known.session
-    return redirect(_next(call)) if is_in else _page(call, "login.html")
+    is_insecure = "insecure" in call.request.query
+    if is_in or (is_insecure and await _half_in(call)):
+        return redirect(_next(call))
+    problem = NEEDS_HTTPS if is_insecure else ""
+    return render("login.html", problem=problem, query=_query(call))
 
 
 async def log_in(call: Call) -> Response:
@@ -70,11 +74,16 @@ async def _begin(call: Call, account: Account, *, is_half: bool) -> Response:
     if not is_half:
         await call.parts.proofs.remember(account, request.address)
     to = f"/login/code{_query(call)}" if is_half else _next(call)
-    return redirect(to, admission.cookie_header(cookie))
+    if admission.drops_cookies(request):  # the form says so, unless the cookie does come back
+        to = f"/login?insecure&next={quote(to, safe='')}"
+    return redirect(to, admission.cookie_header(cookie, is_local=admission.is_local_page(request)))
 
 
 async def _end(call: Call) -> None:
-    name, documents = admission.session_name(call.request), call.parts.sessions.documents
+    name, documents = (
+        admission.session_name(call.request, call.parts.url),
+        call.parts.sessions.documents,
+    )
     if name and await documents.read(name) is not None:
         await documents.remove(name)
 
@@ -85,7 +94,7 @@ def _device(agent: str) -> str:
 
 
 async def _half_in(call: Call) -> Account | None:
-    name = admission.session_name(call.request)
+    name = admission.session_name(call.request, call.parts.url)
     session = await call.parts.sessions.use(name) if name else None
     return await call.parts.accounts.active(session.uid) if session and session.is_half else None
 
@@ -107,9 +116,10 @@ async def take_code(call: Call) -> Response:
 
 
 async def log_out(call: Call) -> Response:
-    admission.require_own_page(call.request)
+    admission.require_own_page(call.request, call.parts.url)
     await _end(call)
-    return redirect("/login", admission.cookie_header(""))
+    is_local = admission.is_local_page(call.request)
+    return redirect("/login", admission.cookie_header("", is_local=is_local))
 
 
 def new_password(form: Form) -> str:

@@ -11,11 +11,17 @@ const PAGE = 5000;
 /** Who is logged in, and how many batches of uploads leaving the page would end. */
 export const session = { me: /** @type {any} */ (null), uploads: 0 };
 
+/** What a status means if the answer is not the gateway's. @type {Record<number, string>} */
+const UNTOLD = {
+  0: "The server cannot be reached. Check the network.",
+  413: "The proxy in front of the server does not take that much at once. Ask the administrator to raise its limit (client_max_body_size in nginx).",
+};
+
 /** A refused request. Status 0 stands for a lost network. */
 export class Refusal extends Error {
   /** @param {number} status @param {{code?: string, message?: string, help?: string}|null} [told] */
   constructor(status, told) {
-    const plain = status ? `The server answered with status ${status}.` : "The server cannot be reached. Check the network.";
+    const plain = UNTOLD[status] ?? `The server answered with status ${status}.`;
     super(told?.message ? `${told.message} ${told.help ?? ""}` : plain);
     this.status = status;
     this.code = told?.code;

@@ -7,7 +7,7 @@ import { copy, move, remove, zip } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
 import { follow, presentCursor } from "./news.js";
 import { showShare } from "./share.js";
-import { showFile } from "./viewer.js";
+import { saveFile, showFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
@@ -34,7 +34,7 @@ export function open(file) {
 
 /** @param {Entry[]} files */
 export function download(files) {
-  return files.length === 1 ? save(`${API}/files/${files[0].file_id}/download`) : zip(files);
+  return files.length === 1 ? (files[0].kind === "file" ? saveFile : save)(`${API}/files/${files[0].file_id}/download`) : zip(files);
 }
 
 /** @param {Entry[]} files @returns {any[]} */

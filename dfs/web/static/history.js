@@ -1,9 +1,10 @@
 // What the file system has kept: the trash, and the earlier versions of a file.
 
 import { API, folderName, get } from "./api.js";
-import { button, closer, dialog, footer, h, save, sizeText, timeText } from "./dom.js";
+import { button, closer, dialog, footer, h, sizeText, timeText } from "./dom.js";
 import { restore, restoreVersion } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
+import { saveFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Kept} Kept */
 
@@ -31,7 +32,7 @@ const rowOf = (kept) => ({ key: kept.kept_id, name: kept.file_name, kind: kept.k
 /** @param {Kept[]} kept */
 function actions(kept) {
   const restoring = { label: "Restore", primary: true, run: () => restore(kept) };
-  return kept.length === 1 && kept[0].kind === "file" ? [restoring, { label: "Download", run: () => save(address(kept[0])) }] : [restoring];
+  return kept.length === 1 && kept[0].kind === "file" ? [restoring, { label: "Download", run: () => saveFile(address(kept[0])) }] : [restoring];
 }
 
 /** @param {import("./api.js").Entry} file */

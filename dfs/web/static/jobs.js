@@ -182,19 +182,31 @@ async function pickFolder(verb, files, use) {
   const taken = new Set(ids(files));
   const [path, choices] = [h("nav", { class: "line", "aria-label": "Destination" }), h("div", { class: "choices", tabindex: -1, onkeydown: walkChoices })];
   const confirm = button(`${verb} here`, () => (box.close(), use(wanted)), { class: "primary", disabled: true });
+  const step = (/** @type {Entry} */ folder) => button(folderName(folder), () => go(folder.file_id), { class: "plain" });
+  /** @param {Entry[]} above @param {Entry[]} below */
+  const show = (above, below) => {
+    const others = below.filter((folder) => !taken.has(folder.file_id));
+    const remark = !others.length ? "There are no folders here." : others.length > FOLDERS_SHOWN && `These are the first ${FOLDERS_SHOWN} folders.`;
+    const isHomeAbove = above.some((folder) => folder.file_id === session.me.home_folder_id);
+    const home = session.me.home_folder_id && !isHomeAbove && button("My files", () => go(session.me.home_folder_id), { class: "plain" });
+    fill(path, button("Shared", goShared, { class: "plain" }), home, above.map(step));
+    const offered = others.slice(0, FOLDERS_SHOWN).map((folder, at) => Object.assign(step(folder), { tabIndex: at ? -1 : 0 }));
+    fill(choices, offered, remark && h("p", { class: "quiet" }, remark));
+    choices.focus();
+  };
   const go = async (/** @type {string} */ id) => {
     [wanted, confirm.disabled] = [id, true];
     const [above, below] = await Promise.all([trail(id), subfolders(id)]);
     if (wanted !== id) return;
-    const step = (/** @type {Entry} */ folder) => button(folderName(folder), () => go(folder.file_id), { class: "plain" });
-    const others = below.filter((folder) => !taken.has(folder.file_id));
-    const remark = !others.length ? "There are no folders here." : others.length > FOLDERS_SHOWN && `These are the first ${FOLDERS_SHOWN} folders.`;
-    fill(path, session.me.home_folder_id && !above[0].path.startsWith("/") && button("My files", async () => go(await homeId()), { class: "plain" }), above.map(step));
-    const offered = others.slice(0, FOLDERS_SHOWN).map((folder, at) => Object.assign(step(folder), { tabIndex: at ? -1 : 0 }));
-    fill(choices, offered, remark && h("p", { class: "quiet" }, remark));
+    show(above, below);
     confirm.disabled = !above[above.length - 1].may.includes("write") || (verb === "Move" && files.every((file) => file.parent_folder_id === id));
-    choices.focus();
+  };
+  const goShared = async () => {
+    [wanted, confirm.disabled] = ["", true];
+    const lent = /** @type {Entry[]} */ ((await get("/shares")).received.map((/** @type {any} */ share) => share.file));
+    if (!wanted) show([], [...new Map(lent.filter((file) => file.kind === "folder").map((file) => [file.file_id, file])).values()]);
   };
   const box = dialog(`${verb} ${named(files)}`, path, choices, footer(closer(), confirm));
-  await telling(go)(files[0].parent_folder_id ?? (await homeId()));
+  const first = files[0].parent_folder_id ?? (session.me.role === "guest" && !session.me.home_folder_id ? null : await homeId());
+  await (first ? telling(go)(first) : telling(goShared)());
 }

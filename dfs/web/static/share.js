@@ -1,9 +1,10 @@
 // Sharing: the dialog of one file, and the view of all shares.
 
-import { API, call, get, query } from "./api.js";
+import { API, call, get, query, session } from "./api.js";
 import { button, byId, closer, dialog, fill, footer, h, save, telling, timeText } from "./dom.js";
 import { list, showCrumbs } from "./list.js";
 import { upload } from "./upload.js";
+import { saveFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{share_id: string, file: Entry, maker: string, user: string|null, group: string|null, is_link: boolean,
@@ -14,8 +15,8 @@ const GROUP = "group:";
 /** @type {(share: Share) => string} */
 const receiver = (share) => (share.is_link ? `Anyone with the link${share.has_password ? " and its password" : ""}` : share.user ?? `Group ${share.group}`);
 
-/** @type {(share: Share) => Promise<void>} */
-const end = (share) => call("DELETE", `/shares/${encodeURIComponent(share.share_id)}`);
+/** `file_id` names one's own file in a folder that somebody else has shared. @type {(share: Share, file_id?: string) => Promise<void>} */
+const end = (share, file_id) => call("DELETE", `/shares/${encodeURIComponent(share.share_id)}${file_id ? `?file_id=${file_id}` : ""}`);
 
 /** @type {(text: string, control: HTMLElement) => HTMLElement} */
 const field = (text, control) => h("label", {}, text, control);
@@ -32,9 +33,9 @@ function whoField() {
   return [input, options];
 }
 
-/** Return a new link, which the server tells only once. @param {string} url */
+/** Return a new link, which the server tells only once. Behind a proxy the page knows the address better. @param {string} url */
 function newLink(url) {
-  const input = h("input", { readonly: true, value: new URL(url, location.href).href, "aria-label": "Link", onfocus: () => input.select() });
+  const input = h("input", { readonly: true, value: (session.me.public_url ?? location.origin) + url.slice(url.lastIndexOf("/s/")), "aria-label": "Link", onfocus: () => input.select() });
   const copy = button("Copy link", async () => {
     input.select();
     await navigator.clipboard?.writeText(input.value);
@@ -51,14 +52,21 @@ export async function showShare(file) {
   const message = h("input", { autocomplete: "off" });
   const [link, given] = [h("div"), h("ul", { class: "entries", "aria-label": "Shared with" })];
   const stop = async (/** @type {Share} */ share, /** @type {Element} */ line) => {
-    await end(share);
+    await end(share, share.file.file_id === file.file_id ? undefined : file.file_id);
     if (share.is_link) fill(link);
     line.remove(); // a file that was saved meanwhile has another id, so the shares are not read again
     who.focus();
   };
-  const refresh = async () => fill(given, (await get(`/shares?file_id=${file.file_id}`)).given.map((/** @type {Share} */ share) => h("li", { class: "line" },
-    h("span", {}, receiver(share), h("small", { class: "quiet" }, `may ${share.permission}${share.expires_at ? ` until ${timeText(share.expires_at)}` : ""}`)),
-    button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.parentElement)))));
+  const line = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => {
+    const until = share.expires_at ? ` until ${timeText(share.expires_at)}` : "";
+    const by = isMine ? "" : `, shared by ${share.maker}${share.file.file_id === file.file_id ? "" : ` with the folder “${share.file.file_name}”`}`;
+    return h("li", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, `may ${share.permission}${until}${by}`)),
+      button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.parentElement)));
+  };
+  const refresh = async () => {
+    const shares = await get(`/shares?file_id=${file.file_id}`);
+    fill(given, shares.given.map((/** @type {Share} */ share) => line(share, true)), (shares.by_others ?? []).map((/** @type {Share} */ share) => line(share, false)));
+  };
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
     const expires_at = lastDay.value ? new Date(`${lastDay.value}T23:59:59`).toISOString() : undefined;
@@ -98,11 +106,11 @@ function pickVersion(old) {
 export async function showShares(signal, open) {
   const rowOf = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => ({
     key: `${isMine}/${share.share_id}`, name: share.file.file_name, kind: share.file.kind, type: share.file.type, size: share.file.size, when: share.file.modified_at,
-    detail: `${isMine ? `To: ${receiver(share)}` : `From: ${share.maker}`} (${share.permission})${share.message ? `: ${share.message}` : ""}`, item: { ...share, isMine },
+    detail: `${isMine ? `To: ${receiver(share)}${share.maker === session.me.name ? "" : `, by ${share.maker}`}` : `From: ${share.maker}`} (${share.permission})${share.message ? `: ${share.message}` : ""}`, item: { ...share, isMine },
   });
   const reload = async () => {
-    const { given, received } = await get("/shares", signal);
-    list.set([...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...given.map((/** @type {Share} */ share) => rowOf(share, true))]);
+    const { given, received, by_others = [] } = await get("/shares", signal);
+    list.set([...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...[...given, ...by_others].map((/** @type {Share} */ share) => rowOf(share, true))]);
   };
   const endAll = async (/** @type {Share[]} */ shares) => {
     for (const share of shares) await end(share);
@@ -110,7 +118,7 @@ export async function showShares(signal, open) {
   };
   /** @type {(shares: any[]) => any[]} */
   const actions = (shares) => [
-    shares.length === 1 && { label: "Download", run: () => save(`${API}/files/${shares[0].file.file_id}/download`) },
+    shares.length === 1 && { label: "Download", run: () => (shares[0].file.kind === "file" ? saveFile : save)(`${API}/files/${shares[0].file.file_id}/download`) },
     shares.length === 1 && !shares[0].isMine && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
     shares.length && shares.every((share) => share.isMine) && { label: "Stop sharing", run: () => endAll(shares) },
   ].filter(Boolean);

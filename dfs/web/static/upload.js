@@ -220,7 +220,7 @@ class Batch {
       return (await this.#patiently(() => call("POST", `/files/${parent}/children`, { file_name }))).file_id;
     } catch (/** @type {any} */ error) {
       if (error.code !== "exists") throw error;
-      const find = async () => (await this.#listings.get(parent))?.find((folder) => folder.file_name === file_name);
+      const find = async () => (await this.#listings.get(parent))?.find((folder) => folder.file_name.normalize() === file_name.normalize());
       if (!(await find())) this.#listings.set(parent, this.#patiently(() => subfolders(parent)));
       return (await find())?.file_id ?? Promise.reject(error);
     }

@@ -1,13 +1,32 @@
 // Shows one file over the list: a picture, a PDF, sound, video, Markdown or text.
 
 import { API, Refusal, get } from "./api.js";
-import { button, closer, dialog, fill, h, printable, sizeText } from "./dom.js";
+import { button, closer, dialog, fill, h, printable, save, sizeText } from "./dom.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
 const TEXT_BYTES = 512 << 10;
 const PLAIN_PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp|svg\+xml)$/;
 const TAGS = new Set("p h1 h2 h3 h4 h5 h6 ul ol li blockquote pre code em strong s del a hr br table thead tbody tr th td".split(" "));
+
+/** Return the address if the present entry of the browser's history is the viewer's. Back from there closes it. */
+const viewerEntry = () => history.state?.viewer && location.href;
+let left = viewerEntry();
+
+addEventListener("popstate", () => {
+  const box = /** @type {HTMLDialogElement|null} */ (document.querySelector("dialog.viewer[open]"));
+  if (box) box.close();
+  else if (left === location.href && !viewerEntry()) history.back(); // the viewer was closed before, so this step has changed nothing
+  left = viewerEntry();
+});
+
+/** Download a file. The browser would not tell why the server refuses it. @param {string} href */
+export async function saveFile(href) {
+  const response = await fetch(href, { headers: { Range: "bytes=0-0" }, cache: "no-store" }).catch(() => Promise.reject(new Refusal(0)));
+  if (!response.ok && response.status !== 416) throw new Refusal(response.status, await response.json().catch(() => null));
+  await response.body?.cancel();
+  save(href);
+}
 
 /** @param {Entry} file @param {Entry[]} neighbours the files that the arrows lead to */
 export function showFile(file, neighbours) {
@@ -26,6 +45,8 @@ export function showFile(file, neighbours) {
   const arrows = hasMore ? [button("‹", () => step(-1), { "aria-label": "Previous" }), button("›", () => step(1), { "aria-label": "Next" })] : [];
   const box = dialog(file.file_name, h("div", { class: "line" }, arrows, link, closer("Close")), stage);
   box.classList.add("viewer");
+  if (!viewerEntry()) history.pushState({ viewer: true }, "");
+  left = viewerEntry();
   box.addEventListener("keydown", ({ key, target }) => {
     if (!(target instanceof HTMLMediaElement) && ["ArrowLeft", "ArrowRight"].includes(key)) step(key === "ArrowLeft" ? -1 : 1);
   });
@@ -50,12 +71,23 @@ async function contentOf(file) {
 /** @type {(file: Entry) => HTMLElement} */
 const noPreview = (file) => h("p", { class: "quiet" }, `This file (${sizeText(file.size)}) cannot be shown here. Download it instead.`);
 
-/** Any file whose beginning has no zero byte counts as text. @param {Entry} file @param {string} src */
+/** UTF-16 has a byte order mark. What is not UTF-8 either counts as Windows-1252.
+ * @param {Uint8Array} bytes @param {boolean} stream whether the last letter may be cut */
+function decoded(bytes, stream) {
+  const wide = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2).join()];
+  try {
+    return new TextDecoder(wide ?? "utf-8", { fatal: !wide }).decode(bytes, { stream });
+  } catch {
+    return new TextDecoder("windows-1252").decode(bytes);
+  }
+}
+
+/** Any file whose beginning has no NUL counts as text. @param {Entry} file @param {string} src */
 async function textOf(file, src) {
   const isCut = file.size > TEXT_BYTES;
   const response = await fetch(src, { headers: isCut ? { Range: `bytes=0-${TEXT_BYTES - 1}` } : {} });
   if (!response.ok) throw new Refusal(response.status, await response.json().catch(() => null));
-  const text = await response.text();
+  const text = decoded(new Uint8Array(await response.arrayBuffer()), isCut);
   if (text.includes("\0")) return noPreview(file);
   return h("article", {}, h("pre", {}, new Text(text)), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
 }

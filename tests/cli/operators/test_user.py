@@ -11,6 +11,7 @@ import pytest
 
 from dfs.cli.exits import Exit
 from dfs.cli.target import Session
+from dfs.people.shares import Share, Shares
 from dfs.s3.keys import Keys
 from tests.cli.conftest import Dfs
 
@@ -35,7 +36,7 @@ def test_an_account_from_its_invitation_to_its_end(
     assert 70_000 <= uid < 100_000
     assert made["invitation"].startswith(f"https://a.test/invite/{uid}.")
     assert dfs.ok("ls", "-l", ":")[-1].startswith("drwx------")
-    assert f"una:*:{uid}:{uid}::/mnt{dfs.here}/una:/usr/sbin/nologin" in dfs.ok(
+    assert f"una:!:{uid}:{uid}:/mnt{dfs.here}/una:/nonexistent:/usr/sbin/nologin" in dfs.ok(
         "user", "export", "--mount", "/mnt"
     )
     assert any(
@@ -159,3 +160,46 @@ def test_off_localhost_the_gateway_needs_tls_or_a_proxy(dfs: Dfs, listen: str) -
     # Without a configuration nothing could listen, even if the check failed.
     assert dfs("web", "run", "--listen", listen, "--config", "/dev/null/none") == Exit.USAGE
     assert "--proxy ADDRESS" in dfs.err
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="keys are root's to manage")
+def test_nobody_takes_the_name_or_address_that_another_uid_has_in_s3(dfs: Dfs) -> None:
+    dfs.json("s3", "key", "create", "--uid", 4741, "--name", "backup", "--email", "b@a.test")
+    dfs.json("user", "create", "pia", "--uid", 4742, "--home", ":")
+    for bad in (
+        ("user", "create", "backup", "--home", ":"),
+        ("user", "create", "uid-4741", "--home", ":"),
+        ("user", "create", "quin", "--home", ":", "--email", "B@a.test"),
+        ("user", "set", "pia", "--name", "backup"),
+        ("s3", "key", "create", "--uid", 4743, "--name", "pia"),
+    ):
+        assert (dfs(*bad), dfs.err.count("\n")) == (Exit.USAGE, 1), bad
+        assert "uid 474" in dfs.err
+    dfs.json("user", "create", "backup", "--uid", 4741, "--home", ":")
+
+
+def test_an_administrator_makes_a_team_folder_and_ends_its_link(dfs: Dfs) -> None:
+    uid = dfs.json("user", "create", "rae", "--groups", "potters", "--home", ":")["uid"]
+    assert dfs("user", "folder", ":/team", "--group", "poters") == Exit.USAGE
+    dfs.ok("user", "folder", ":/team", "--group", "potters")
+    assert dfs.ok("ls", "-l", ":")[-1].startswith("drwxrws---")
+
+    async def link(session: Session) -> int:
+        shares = Shares(session.env, session.client)
+        team = await session.tree.find(dfs.path(":/team").encode())
+        await shares.add(shares.as_link(Share("", uid, team.inode))[0])
+        return 0
+
+    dfs.inside(link)
+    (told,) = dfs.json("web", "share", "list")
+    assert (told["maker"], told["is_link"], told["path"]) == ("rae", True, dfs.path(":/team"))
+    assert dfs("web", "share", "end", told["share_id"], "none") == Exit.USAGE
+    assert dfs.ok("web", "share", "list")[1].split()[1:4] == ["rae", "link", "view"]
+    dfs.ok("web", "share", "end", told["share_id"])
+    assert dfs.json("web", "share", "list") == []
+    for words, is_allowed in ((["forbid"], False), ([], False), (["allow"], True)):
+        assert dfs.json("web", "links", *words) == {"allowed": is_allowed}
+    assert (
+        dfs("web", "run", "--url", "https://a.test/dfs", "--config", "/dev/null/no") == Exit.USAGE
+    )
+    assert "without a path" in dfs.err
