@@ -187,9 +187,7 @@ async function pickFolder(verb, files, use) {
   const show = (above, below) => {
     const others = below.filter((folder) => !taken.has(folder.file_id));
     const remark = !others.length ? "There are no folders here." : others.length > FOLDERS_SHOWN && `These are the first ${FOLDERS_SHOWN} folders.`;
-    const isHomeAbove = above.some((folder) => folder.file_id === session.me.home_folder_id);
-    const home = session.me.home_folder_id && !isHomeAbove && button("My files", () => go(session.me.home_folder_id), { class: "plain" });
-    fill(path, button("Shared", goShared, { class: "plain" }), home, above.map(step));
+    fill(path, !above[0]?.path.startsWith("/") && button("Shared", goShared, { class: "plain" }), above.map(step));
     const offered = others.slice(0, FOLDERS_SHOWN).map((folder, at) => Object.assign(step(folder), { tabIndex: at ? -1 : 0 }));
     fill(choices, offered, remark && h("p", { class: "quiet" }, remark));
     choices.focus();
@@ -206,7 +204,8 @@ async function pickFolder(verb, files, use) {
     const lent = /** @type {Entry[]} */ ((await get("/shares")).received.map((/** @type {any} */ share) => share.file));
     if (!wanted) show([], [...new Map(lent.filter((file) => file.kind === "folder").map((file) => [file.file_id, file])).values()]);
   };
-  const box = dialog(`${verb} ${named(files)}`, path, choices, footer(closer(), confirm));
+  const places = h("div", { class: "line" }, session.me.home_folder_id && button("My files", () => go(session.me.home_folder_id)), button("Shared", goShared));
+  const box = dialog(`${verb} ${named(files)}`, places, path, choices, footer(closer(), confirm));
   const first = files[0].parent_folder_id ?? (session.me.role === "guest" && !session.me.home_folder_id ? null : await homeId());
   await (first ? telling(go)(first) : telling(goShared)());
 }
