@@ -150,6 +150,7 @@ def test_what_is_kept_does_not_age_by_a_leap_until_it_has_lasted(tmp_path: Path)
     at_site(tmp_path, scenario, masters=1)
 
 
+@pytest.mark.long
 def test_an_idle_cluster_makes_no_leap(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         await site.wait(1.5 * leaps.LEAP_NS / NS)

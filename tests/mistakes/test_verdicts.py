@@ -362,11 +362,12 @@ async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
     await site.call(SetSchedule(Schedule(3600, 24, due_ns)))
 
 
-# While no write succeeds, the client tries again and again, which takes seconds of processor time.
+# These take longest, mostly because a client tries again and again while no write succeeds.
 SLOW_ROWS = (
     "there_is_one_chunkserver_and_two_are_needed",
     "empty_chunkservers_are_stopped",
     "all_chunkservers_are_behind_firewalls",
+    "the_data_directories_belong_to_root",
     "master_1_is_cloned_with_its_address",
     "master_2_is_cloned_with_its_address",
 )
