@@ -249,26 +249,28 @@ def _missing(share: stored.Share) -> File:
 
 
 async def end(call: Call) -> None:
-    share, visitor = await call.parts.shares.find(call.segments["share_id"]), call.visitor
-    if share is None or not await _may_end(call, share):
+    id, visitor = call.request.query.get("file_id"), call.visitor
+    node = await call.node(id) if id else None  # first, so that no answer tells of others' shares
+    share = await call.parts.shares.find(call.segments["share_id"])
+    if share is None or not await _may_end(call, share, node):
         raise WebError(404, "not_found", "There is no such share.", "It may have ended.")
     if not visitor.may_change:
         raise os_failure(errno.EACCES)
     await call.parts.shares.remove(share)
 
 
-async def _may_end(call: Call, share: stored.Share) -> bool:
+async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
     """Its maker and its receiver may, an administrator, and the owner of what it lends.
 
-    For the share of a folder above his file, the owner names that file. He cannot end what the
-    folder's own owner has shared.
+    For the share of a folder above his file, the owner names that file, `node`. He cannot end
+    what the folder's own owner has shared.
     """
-    visitor, id = call.visitor, call.request.query.get("file_id")
+    visitor = call.visitor
     if visitor.account.uid in (share.maker, share.user):
         return not visitor.top or bool(await _reachable(call, [share], 0))
     if _is_administrator(call) or await _of_own_file(call, share, None):
         return True
-    top = await _of_own_file(call, share, await call.node(id)) if id else None
+    top = await _of_own_file(call, share, node) if node else None
     if top is not None and top.attributes.uid == share.maker:
         text = "The owner of the folder has shared it."
         raise WebError(403, "forbidden", text, "Move your file out of that folder.")
