@@ -6,11 +6,15 @@ from dfs.rpc.codec import Message
 
 
 class Credentials(Message, tag=1):
-    """The user on whose behalf an operation runs. uid 0 passes every permission check."""
+    """The user on whose behalf an operation runs. uid 0 passes every permission check.
+
+    `actor`: the person who uses that user's share. It gives no right; the trash records it.
+    """
 
     uid: int
     gid: int
     groups: tuple[int, ...] = ()
+    actor: int | None = None
 
 
 ROOT = Credentials(0, 0)

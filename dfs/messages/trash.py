@@ -97,6 +97,23 @@ class Losses(Message, tag=338):
     after: int
 
 
+class FindLossesOf(Message, tag=406):
+    """In which directories has that user removed names? From level 3 on. Answers `LossesOf`.
+
+    Like `FindLosses` otherwise. A directory may be in several answers.
+    """
+
+    uid: int
+    after: bytes = b""
+
+
+class LossesOf(Message, tag=407):
+    """Some of these directories. `after` goes into the next request; b"": there are no more."""
+
+    directories: tuple[int, ...]
+    after: bytes
+
+
 class BringBack(Message, tag=263):
     """Bring a lost name back, at another place if wanted. Answers `BroughtBack`.
 

@@ -20,12 +20,14 @@ from dfs.messages.trash import (
     BroughtBack,
     EmptyTrash,
     FindLosses,
+    FindLossesOf,
     GetKeep,
     How,
     Kept,
     ListEmptied,
     ListLost,
     Losses,
+    LossesOf,
     LostName,
     LostNames,
     SetKeep,
@@ -33,7 +35,7 @@ from dfs.messages.trash import (
 )
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key
+from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.clients.restore_steps import Restoring as Restoring
@@ -66,6 +68,7 @@ class Trash:
             ListLost: self._list,
             ListEmptied: self._list_emptied,
             FindLosses: self._find_losses,
+            FindLossesOf: self._find_losses_of,
             ShowLost: self._show,
             EmptyTrash: self._empty,
             SetKeep: self._set_keep,
@@ -134,6 +137,16 @@ class Trash:
             if self._is_below(at, known):
                 found.append(at)
         return Losses(tuple(found), at)
+
+    def _find_losses_of(self, request: Request) -> LossesOf:
+        asked: FindLossesOf = request.message
+        found = trash_shares.of_user(
+            self._tables, trash_shares.Load, asked.uid % 2**32, asked.after
+        )
+        page, known = list(islice(found, 8 * PAGE)), {ROOT_INODE: True}
+        holders = dict.fromkeys(key_number(at) for _, at in page)
+        directories = tuple(number for number in holders if self._is_below(number, known))
+        return LossesOf(directories, page[-1][0] if len(page) == 8 * PAGE else b"")
 
     def _is_below(self, number: int, known: dict[int, bool]) -> bool:
         """Climb to a directory for which the answer is known, and note it for those on the way."""

@@ -19,7 +19,7 @@ from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
-from dfs.namespace.records import ID_END, TIME_MAX_NS
+from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
@@ -100,8 +100,7 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
     transaction.operation, transaction.called_ns = operation, numbered.at_ns
     caller: Credentials | None = getattr(operation, "caller", None)
-    uid = 0 if caller is None else caller.uid
-    transaction.uid = uid if 0 <= uid < ID_END else ID_END - 1  # records have 32 bits for it
+    transaction.uid = 0 if caller is None else trash.who(transaction.tables, caller)
     transaction.empties, transaction.keep = 0, getattr(operation, "keep", 0)
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode

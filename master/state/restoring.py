@@ -73,7 +73,7 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
 
 
 def _carry_out(transaction: Transaction, rows: Rows, command: RestoreName) -> None:
-    transaction.uid, transaction.keep = command.caller.uid, command.keep
+    transaction.uid, transaction.keep = trash.who(transaction.tables, command.caller), command.keep
     effects.carry_out(transaction, rows)
     transaction.keep = 0
 

@@ -39,6 +39,7 @@ from master.state.trash.losses import (
     Entries,
     follow,
     passes_over,
+    who,
 )
 from master.state.trash.records import (
     BY_INODE,
@@ -121,4 +122,5 @@ __all__ = [
     "records_of",
     "take_record",
     "wake_kept",
+    "who",
 ]

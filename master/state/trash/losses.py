@@ -22,10 +22,11 @@ import stat
 from itertools import takewhile
 
 from dfs.layout import ROOT_INODE
+from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep, QuotaState, RemoveDirectory, Unlink
 from dfs.messages.trash import How
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, decode_entry, key, key2, key_number, range_of
+from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_number, range_of
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from master.state import name_ages, quota_use
@@ -74,6 +75,13 @@ def follow(transaction: Transaction, changes: Changes) -> None:
         _take_versions_along(transaction, changes, moved)
     for before in emptied:
         _lose_contents(transaction, changes, before)
+
+
+def who(tables: Tables, caller: Credentials) -> int:
+    """Return the user whom the trash names for what this caller loses."""
+    is_shared = caller.actor is not None and level_at_least(tables, TREES_LEVEL)
+    uid = caller.actor or 0 if is_shared else caller.uid
+    return uid if 0 <= uid < ID_END else ID_END - 1  # records have 32 bits for it
 
 
 def passes_over(tables: Tables, at: bytes, now_ns: int, listed: int = 0) -> bool:
