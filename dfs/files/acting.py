@@ -23,6 +23,7 @@ from dfs.http.connection import Refusal
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
+    ALL_LISTED,
     Create,
     Keep,
     MakeDirectory,
@@ -346,7 +347,9 @@ class Files:
         """Remove a file. Returns whether it existed. Raises ESTALE."""
         try:
             caller = await self.acting(directory, CHANGE)
-            await self.perform(Unlink(directory, name, caller, expects))
+            # A client of S3 may have listed the name at another gateway.
+            listed = 0 if name.startswith(HIDDEN) else ALL_LISTED
+            await self.perform(Unlink(directory, name, caller, expects, listed=listed))
         except Failure as failure:
             if is_errno(failure, errno.ENOENT):
                 return False

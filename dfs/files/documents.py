@@ -95,6 +95,11 @@ class Documents(Generic[T]):
         found = await self._find(name)
         return None if found is None else (await self._parse(name, found))
 
+    async def written_ns(self, name: str) -> int:
+        """Return when a document was last written, by the cluster's clock; now if there is none."""
+        found = await self._find(name)
+        return self._files.client.now_ns() if found is None else found.btime_ns
+
     async def add(self, name: str, value: T) -> bool:
         """Write a new document. Returns False if there is one of that name."""
         try:

@@ -2,6 +2,9 @@
 
 He needs a right to read the folder, as it is now. A loan counts only if it allows changes: to show
 a folder is not to show what was removed from it. Contents are for those who may read the file.
+
+A loan shows nothing that was lost before it began, or outside of what is lent: neither versions
+that a file has brought along, nor the trash of a folder from before it was moved in.
 """
 
 from __future__ import annotations
@@ -10,6 +13,8 @@ import errno
 import stat
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from dfs.client import Client, OpenFile, versions
 from dfs.client.tree import require
@@ -55,7 +60,8 @@ def right_to_history(folder: Node) -> Right | None:
 
 def _rights_to_history(folder: Node) -> list[Right]:
     usable = (right for right in folder.rights if right.may_change or not right.loan)
-    return [one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE)]
+    able = (one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE))
+    return sorted(able, key=lambda one: one.since_ns)
 
 
 class History:
@@ -67,19 +73,29 @@ class History:
         right = right_to_history(folder)
         if right is None:
             raise os_failure(errno.EACCES)
-        self._env, self._client, self._top = env, client, right.top
+        self._env, self._client, self._right = env, client, right
         self.folder, self.caller = folder, right.caller
+        self._is_unlimited = not right.loan and right.top == client.root_inode  # as a token may be
 
     async def lost(self) -> AsyncGenerator[InTrash, None]:
         """Yield all that the folder has lost, by name."""
         after, complete, folder = b"", False, self.folder.inode
         while not complete:
-            asked = ListLost(folder, self.caller, None, after)
-            page: LostNames = await self._client.cluster_call(asked)
-            complete = page.complete
+            page = await self._listed(folder, None, after)
+            complete, after = page.complete, page.after
             for lost in page.lost:
-                after = lost.name
                 yield InTrash(lost.name, folder, lost)
+
+    async def _listed(self, holder: int, name: bytes | None, after: bytes = b"") -> LostNames:
+        right, since_ns = self._right, self._right.since_ns
+        asked = ListLost(holder, self.caller, name, after, moved=self._is_unlimited)
+        if right.loan:
+            asked = replace(asked, below=right.lent, since_ns=since_ns, place=self.folder.inode)
+        page: LostNames = await self._client.cluster_call(asked)
+        after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
+        return LostNames(
+            tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, after
+        )
 
     async def in_trash(self, name: bytes) -> list[InTrash]:
         """Return the lost files of a name, and the contents that any of its files has lost."""
@@ -149,7 +165,7 @@ class History:
 
     async def _records(self, holder: int, under: bytes, name: bytes) -> list[InTrash]:
         try:
-            page: LostNames = await self._client.cluster_call(ListLost(holder, self.caller, under))
+            page = await self._listed(holder, under)
         except Failure as failure:
             if under or not is_errno(failure, errno.EACCES, errno.ENOENT):
                 raise
@@ -157,6 +173,18 @@ class History:
         return [InTrash(name, holder, lost) for lost in page.lost]
 
     async def _in(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
+        """The regular file at the same path, or else the visitor's own under an earlier name."""
+        if snapshot.taken_ns < self._right.since_ns:
+            return None
+        found = await self._at_path(snapshot, name)
+        now = await self._entry(self.folder.inode, name)
+        if found is not None or now is None or not self._is_unlimited:
+            return found
+        trails = [versions.Trail(now.inode)]
+        then = await versions.by_trails(self._client, self.caller, snapshot, trails)
+        return None if then is None else InSnapshot(name, snapshot, then.attributes)
+
+    async def _at_path(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
         """The regular file at the same path, if the same right reached it then."""
         at, passed = await self._client.attributes(snapshot.root), []
         for step in (*(step.name for step in self.folder.way[1:]), name):
@@ -166,7 +194,7 @@ class History:
             if found is None:
                 return None
             at = found
-        is_reached = self._top in passed and stat.S_ISREG(at.mode)
+        is_reached = self._right.top in passed and stat.S_ISREG(at.mode)
         return InSnapshot(name, snapshot, at) if is_reached else None
 
     async def _entry(self, directory: int, name: bytes) -> Attributes | None:

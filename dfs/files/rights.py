@@ -34,12 +34,17 @@ U = TypeVar("U")
 
 
 class Right(NamedTuple):
-    """To use `top` and what is below it as `caller` may. `loan` names a share; "": one's own."""
+    """To use `top` and what is below it as `caller` may. `loan` names a share; "": one's own.
+
+    A share has lent the inode `lent`, which is `top` or above it, since `since_ns`.
+    """
 
     top: int
     caller: Credentials
     may_change: bool
     loan: str = ""
+    lent: int = 0
+    since_ns: int = 0
 
 
 RightsOn = Callable[[Way], Awaitable[Sequence[Right]]]  # a visitor's rights that may count there

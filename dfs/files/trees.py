@@ -159,9 +159,10 @@ async def remove(
     `unchanged`: raise ESTALE at a file that has changed since the survey.
     """
     await progress.check()
+    began_ns = files.client.now_ns()
     for item in reversed(items[1:]):
         try:
-            await _remove(files, item, Keep.WITH_DIRECTORY, unchanged=unchanged)
+            await _remove(files, item, Keep.WITH_DIRECTORY, began_ns, unchanged=unchanged)
         except Failure as failure:
             if not is_errno(failure, errno.ENOENT):
                 raise
@@ -171,18 +172,18 @@ async def remove(
         except StoppedError:
             await files.commit()
             raise HalfRemovedError from None
-    await _remove(files, items[0], Keep.ALONE, unchanged=unchanged)
+    await _remove(files, items[0], Keep.ALONE, began_ns, unchanged=unchanged)
     await files.commit()
 
 
-async def _remove(files: Files, item: Item, keep: Keep, *, unchanged: bool) -> None:
+async def _remove(files: Files, item: Item, keep: Keep, began_ns: int, *, unchanged: bool) -> None:
     name = item.directory, item.name, files.caller
     if not item.is_folder:
         expects = stamp_of(item.attributes) if unchanged else None
         await files.perform(Unlink(*name, expects, int(keep)))
         return
     try:
-        await files.perform(RemoveDirectory(*name, None, int(keep)))
+        await files.perform(RemoveDirectory(*name, None, int(keep), began_ns=began_ns))
     except Failure as failure:
         if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the survey
             raise os_failure(errno.ESTALE) from None

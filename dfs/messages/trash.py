@@ -31,7 +31,8 @@ class ListLost(Message, tag=260):
 
     `evicted`: also names that are not kept any more, with the inode 0. `moved`: also versions that
     have followed their file from another directory, if the caller owns them or has lost them.
-    `below`: only what was lost while the directory was below that one, and from `since_ns` on.
+    `below`: only what was lost while the directory `place` was below that one, and from `since_ns`
+    on. `place` is `directory`, or the directory of that file.
     """
 
     directory: int
@@ -42,6 +43,7 @@ class ListLost(Message, tag=260):
     moved: bool = False
     below: int = 0
     since_ns: int = 0
+    place: int = 0
 
 
 class ListEmptied(Message, tag=400):

@@ -128,6 +128,10 @@ class Shares:
         share = await self._shares.read(id) if id.isalnum() else None
         return None if share is None or await self._has_ended(share) else share
 
+    async def began_ns(self, share: Share) -> int:
+        """Return since when the share has been as it is."""
+        return await self._shares.written_ns(share.id)
+
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)
         share = await self.find(digest[: 2 * ID_BYTES])

@@ -28,7 +28,10 @@ _HOW: dict[How, Lost] = {How.REMOVED: "removed", How.REPLACED: "replaced", How.E
 
 
 class Kept(Struct):
-    """An earlier file or folder. `when` and `by` tell who has lost it; "" for a snapshot."""
+    """An earlier file or folder. `when` and `by` tell who has lost it; "" for a snapshot.
+
+    `modified_at` is when it was last written.
+    """
 
     kept_id: str
     file_name: str
@@ -39,6 +42,7 @@ class Kept(Struct):
     by: str
     how: Lost
     kept_until: datetime | None
+    modified_at: datetime | None = None
 
 
 def history_of(call: Call, folder: Node) -> History:
@@ -78,11 +82,31 @@ async def described(call: Call, folder: Node, version: Version) -> Kept:
     if isinstance(version, InSnapshot):
         id, size = _id(folder, f"s{version.snapshot.number}", name), version.attributes.size_bytes
         when = time_of(version.snapshot.taken_ns)
-        return Kept(id, *place, "file", size, when, "", "snapshot", None)
+        return Kept(
+            id,
+            *place,
+            "file",
+            size,
+            when,
+            "",
+            "snapshot",
+            None,
+            time_of(version.attributes.mtime_ns),
+        )
     lost, kind = version.lost, kind_of(version.lost.mode)
     id, size = _id(folder, str(lost.id), name), 0 if kind == "folder" else lost.size_bytes
     when, by = time_of(lost.lost_ns), await call.parts.accounts.shown(lost.uid)
-    return Kept(id, *place, kind, size, when, by, _HOW[lost.how], time_of(lost.ends_ns))
+    return Kept(
+        id,
+        *place,
+        kind,
+        size,
+        when,
+        by,
+        _HOW[lost.how],
+        time_of(lost.ends_ns),
+        time_of(lost.mtime_ns),
+    )
 
 
 def _id(folder: Node, number: str, name: bytes) -> str:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import errno
 from collections.abc import Awaitable
 
+from msgspec.structs import replace
+
 from dfs.client import Client
 from dfs.errors import Failure, os_failure
 from dfs.files.acting import is_errno
@@ -46,7 +48,8 @@ class Loans:
             ):
                 top = max(right.top, limit, key=depths.__getitem__)
                 may_change = right.may_change and visitor.may_change
-                rights.append(right._replace(top=top, may_change=may_change))
+                caller = replace(right.caller, actor=visitor.account.uid)
+                rights.append(right._replace(top=top, caller=caller, may_change=may_change))
         return rights
 
     async def open(self, share: Share) -> tuple[Finder, Node]:
@@ -85,7 +88,8 @@ class Loans:
         maker = await self._accounts.active(share.maker)
         if maker is None or maker.role == "guest":
             return None
-        return Right(await self.top_of(share), maker.credentials, share.may_change, share.id)
+        top, since_ns = await self.top_of(share), await self._shares.began_ns(share)
+        return Right(top, maker.credentials, share.may_change, share.id, top, since_ns)
 
 
 async def reached(finding: Awaitable[Node]) -> Node | None:

@@ -112,7 +112,7 @@ class Trash:
         """Return what picks those of a name's records that are asked for, and may be seen."""
         extension, since_ns = trees.extension(self._tables, asked.directory), asked.since_ns
         if asked.below:
-            since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.directory, asked.below))
+            since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.place, asked.below))
 
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:

@@ -67,6 +67,7 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
+        _forget_twins(transaction, lost)
         for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
             _note_done(transaction, place, command, lost)
     return inode.attributes()
@@ -85,6 +86,15 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
         check_may_remove(source, inode, command.caller, tree=stat.S_ISDIR(inode.mode))
     elif not may(source, command.caller, WRITE):
         raise refusal(errno.EACCES, f"contents of inode {source.number}")
+
+
+def _forget_twins(transaction: Transaction, lost: Lost) -> None:
+    """A version that has followed its file through a rename has two records."""
+    if lost.how == How.REPLACED:
+        for at in trash.records_of(transaction.tables, lost.inode, trash.LOOKS_AT):
+            other = trash.find(transaction.tables, at)
+            if other is not None and (other.how, other.lost_ns) == (lost.how, lost.lost_ns):
+                expiry.forget(transaction, at)
 
 
 def _note_done(

@@ -118,7 +118,7 @@ def on_site(directory: Path, work: Callable[[Site], Awaitable[None]]) -> None:
     """Run a test on a new cluster."""
 
     async def main(scene: Scene) -> None:
-        await scene.clock.sleep(3.0)  # until the cluster has its level
+        await scene.clock.sleep(4.5)  # until the cluster has its level
         async with AsyncExitStack() as stack:
             names = ("mount", "web-1", "web-2")
             mount, *clients = [await stack.enter_async_context(scene.mount(n)) for n in names]

@@ -145,6 +145,9 @@ def test_the_trash_gives_nobody_more_than_the_folder_does(tmp_path: Path) -> Non
         assert (await eve.good("GET", f"trash?under={root}"))["kept"] == []
         assert await status(reading, "POST", f"kept/{id}/restore") == 403
         await ann.good("POST", f"files/{lent}/share", {"users": ["guest"], "permission": "edit"})
+        assert await status(guest, "POST", f"kept/{id}/restore") == 404
+        await ann.good("POST", f"kept/{id}/restore")
+        id = (await ann.good("DELETE", f"files/{file}"))["kept_id"]
         assert (await guest.good("GET", f"trash?under={lent}"))["kept"][0]["path"] == "lent/file"
         assert await status(guest, "POST", f"kept/{id}/restore", {"to": public}) == 404
         assert (await guest.good("POST", f"kept/{id}/restore"))["file_id"] == file

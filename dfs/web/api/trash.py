@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import heapq
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -10,13 +9,11 @@ from typing import Literal
 
 from msgspec import Struct
 
-from dfs.errors import Failure
-from dfs.files.acting import is_errno
 from dfs.files.history import InTrash, Version, right_to_history
 from dfs.files.rights import Node
 from dfs.http import memory
 from dfs.http.connection import Response
-from dfs.messages.trash import FindLosses, GetKeep, How, Losses
+from dfs.messages.trash import LEVEL, FindLosses, FindLossesOf, GetKeep, How, Losses, LossesOf
 from dfs.web import kept
 from dfs.web.api.content import CONTENT, INLINE
 from dfs.web.api.files import FILE, IN, described
@@ -27,6 +24,7 @@ from dfs.web.download import send_open
 from dfs.web.errors import not_found
 from dfs.web.folders import by_meant_name, must_be_folder
 from dfs.web.kept import Kept
+from dfs.web.loans import reached
 from dfs.web.work import Work
 
 LISTED, LISTED_MAX = 1000, 5000
@@ -92,11 +90,15 @@ async def keep(call: Call) -> Keeping:
 
 async def trash(call: Call) -> Trash:
     limit, top = call.number("limit", LISTED, LISTED_MAX), await _top(call)
-    if top is None:
-        return Trash([], True)
     found, complete = list[tuple[Node, InTrash]](), False
     with call.parts.env.clock.move_on_after(LOOK_S):
-        complete = await _collect(call, top, found)
+        seen, is_whole = set[int](), True
+        if top is not None:
+            is_whole = await _collect(call, _losing_below(call, top), seen, found)
+        if "under" not in call.request.query:
+            uid = call.visitor.account.uid
+            is_whole &= await _collect(call, _losing_to(call, uid), seen, found, uid)
+        complete = is_whole
     newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
     memory.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
     told = [await kept.described(call, *one) for one in newest]
@@ -114,36 +116,53 @@ async def _top(call: Call) -> Node | None:
     return await call.finder.by_path(bytes_of(visitor.account.home))
 
 
-async def _collect(call: Call, top: Node, found: list[tuple[Node, InTrash]]) -> bool:
-    """Add the names that were removed below a folder. Returns whether these are all."""
+async def _collect(
+    call: Call,
+    folders: AsyncGenerator[int, None],
+    seen: set[int],
+    found: list[tuple[Node, InTrash]],
+    by: int | None = None,
+) -> bool:
+    """Add the names that were removed in these folders, as far as the visitor may see them.
+
+    Returns whether these are all.
+    """
     memory.take(LOST_PAGE_BYTES)
-    async with aclosing(_folders(call, top)) as folders:
-        async for folder in folders:
+    async with aclosing(folders):
+        async for inode in folders:
+            folder = None if inode in seen else await reached(call.finder.by_id(inode))
+            seen.add(inode)
+            if folder is None or right_to_history(folder) is None:
+                continue
             async with aclosing(kept.history_of(call, folder).lost()) as names:
                 async for one in names:
                     if len(found) >= LOOKED_AT_MAX:
                         return False
-                    if one.lost.how == How.REMOVED:
+                    if one.lost.how == How.REMOVED and by in (None, one.lost.uid):
                         memory.take(memory.ENTRY_BYTES)
                         found.append((folder, one))
     return True
 
 
-async def _folders(call: Call, top: Node) -> AsyncGenerator[Node, None]:
-    """Yield the folders that have lost names, as far as the visitor may see these."""
+async def _losing_below(call: Call, top: Node) -> AsyncGenerator[int, None]:
+    """Yield the folders at and below one that have lost names."""
     asked: FindLosses | None = FindLosses(top.inode)
     while asked is not None:
         page: Losses = await call.parts.client.cluster_call(asked)
         asked = FindLosses(top.inode, page.after) if page.after else None
         for inode in page.directories:
-            try:
-                folder = await call.finder.by_id(inode)
-            except Failure as failure:
-                if is_errno(failure, errno.ENOENT):
-                    continue
-                raise
-            if right_to_history(folder) is not None:
-                yield folder
+            yield inode
+
+
+async def _losing_to(call: Call, uid: int) -> AsyncGenerator[int, None]:
+    """Yield the folders in which a user has removed names."""
+    client = call.parts.client
+    asked = FindLossesOf(uid) if client.shared.sessions.level >= LEVEL else None
+    while asked is not None:
+        page: LossesOf = await client.cluster_call(asked)
+        asked = FindLossesOf(uid, page.after) if page.after else None
+        for inode in page.directories:
+            yield inode
 
 
 async def versions(call: Call) -> Versions:

@@ -3,7 +3,7 @@
 /** @typedef {{file_id: string, parent_folder_id: string|null, file_name: string, path: string, kind: string,
  *   size: number, modified_at: string, owner: string, may: string[], etag: string, type: string}} Entry */
 /** @typedef {{kept_id: string, file_name: string, path: string, kind: string, size: number, when: string,
- *   by: string, how: string}} Kept */
+ *   by: string, how: string, modified_at: string}} Kept */
 
 export const API = "/api/v1";
 const PAGE = 5000;

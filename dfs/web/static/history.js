@@ -27,7 +27,7 @@ export async function showTrash(under, signal) {
 }
 
 /** @type {(kept: Kept) => import("./list.js").Row} */
-const rowOf = (kept) => ({ key: kept.kept_id, name: kept.file_name, kind: kept.kind, size: kept.size, when: kept.when, detail: kept.path.replace(/\/[^/]*$/, ""), item: kept });
+const rowOf = (kept) => ({ key: kept.kept_id, name: kept.file_name, kind: kept.kind, size: kept.size, when: kept.when, detail: `${kept.path.replace(/\/[^/]*$/, "")} · by ${kept.by}`, item: kept });
 
 /** @param {Kept[]} kept */
 function actions(kept) {
@@ -38,9 +38,9 @@ function actions(kept) {
 /** @param {import("./api.js").Entry} file */
 export async function showVersions(file) {
   const { versions } = await get(`/files/${file.file_id}/versions`);
-  const bringBack = (/** @type {Kept} */ kept) => (box.close(), restoreVersion(kept.kept_id, `the version of ${timeText(kept.when)}`));
+  const bringBack = (/** @type {Kept} */ kept) => (box.close(), restoreVersion(kept.kept_id, `the version of ${timeText(kept.modified_at)}`));
   const items = versions.map((/** @type {Kept} */ kept) => h("li", { class: "line" },
-    h("span", {}, timeText(kept.when), h("small", { class: "quiet" }, `${sizeText(kept.size)} · ${kept.how}${kept.by ? ` by ${kept.by}` : ""}`)),
+    h("span", {}, timeText(kept.modified_at), h("small", { class: "quiet" }, `${sizeText(kept.size)} · ${kept.how} ${timeText(kept.when)}${kept.by ? ` by ${kept.by}` : ""}`)),
     h("a", { class: "button", href: address(kept), download: true }, "Download"),
     file.may.includes("remove") && button("Restore", () => bringBack(kept))));
   const content = items.length ? h("ul", { class: "entries" }, items) : h("p", { class: "quiet" }, "This file has no earlier versions.");

@@ -13,7 +13,9 @@ operation says so (`Keep`).
 name's versions, one goes when its neighbours are closer together than half the age of the older
 one, unless a person has deleted it by hand.
 
-**Versions follow a file.** A rename takes along the files that it has replaced under its old name.
+**Versions follow a file.** After a rename, the files that it has replaced under its old name have a
+second record under the new one. The first stays: the rename may undo a mistake, as `mv b a` does
+after `mv a b`. Only these second records move on with further renames.
 """
 
 from __future__ import annotations
@@ -215,31 +217,38 @@ def _note_move(transaction: Transaction, at: bytes, number: int) -> None:
 
 
 def _take_versions_along(transaction: Transaction, changes: Changes, moved: Entries) -> None:
-    """Move the earlier versions of renamed files to their new names, and note where they were."""
-    tables, moves = transaction.tables, list[tuple[bytes, bytes, Lost]]()
+    """Show the earlier versions of renamed files under their new names."""
+    tables, moves = transaction.tables, list[tuple[bytes, bytes, list[Found]]]()
     places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
-    for old, number in moved:
+    for old, number in moved:  # all are looked up first: two names may be exchanged
         new, row = places[number], changes[INODES][key(number)] or b""
-        crosses = old[:8] != new[:8]
-        if stat.S_ISDIR(Inode.mode_of(row)):
-            if crosses:
-                trees.note_arrival(tables, number, transaction.now_ns)
+        is_directory = stat.S_ISDIR(Inode.mode_of(row))
+        if not is_directory:
+            moves.append((old, new, _versions_to_move(tables, old, new)))
+        if old[:8] == new[:8]:
             continue
-        origin = Origin.OTHER_DIRECTORY if crosses else Origin.OTHER_NAME
-        for source, target, versions in (
-            (old, new, _versions_to_move(tables, old, new)),
-            (key(number), key(number), of_name(tables, number, b"") if crosses else ()),
-        ):
-            for id, lost in versions:
-                marked, end = lost._replace(origin=max(origin, lost.origin)), b"\0" + key(id)
-                moves.append((source + end, target + end, marked))
-    for source, _, _ in moves:  # all of these first: two names may be exchanged
-        records.take_record(transaction, source)
-    for source, target, lost in moves:
-        records.put(tables, target, lost)
-        if lost.how != How.EMPTIED:
-            trees.note_loss(tables, key_number(target), lost, None)
-            trees.tidy(tables, key_number(source))
+        if is_directory:
+            trees.note_arrival(tables, number, transaction.now_ns)
+        for id, lost in of_name(tables, number, b""):
+            marked = lost._replace(origin=Origin.OTHER_DIRECTORY)
+            records.change(transaction, records.key_of(number, b"", id), marked)
+    for old, new, versions in moves:
+        if versions:
+            _move_versions(transaction, old, new, versions)
+
+
+def _move_versions(transaction: Transaction, old: bytes, new: bytes, versions: list[Found]) -> None:
+    tables = transaction.tables
+    origin = Origin.OTHER_NAME if old[:8] == new[:8] else Origin.OTHER_DIRECTORY
+    known = {lost.inode for _, lost in of_name(tables, key_number(new), new[8:])}
+    for id, lost in reversed(versions):
+        if lost.inode not in known:
+            marked = lost._replace(origin=max(origin, lost.origin))
+            records.put(tables, new + b"\0" + key(transaction.take_number()), marked)
+            trees.note_loss(tables, key_number(new), marked, None)
+        if lost.origin:
+            forget(transaction, old + b"\0" + key(id))
+    _thin_out(transaction, new)
 
 
 def _versions_to_move(tables: Tables, old: bytes, new: bytes) -> list[Found]:
@@ -355,7 +364,7 @@ def _record(
 def _thin_out(transaction: Transaction, at: bytes) -> None:
     """Forget the versions of a name that are too many. The next one tells of the gap."""
     tables = transaction.tables
-    versions = of_name(tables, key_number(at), at[8:])
+    versions = sorted(of_name(tables, key_number(at), at[8:]), key=lambda one: one[1].lost_ns)
     dropped = dict(_too_many(versions, transaction.now_ns))
     if not dropped:
         return

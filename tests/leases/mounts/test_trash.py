@@ -121,3 +121,23 @@ def test_an_object_that_s3_has_replaced_comes_back(cluster: Local, sides: Sides)
     s3.put_object(Bucket="papers", Key="thesis", Body=b"a mistake")
     restore_last_version(cluster, "/s3/papers/thesis")
     assert s3.get_object(Bucket="papers", Key="thesis")["Body"].read() == OLD
+
+    def seen() -> object:
+        got = s3.get_object(**only)
+        return got["Body"].read(), got["ETag"], got["ContentType"], got["Metadata"]
+
+    only, path = {"Bucket": "papers", "Key": "2026/01/x"}, "/s3/papers/2026/01/x"
+    about = {"ContentType": "text/csv", "Metadata": {"a": "1"}, "ServerSideEncryption": "AES256"}
+    s3.put_object(**only, Body=OLD, **about)
+    before = seen()
+    s3.delete_object(**only)
+    dfs(cluster, "trash", "restore", path)
+    assert seen() == before
+    dfs(cluster, "snapshot", "create", "objects")
+    s3.put_object(**only, Body=b"a mistake", ContentType="text/plain", Metadata={"b": "2"})
+    for _ in range(2):
+        dfs(cluster, "versions", path, "--restore", "@objects")
+        assert seen() == before
+        s3.delete_object(**only)
+    assert [one["Key"] for one in s3.list_objects_v2(Bucket="papers")["Contents"]] == ["thesis"]
+    dfs(cluster, "snapshot", "remove", "objects")

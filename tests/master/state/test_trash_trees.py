@@ -229,12 +229,22 @@ def test_versions_follow_a_file_and_stay_private(state: Trees) -> None:
     since_ns = state.now_ns + 1
     state.save(top, b"a", b"second")
     state.rename((top, b"a"), (top, b"renamed"))
-    assert trash.of_name(state.tables, top, b"a") == []
     [(_, version)] = trash.of_name(state.tables, top, b"renamed")
     assert restore_steps.may_see(state.tables, version, BOB)
     state.rename((top, b"renamed"), (sub, b"moved"))
     [(_, version)] = trash.of_name(state.tables, sub, b"moved")
     assert not restore_steps.may_see(state.tables, version, BOB)
+    assert trash.of_name(state.tables, top, b"renamed") == []
     assert state.undo(b"top", since_ns) == {}
     assert state.contents(top) == {"b": b"b", "sub": {"c": b"c", "moved": b"a"}}
+    assert trash.of_name(state.tables, top, b"a") == []
     assert_all_ends(state)
+
+
+def test_a_file_that_a_wrong_move_has_replaced_stays_under_its_name(state: Trees) -> None:
+    top = state.inode("top")
+    state.rename((top, b"a"), (top, b"b"))
+    state.rename((top, b"b"), (top, b"a"))
+    assert state.restore(top, b"b") == {}
+    assert (state.contents(top), trash.count(state.tables)) == (WHOLE, 0)
+    invariants.check(state.tables)
