@@ -72,6 +72,7 @@ class LostName(Message, tag=261):
     uid: int  # who has lost it
     since_ns: int = 0  # the directory had the name since then, with one file or another
     file: int = 0  # in an answer to `ListEmptied`: the file that has lost these contents
+    renamed: bool = False  # it was lost under another name, and has followed its file to this one
 
 
 class LostNames(Message, tag=262):

@@ -67,6 +67,7 @@ class Shares:
     """All shares. Those that have ended are not returned."""
 
     def __init__(self, env: Env, client: Client) -> None:
+        self._client = client
         self._env = env
         self._shares = Documents(env, client, Share, "shares")
         self._lists = Documents(env, client, tuple[str, ...], "share-lists")
@@ -107,7 +108,7 @@ class Shares:
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
         """Note where a lent file is now, and `more` fields that have changed with that."""
         place = {"inode": inode, "folder": folder, "name": name.hex()}
-        place |= {"seen_ns": self._env.clock.wall_ns(), "has_name": True, **more}
+        place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
         await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
 
     async def update(self, share: Share, **fields: int) -> None:

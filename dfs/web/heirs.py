@@ -69,11 +69,11 @@ class Heirs:
             await self._env.clock.sleep(GAP_S)
         for share in vacant:
             if not await self._note_heir(share):
-                await self._shares.update(share, has_name=False, seen_ns=self._env.clock.wall_ns())
+                await self._shares.update(share, has_name=False, seen_ns=self._client.now_ns())
 
     async def _note_heir(self, share: Share) -> bool:
         """Returns whether a lent file has the name."""
-        now_ns, inode = self._env.clock.wall_ns(), await self.lent_at_name(share)
+        now_ns, inode = self._client.now_ns(), await self.lent_at_name(share)
         if inode is not None and (inode != share.inode or not share.has_name):
             await self._shares.update(share, inode=inode, seen_ns=now_ns, has_name=True)
         return inode is not None
@@ -87,7 +87,7 @@ class Heirs:
         """Whether the name has passed from the lent file to this one without a gap."""
         asked = ListLost(share.folder, ROOT, bytes.fromhex(share.name))
         told: LostNames = await self._client.cluster_call(asked)
-        lost = [one for one in told.lost if one.lost_ns >= share.seen_ns]
+        lost = [one for one in told.lost if one.lost_ns >= share.seen_ns and not one.renamed]
         if not share.has_name and all(one.inode != share.inode for one in lost):
             return False  # the lent file has not come back since
         if lost:

@@ -178,7 +178,9 @@ class Trash:
             yield LostName(name, id, How(lost.how), 0, 0, 0, 0, *loss)
         elif inode is not None:
             about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
-            yield LostName(name, id, How(lost.how), *about, *loss)
+            yield LostName(
+                name, id, How(lost.how), *about, *loss, renamed=bool(lost.origin and name)
+            )
 
     def _inode(self, number: int) -> Inode | None:
         return find_inode(self._tables, number)

@@ -103,3 +103,20 @@ def test_a_share_goes_to_no_file_that_its_renamer_may_not_read(tmp_path: Path) -
             assert await lent(bob) == ({"a": b"pay"} if is_lent else {}), oct(mode)
 
     on_site(tmp_path, work)
+
+
+def test_versions_that_a_renamed_file_brings_along_close_no_gap(tmp_path):
+    async def work(site):
+        ann, bob, clock = await site.user(ANN), await site.user(BOB, 1), site.scene.clock
+        top = await site.folder(ANN, "/ann/top")
+        await site.put(ANN, "/ann/top/diary", b"private")
+        await share(ann, await site.put(ANN, "/ann/top/plan", b"lent"), users=["bob"])
+        await clock.sleep(26)
+        await remove(site, top, "plan")
+        await clock.sleep(120)
+        await site.put(ANN, "/ann/top/new", b"still private")
+        await rename(site, top, "new", "diary")
+        await rename(site, top, "diary", "plan")
+        assert await lent(bob) == {}
+
+    on_site(tmp_path, work)

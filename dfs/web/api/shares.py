@@ -127,7 +127,7 @@ def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     model = stored.Share("", call.visitor.account.uid, node.inode, name=node.name.hex())
     model = replace(model, token=call.visitor.token)
     if not node.is_folder:
-        folder, now_ns = node.way[-2].attributes.inode, call.parts.env.clock.wall_ns()
+        folder, now_ns = node.way[-2].attributes.inode, call.parts.client.now_ns()
         model = replace(model, folder=folder, owner=node.attributes.uid, seen_ns=now_ns)
     may_change = wanted.permission == "edit"
     return replace(model, may_change=may_change, expires_ns=expires_ns, message=wanted.message)
