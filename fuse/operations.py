@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
 from dfs.client.access_times import Policy
-from dfs.client.snapshot_names import listing_in
+from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
@@ -153,7 +153,7 @@ class Operations(pyfuse3.Operations):
         inode = self._backend.known_name(parent_inode, name)
         if inode:
             found = self._backend.known_attributes(inode)
-        elif inode is not None and name != self._snapshots:
+        elif inode is not None and name not in (self._snapshots, SECOND_NAME):
             return self._absent(parent_inode, name)
         if found is None:
             try:
@@ -590,8 +590,9 @@ class Operations(pyfuse3.Operations):
 
     async def _instead(self, directory: int, name: bytes, failure: Failure) -> Attributes | None:
         """The list of snapshots, if a look-up of its name has found no entry."""
-        leads_on = name == self._snapshots and failure.errno == errno.ENOENT
-        return await listing_in(self._backend, directory) if leads_on else None
+        if failure.errno != errno.ENOENT:
+            return None
+        return await listing_at(self._backend, directory, name, self._snapshots)
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:

@@ -2,6 +2,8 @@
 
 The name is in no listing, and `Client.lookup` does not know it. Only mounts and `Tree` ask for it
 here, after they have found that the directory has no such entry. So S3 gateways never see it.
+
+If the root has a real entry of that name, the snapshots are at `/.snapshots.dfs`.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ import errno
 from typing import TYPE_CHECKING, Protocol
 
 from dfs.errors import Code, Failure, os_failure
-from dfs.layout import PATH_MAX_BYTES
+from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.namespace import history
 from dfs.namespace.queries import DOTDOT_COOKIE
@@ -19,12 +21,24 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 PAGE_ENTRIES = 1024
+SECOND_NAME = b".snapshots.dfs"
 
 
 class Inodes(Protocol):
     """A client, or the backend of a mount."""
 
+    async def lookup(self, parent: int, name: bytes) -> Attributes: ...
+
     async def attributes(self, inode: int) -> Attributes: ...
+
+
+async def listing_at(
+    inodes: Inodes, directory: int, name: bytes, first: bytes
+) -> Attributes | None:
+    """Return the list of snapshots that a name without an entry leads to; `first` usually does."""
+    is_second = name == SECOND_NAME and directory == ROOT_INODE and bool(first)
+    leads_on = name == first or (is_second and await _is_taken(inodes, first))
+    return await listing_in(inodes, directory) if leads_on else None
 
 
 async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
@@ -42,14 +56,26 @@ async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
         return None
 
 
+async def _is_taken(inodes: Inodes, name: bytes) -> bool:
+    """Whether the root has a real entry of that name."""
+    try:
+        await inodes.lookup(ROOT_INODE, name)
+    except Failure as failure:
+        if failure.code is not Code.ERRNO or failure.errno != errno.ENOENT:
+            raise
+        return False
+    return True
+
+
 async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
     """Return the way from a directory's list of snapshots to the same path in one of them.
 
     It goes up from the directory as getcwd(3) does. Raises ENOENT and ENAMETOOLONG.
     """
     at, up, down = history.present_of(link), b"../", b""
+    top = SECOND_NAME if await _is_taken(client, client.snapshots_name) else client.snapshots_name
     while True:
-        target = up + client.snapshots_name + b"/" + snapshot + down
+        target = up + top + b"/" + snapshot + down
         if len(target) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG, f"the path of directory {at}")
         if at == client.root_inode:

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dfs.client.snapshot_names import listing_in
+from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -139,10 +139,11 @@ class Tree:
         return at
 
     async def _lookup(self, parent: int, name: bytes) -> Attributes:
-        if name != self._client.snapshots_name:
+        first = self._client.snapshots_name
+        if name not in (first, SECOND_NAME):
             return await self._client.lookup(parent, name)
         real = await _or_none(self._client.lookup(parent, name))
-        found = real or await listing_in(self._client, parent)
+        found = real or await listing_at(self._client, parent, name, first)
         if found is None:
             raise os_failure(errno.ENOENT)
         return found

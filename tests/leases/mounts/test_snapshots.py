@@ -142,6 +142,16 @@ def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
         run("diff", "-r", tmp_path / "tree", here / "tree" / ".old" / "one")
         (here / ".snapshots").mkdir()
         assert os.listdir(here / ".snapshots") == []
+        (other / ".snapshots").mkdir()
+        try:
+            assert os.listdir(sides[0].parent / ".snapshots") == []
+            assert "one" in os.listdir(sides[0].parent / ".snapshots.dfs")
+            (here / ".snapshots").rmdir()
+            run("diff", "-r", tmp_path / "tree", sides[0] / ".snapshots" / "one" / "tree")
+            assert "tree" in dfs("ls", f"{top}/.snapshots/one/")
+        finally:
+            (other / ".snapshots").rmdir()
+        run("diff", "-r", tmp_path / "tree", sides[0] / ".snapshots" / "one" / "tree")
     finally:
         cluster.dfs("umount", other)
 
