@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 import click
@@ -13,6 +14,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.operators.user import registry_of
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import Session, Target, cluster_options
 
 if TYPE_CHECKING:
@@ -382,10 +384,11 @@ def add_command(target: Target, directory: str, name: str | None) -> int:
         from dfs.s3.errors import S3Error
 
         _must_be_root(session)
-        found = await session.tree.find(os.fsencode(directory))
+        path = await in_cluster(session, directory, "setting")
+        found = await session.tree.find(path)
         if not stat.S_ISDIR(found.mode):
             raise Failure(Code.CONFIG, f"{directory} is no directory")
-        called = name or os.path.basename(directory.rstrip("/")).lower()
+        called = name or PurePosixPath(os.fsdecode(path)).name.lower()
         try:
             await Buckets(session.env, session.client).adopt(called, found.inode, found.uid)
         except S3Error as error:

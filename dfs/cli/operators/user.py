@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Awaitable, Callable
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import Session, Target, cluster_options
 
@@ -112,6 +114,12 @@ def _read_password() -> str:
     return password
 
 
+async def _folder(session: Session, text: str) -> str:
+    """Return the cluster's path of a home or a team folder."""
+    path = os.fsdecode(await in_cluster(session, text, "any"))
+    return path if path == text else str(PurePosixPath(path))
+
+
 async def _values(
     session: Session, registry: Registry, groups: str | None, password: str, **told: Any
 ) -> dict[str, Any]:
@@ -125,6 +133,7 @@ async def _values(
     if (email := values.get("email")) and not ("@" in email and email.isprintable()):
         raise refusal(f"{email!r} is no e-mail address: give one such as ann@example.org")
     if values.get("home"):
+        values["home"] = await _folder(session, values["home"])
         home_names(values["home"])
     if groups is not None:
         gids = [await registry.gid_for(name.strip()) for name in groups.split(",") if name.strip()]
@@ -355,7 +364,7 @@ def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
 def folder_command(target: Target, path: str, group: str, recursive: bool, as_json: bool) -> int:
     """Make a team folder, in which all members of a group may change everything.
 
-    PATH is a path of the cluster. It gets the group, mode 2770 and a default ACL. A folder that
+    It gets the group, mode 2770 and a default ACL. A folder that
     exists keeps its owner, and what others may do.
     """
 
@@ -366,16 +375,17 @@ def folder_command(target: Target, path: str, group: str, recursive: bool, as_js
         gid = await registry.accounts.groups.gid_of(group)
         if gid is None:
             raise refusal(f"there is no group {group!r}: `dfs user set NAME --groups` makes one")
-        if not home_names(path):
+        folder = await _folder(session, path)
+        if not home_names(folder):
             raise refusal("/ cannot be a team folder: give a path such as /teams/design")
         count = 0
         with shown_progress(quiet=as_json) as progress:
-            async for name, found in make_team_folder(registry, path, gid, recursive=recursive):
+            async for name, found in make_team_folder(registry, folder, gid, recursive=recursive):
                 count += 1
                 progress.begin(name, found.size_bytes)
                 progress.advance(found.size_bytes)
         if as_json:
-            output.emit_json({"path": path, "gid": gid, "changed": count})
+            output.emit_json({"path": folder, "gid": gid, "changed": count})
 
     return run_managed(target, work)
 

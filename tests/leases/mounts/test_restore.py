@@ -206,6 +206,17 @@ def test_paths_mean_what_they_mean_to_other_programs(
     assert os.listdir(here / "d") == ["a"]
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="manages accounts")
+def test_buckets_homes_and_team_folders_take_paths_on_the_mount(cluster, sides):
+    here, name = sides[0], sides[0].name
+    shell(cluster, here, "mkdir paths-bucket && cd paths-bucket && dfs s3 bucket add .")
+    assert "paths-bucket" in shell(cluster, here, "dfs s3 bucket list")
+    made = shell(cluster, here, "dfs user create paths --groups paths --home home/paths --json")
+    assert f'"/{name}/home/paths"' in made
+    shell(cluster, here, f"dfs user folder {here}/team --group paths")
+    assert ((here / "home/paths").is_dir(), (here / "team").stat().st_mode) == (True, 0o42770)
+
+
 def test_a_directory_of_the_cluster_with_the_path_of_the_mount_point_comes_first(
     cluster: Local, sides: Sides, tmp_path: Path
 ) -> None:
