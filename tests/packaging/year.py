@@ -153,7 +153,8 @@ def replace_the_disk(year: Year) -> None:
     year.type("dfs node maintenance 4 --for 1h && systemctl stop dfs-chunkserver", 4)
     year.type("umount /disk2", 4)
     make_disk(year.on[4])
-    year.type("systemctl start dfs-chunkserver\ndfs node back 4", 4)
+    year.type("systemctl start dfs-chunkserver", 4)
+    year.type("until dfs disk accept 4 /disk2/dfs; do sleep 0.5; done; dfs node back 4", 4)
     year.until(lambda: all(disk["healthy"] for disk in year.told("disk list 4")))
 
 
