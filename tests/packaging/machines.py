@@ -72,6 +72,7 @@ ln -s pts/ptmx dev/ptmx
 for other in machines/*; do mount --bind {LAYERS}/${{other#*/}}/root $other; done
 pivot_root . mnt
 umount -l /mnt
+mount --make-rshared / # systemd does this on a real machine, and not in a container
 exec env -i container=other {" ".join(CONFINED)} {SYSTEMD}
 """
 
