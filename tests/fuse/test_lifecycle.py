@@ -142,6 +142,7 @@ def test_a_killed_clients_mountpoint_in_use_can_be_mounted_again(
 
 def test_the_mount_tells_of_its_process(running: MountProcess, place: Path) -> None:
     about = json.loads(os.getxattr(place, MOUNT_NAME))
+    assert about.pop("born_ns") > 0
     assert about == {
         "snapshots": ".snapshots",
         **identity_of(running.pid).as_told(),
