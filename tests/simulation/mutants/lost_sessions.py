@@ -18,7 +18,7 @@ AWAY = ("isolate_client", "pause_client", "drop_session")
 BEHIND = {"sync": False}
 
 
-@mutant("namespace", "names are", "sessions.claims", seeds=6, faults=AWAY, knobs=BEHIND)
+@mutant("namespace", "names are", "sessions.claims", seeds=20, faults=AWAY, knobs=BEHIND)
 def carry_changes_into_the_next_session(taps: Taps) -> None:
     """A client whose session has ended sends its uncommitted changes under the next one."""
 
