@@ -84,8 +84,9 @@ class Sizes:
         grown = _submit(self._pages, Grow(inode, size.size_bytes))
         if is_written:  # that write may hold a page, and wait for its own announcement
             return True
-        await self.until_done(_submit(self._asks, AskSize(inode)) if size.truncated else grown)
         await self.until_done(grown)
+        if size.truncated:  # only now: the kernel ignores an answer that a notice has overtaken
+            await self.until_done(_submit(self._asks, AskSize(inode)))
         return True
 
     async def until_done(self, done: trio.Event) -> None:

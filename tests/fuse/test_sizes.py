@@ -19,9 +19,13 @@ from tests.fuse import test_kernel_cache as cache
 class Kernel(cache.Kernel):
     def __init__(self) -> None:
         self.sizes: list[int] = []
+        self.asked_at: list[int] = []  # how many sizes it had been given by then
 
     def grow(self, inode: int, size_bytes: int) -> None:
         self.sizes.append(size_bytes)
+
+    def ask_size(self, inode: int) -> None:
+        self.asked_at.append(len(self.sizes))
 
 
 def play(story: Callable[[Env, KernelCache, BackendFile, Kernel], Awaitable[None]]) -> None:
@@ -70,5 +74,17 @@ def test_a_mount_that_is_writing_the_file_does_not_keep_the_announcer_waiting() 
         assert not await told.take_size(NewSize(file.inode, 9))
         await env.clock.sleep(BUSY_S)
         assert kernel.sizes == [7]
+
+    play(story)
+
+
+def test_the_kernel_asks_for_a_shorter_size_after_the_notices_that_would_void_the_answer() -> None:
+    async def story(env: Env, told: KernelCache, file: BackendFile, kernel: Kernel) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(told.asks.run)
+            for size in range(1, 20):
+                await told.take_size(NewSize(file.inode, size, truncated=True))
+            told.asks.stop()
+        assert kernel.asked_at == list(range(1, 20))
 
     play(story)
