@@ -251,6 +251,8 @@ class Invalidation:
                 # The page with the old end has zeros behind it, so it has to go first.
                 self._kernel.invalidate_inode(inode, False)
                 self._kernel.grow(inode, size_bytes)
+                # That leaves an unread page. Read-ahead would skip it, and read what follows first.
+                self._kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
             case AskSize(inode):
                 self._kernel.ask_size(inode)
             case ForgetName(parent, name, look_again=True):
