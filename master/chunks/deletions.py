@@ -24,6 +24,7 @@ from math import inf
 
 import trio
 
+from dfs.config import MasterLimits
 from dfs.errors import Failure
 from master.chunks.servers import Chunkservers, LiveServer
 from master.shared import Shared
@@ -94,13 +95,8 @@ class Deletions:
                 more = await self._step(server, walk) or more
         return more
 
-    def _grace_s(self, server: LiveServer) -> float:
-        limits = self._limits
-        full = server.free_bytes < limits.nearly_full_fraction * server.total_bytes
-        return min(limits.deletion_grace_s, limits.deletion_grace_full_s if full else inf)
-
     async def _step(self, live: LiveServer, walk: Walk) -> bool:
-        server, grace_s = live.id, self._grace_s(live)
+        server, grace_s = live.id, grace_s_of(self._limits, live)
         if self._env.clock.boottime() < min(walk.rest_until, walk.rest_from + grace_s):
             return False
         batch = self._limits.reap_batch
@@ -199,3 +195,9 @@ class Deletions:
         age_s = max(0.0, (self._now_ns() - walk.oldest_ns) / NS)
         left_s = grace_s - (age_s if walk.oldest_ns else 0.0)
         return self._env.clock.boottime() + max(KEPT_AGAIN_S if walk.kept else 0.0, left_s)
+
+
+def grace_s_of(limits: MasterLimits, server: LiveServer) -> float:
+    """Return for how long a server keeps replicas that are not needed."""
+    full = server.free_bytes < limits.nearly_full_fraction * server.total_bytes
+    return min(limits.deletion_grace_s, limits.deletion_grace_full_s if full else inf)

@@ -37,6 +37,7 @@ from master.chunks.servers import Chunkservers
 from master.chunks.settling import Settling
 from master.clients.room import Room
 from master.clients.sessions import LiveSessions
+from master.clients.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -57,7 +58,7 @@ class Operations:
         settling: Settling,
         repair: Repair,
     ) -> None:
-        self._raft, self._tables = shared.raft, shared.tables
+        self._raft, self._tables, self._clock = shared.raft, shared.tables, shared.env.clock
         self._leases = leases
         self._gate = Gate(shared, leases)
         self._gate.on_over = self._settle_changed
@@ -118,13 +119,14 @@ class Operations:
         chains = tuple(tuple(Replica(s, known.get(s, "")) for s in chain) for chain in placed)
         return ChunksTaken(taken.first, self._limits.chunk_replicas, chains)
 
-    def _move_away(self, request: Request) -> Done:
+    async def _move_away(self, request: Request) -> Done:
         message: MoveAway = request.message
         if message.handle:
             has_room = self._repair.has_room_elsewhere(message.handle, message.servers)
         else:
             has_room = self._chunkservers.can_place_without(message.servers)
         if not has_room:
+            await self._until_reported(message.servers)
             text = f"no other chunkserver has room for chunk {message.handle:x}"
             if self._chunkservers.makes_room():
                 raise Failure(Code.OVERLOADED, f"{text}; the trash makes room")
@@ -132,6 +134,12 @@ class Operations:
         if message.handle:
             self._repair.move_away(message.handle, message.servers, hurried=True)
         return Done()
+
+    async def _until_reported(self, full: tuple[int, ...]) -> None:
+        """Wait for a heartbeat if servers have filled up since their last one."""
+        known = (self._chunkservers.find(server) for server in full)
+        if any(one and one.free_bytes >= FREE_LEAST * one.total_bytes for one in known):
+            await self._clock.sleep(1.2 * self._limits.heartbeat_s)
 
     async def _apply(self, sender: Sender, message: Submit) -> Submitted:
         """Commit the operations. One that cannot be proposed is refused without the others.

@@ -282,6 +282,8 @@ class Trash:
         """Forget records. Returns how many of them were names that are kept."""
         found = (trash.find(self._tables, at) for at in keys)
         names = sum(lost is not None and not lost.note for lost in found)
+        if names:
+            self.limits.note_emptied()
         for start in range(0, len(keys), AT_ONCE):
             batch = tuple(keys[start : start + AT_ONCE])
             await self._leases.propose(ForgetLost(batch, wholly=True))

@@ -33,6 +33,7 @@ from dfs.messages.trash import Eviction
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, key2, range_of
 from dfs.namespace.tables import EXTENTS
+from master.chunks.deletions import grace_s_of
 from master.chunks.servers import Chunkservers
 from master.clients.room import Room
 from master.leases.leases import Leases
@@ -82,9 +83,7 @@ class TrashLimits:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._room = shared.limits, Room(shared)
         self._leases, self._chunkservers = leases, chunkservers
-        self._retention_ns = (
-            shared.retention_ns
-        )  # a clock that leaps ahead must not empty the trash
+        self._retention_ns = shared.retention_ns  # so a leap of the clock empties nothing
         self._short_since = math.inf  # the chunkservers have been nearly full since then
         self._asked_at = -math.inf  # when a writer has last found no room on them
         self._room_until = self._names_until = -math.inf  # when all that was freed shows
@@ -134,7 +133,12 @@ class TrashLimits:
 
     def _shown_at(self) -> float:
         """When chunks that are dropped now show as free room."""
-        return self._now() + self._limits.deletion_grace_s + DELETED_S
+        graces = (grace_s_of(self._limits, one) for one in self._chunkservers.alive())
+        return self._now() + min(graces, default=self._limits.deletion_grace_s) + DELETED_S
+
+    def note_emptied(self) -> None:
+        """A user has emptied the trash. Writers on a full cluster wait for that space."""
+        self._room_until = self._shown_at()
 
     # -- the task
 

@@ -66,5 +66,7 @@ def test_full_disks_are_enospc_and_recover(small_disks: Local) -> None:
         assert path.read_bytes() == content(n), f"{path} was damaged by a full disk"
     for path in local.mount.iterdir():
         path.unlink()
-    local.until(lambda: local.mount / "file-3" in fill(local.mount)[0])
+    with (local.mount / "file-3").open("wb") as file:  # waits while the trash gives way
+        file.write(content(3))
+        os.fsync(file.fileno())
     assert (local.mount / "file-3").read_bytes() == content(3)

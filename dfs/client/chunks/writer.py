@@ -351,7 +351,9 @@ class ChunkWriter:
             for server in _to_blame(location, failure):
                 request.unsynced[server, location.version] = failure
         self._must_go_on()
-        if not self._excuse(failure, request, location) and request.backoff.is_over:
+        # A version that has changed during a long wait for free space is no reason to give up.
+        is_news = failure.code is Code.STALE_VERSION and request.stale_version != location.version
+        if not self._excuse(failure, request, location) and request.backoff.is_over and not is_news:
             raise self._gave_up(location, failure)
         async with self._recovering:
             if not self._locations.is_current(location):
