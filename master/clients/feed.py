@@ -40,7 +40,7 @@ class FeedReader:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._leases, self._room = leases, Room(shared)
+        self._leases, self._room, self._retention_ns = leases, Room(shared), shared.retention_ns
 
     def handlers(self) -> Handlers:
         return {GetChanges: self._tell, TurnFeedOff: self._turn_off}
@@ -115,4 +115,4 @@ class FeedReader:
         if now.gone > GONE_MAX:
             return feed.oldest_gone(self._tables, min(now.gone - GONE_MAX, PRUNED_AT_ONCE))
         kept_ns = KEPT_NS if self._room.has_for_names() else KEPT_WITHOUT_ROOM_NS
-        return feed.oldest_gone(self._tables, PRUNED_AT_ONCE, self._raft.clock.now_ns() - kept_ns)
+        return feed.oldest_gone(self._tables, PRUNED_AT_ONCE, self._retention_ns() - kept_ns)

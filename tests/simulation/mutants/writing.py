@@ -6,6 +6,7 @@ from typing import Any
 
 from chunkserver.disk.store import Store
 from dfs.client.chunks.writer import ChunkWriter
+from dfs.client.file.dirty import DirtyBuffer
 from dfs.client.file.history import Unsynced
 from dfs.client.file.write_back import WriteBack
 from dfs.rpc import Pool
@@ -24,7 +25,7 @@ def sync_without_chunks(taps: Taps) -> None:
         return await self._locations.for_read(index)
 
     taps.replace(ChunkWriter, "sync", sync)
-    taps.replace(WriteBack, "_mark_sync", lambda self: None)
+    taps.replace(DirtyBuffer, "mark_syncs", lambda self, covers, most=1: False)
 
 
 @mutant("blackout", "reads", "logs", "blocks", seeds=2, faults=("blackout",))
