@@ -54,6 +54,15 @@ async def in_cluster(session: Session, text: str, use: Use = "plain") -> bytes:
     return os.fsencode(path.rstrip("/") + end or "/")
 
 
+def the_root() -> str:
+    """Return the path of a command that was given none. Deep in a mount, that may surprise."""
+    here = _working_directory()
+    mount = _mount_of(here, _mounts())
+    if mount is not None and here != mount.mountpoint:
+        remark("no path is given, so this is about the cluster's root; give . for this directory")
+    return "/"
+
+
 async def all_in_cluster(
     session: Session, texts: tuple[str, ...], use: Use = "plain"
 ) -> list[bytes]:

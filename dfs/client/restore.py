@@ -36,6 +36,7 @@ class Report:
 
     `missing` is by path. The path of a directory with `/` at its end stands for names in it.
     `before` names were removed shortly before the tree, from `before_ns` on, and stay in the trash.
+    So do `passed`: locks and journals that were made and removed since the time.
     """
 
     names: int = 0
@@ -43,6 +44,7 @@ class Report:
     missing: dict[bytes, Missing] = field(default_factory=dict)
     before: int = 0
     before_ns: int = 0
+    passed: set[bytes] = field(default_factory=set)
 
 
 class Restore:
@@ -181,7 +183,11 @@ class Restore:
             if failure.detail != PROMISED:
                 raise
         report, taken = self.report, answers[-1]
-        report.missing.update((join(path, one.name), one) for one in taken.missing)
+        for one in taken.missing:
+            if one.why == Why.PASSED:
+                report.passed.add(join(path, one.name))
+            else:
+                report.missing[join(path, one.name)] = one
         if taken.before and not step.source:
             report.before += taken.before
             report.before_ns = min(report.before_ns or taken.before_ns, taken.before_ns)

@@ -23,7 +23,7 @@ from dfs.files.acting import HIDDEN, is_errno, stamp_of
 from dfs.files.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
-from dfs.messages.trash import ListLost, LostName, LostNames, ShowLost
+from dfs.messages.trash import BringBack, ListLost, LostName, LostNames, ShowLost
 from dfs.namespace.history import present_of
 from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Env
@@ -96,6 +96,11 @@ class History:
         return LostNames(
             tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, after
         )
+
+    def limited(self, asked: BringBack) -> BringBack:
+        """Return the request so that a folder comes back without what this visitor may not see."""
+        right = self._right
+        return replace(asked, below=right.lent, since_ns=right.since_ns) if right.loan else asked
 
     async def in_trash(self, name: bytes) -> list[InTrash]:
         """Return the lost files of a name, and the contents that any of its files has lost."""

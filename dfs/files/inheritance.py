@@ -31,10 +31,10 @@ async def take_after(
     """Give a new file the attributes of the old one; only owner and permissions unless
     `is_peoples`. The names of the copied extended attributes are added to `taken`.
 
-    If the user may not write to the old file, the new one belongs to the user, with the same
-    permissions. It keeps the group if he is in it. Another group gets no more than all others.
+    If the old file is another user's and may not be written, the new one is the writer's, with the
+    same permissions. It keeps the group if he is in it. Another group gets no more than all others.
     """
-    if not may(old, files.caller, WRITE):
+    if not may(old, files.caller, WRITE) and old.uid != files.caller.uid:
         gid = old.gid if in_group(files.caller, old.gid) else new.gid
         mode = old.mode & 0o777 if gid == old.gid else for_another_group(old.mode & 0o777)
         await files.perform(SetAttributes(new.inode, ROOT, mode=mode, gid=gid))

@@ -126,6 +126,8 @@ class BringBack(Message, tag=263):
     The caller needs the rights to remove and create names in both directories. Raises ENOENT if
     nothing is kept under `id`. `inode` and `lost_ns` are those of the `LostName`. So a new leader
     recognizes a request that another one has begun to carry out, and goes on with it.
+
+    `below` and `since_ns` limit a directory's names as in `ListLost`, with `directory` as `place`.
     """
 
     directory: int
@@ -140,6 +142,8 @@ class BringBack(Message, tag=263):
     keep: int = 0  # an `operations.Keep`, for the file that is replaced
     only_top: bool = False
     in_place: bool = False
+    below: int = 0
+    since_ns: int = 0
 
 
 class BroughtBack(Message, tag=264):
@@ -178,13 +182,15 @@ class RestorePage(Message, tag=402):
     """Take one step of a restore, from level 3 on. Answers `StepTaken`.
 
     It brings back what restored directories still lack. With `since_ns` it also undoes all losses
-    from then on; with `removed_only` not those of files that exist.
+    from then on; with `removed_only` not those of files that exist. What was lost before
+    `earliest_ns` is left alone in any case.
     """
 
     step: RestoreStep
     caller: Credentials
     since_ns: int = 0
     removed_only: bool = False
+    earliest_ns: int = 0
 
 
 class Why(enum.IntEnum):
@@ -195,6 +201,8 @@ class Why(enum.IntEnum):
     NOT_KEPT = 2  # the directory keeps names for fewer days than have passed
     SLOW = 3  # the removal took so long that new files may have expired meanwhile
     THINNED = 4  # the version of that time is gone, and the next one is back
+    LEFT = 5  # a lock or a journal that was there at that time; it is restored only by its name
+    PASSED = 6  # the same, but it was made later, so it is not missing
 
 
 class Missing(Message, tag=403):

@@ -124,7 +124,7 @@ class Work:
         if not isinstance(version, InTrash) or (is_file and not callers):
             await self._copy_version(history, version, place)
         elif not (is_file and await self._copy_over(history, version, place)):
-            await self._bring_back(version, callers, place)
+            await self._bring_back(history, version, callers, place)
         return await self._arrived(Result(id, text_of(version.name)), place)
 
     # -- places
@@ -316,13 +316,13 @@ class Work:
         return True
 
     async def _bring_back(
-        self, version: InTrash, callers: Sequence[Credentials], place: Place
+        self, history: History, version: InTrash, callers: Sequence[Credentials], place: Place
     ) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
         first = await self._beside(place) if is_folder else place
         names = version.holder, lost.name, lost.id, place.folder.inode, first.name
         how = place.old is not None and not is_folder, lost.inode, lost.lost_ns, int(Keep.ALONE)
-        asked = [BringBack(*names, caller, *how) for caller in callers]
+        asked = [history.limited(BringBack(*names, caller, *how)) for caller in callers]
         bring_back = partial(self._call.parts.client.cluster_call, may_last=True)
         answer: BroughtBack = await first_allowed(asked, bring_back)
         if answer.failed:

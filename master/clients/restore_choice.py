@@ -13,11 +13,14 @@ from typing import NamedTuple
 from dfs.messages.trash import How
 from master.state.trash import Found, Lost, Note
 from master.state.trash.records import Origin
-from master.state.trash.trees import Restored
+from master.state.trash.trees import RUN_GAP_NS, Restored
 
 # A program removes these when its work is done. One that came back would block the program, or make
-# it roll back its database. So they return only with a directory that had them when it was removed.
-TRANSIENT = (b"-journal", b"-wal", b"-shm", b".swp", b".pid")
+# it roll back its database. So they return only with a directory that had them when it was removed,
+# or with their database.
+JOURNAL = b"-journal"
+COMPANIONS = (b"-wal", b"-shm", JOURNAL)
+TRANSIENT = (*COMPANIONS, b".swp", b".pid")
 LOCK, LOCK_LIFE_NS = b".lock", 60 * 10**9  # Cargo.lock and its like stay for longer
 
 
@@ -54,10 +57,10 @@ class Choice(NamedTuple):
 
 
 def choose(
-    scope: Scope, name: bytes, versions: list[Found], is_taken: bool, born_ns: Callable[[int], int]
+    scope: Scope, versions: list[Found], is_taken: bool, born_ns: Callable[[int], int]
 ) -> Choice | None:
     """Return what comes back under a name, if anything. `born_ns` tells an inode's birth time."""
-    found = _candidates(scope, name, versions)
+    found = _candidates(scope, versions)
     if not found:
         return None
     covers_ns = min(lost.lost_ns for _, lost in found)
@@ -72,13 +75,13 @@ def choose(
     return Choice(id, first, covers_ns, first.thinned_ns < scope.since_ns)
 
 
-def _candidates(scope: Scope, name: bytes, versions: list[Found]) -> list[Found]:
+def _candidates(scope: Scope, versions: list[Found]) -> list[Found]:
     done = [(id, note) for id, note in versions if note.note == Note.RESTORED]
     return [
         (id, lost)
         for id, lost in versions
         if lost.note != Note.RESTORED
-        and (scope.in_tree(id, lost) or (scope.is_since(lost) and not _is_transient(name, lost)))
+        and (scope.in_tree(id, lost) or scope.is_since(lost))
         and not any(_covers(scope, *note, id, lost) for note in done)
     ]
 
@@ -89,6 +92,19 @@ def _covers(scope: Scope, note_id: int, note: Lost, id: int, lost: Lost) -> bool
     return applies and id < note_id and lost.lost_ns >= note.since_ns
 
 
-def _is_transient(name: bytes, lost: Lost) -> bool:
+def is_transient(name: bytes, lost: Lost) -> bool:
+    """Whether a program may have removed the file because its work was done."""
     is_lock = name.endswith(LOCK) and lost.lost_ns - lost.since_ns < LOCK_LIFE_NS
     return is_lock or name.endswith(TRANSIENT)
+
+
+def is_needed(name: bytes, companion: Lost, database: Lost, written_ns: int) -> bool:
+    """Whether a database that was last written at `written_ns` comes back with its log or journal.
+
+    A log may be applied twice, but not over later changes. A commit writes the database and removes
+    the journal at once, and that journal would roll it back.
+    """
+    is_together = abs(companion.lost_ns - database.lost_ns) <= RUN_GAP_NS
+    is_idle = companion.lost_ns - written_ns > RUN_GAP_NS or companion.lost_ns >= database.lost_ns
+    is_safe = is_idle if name.endswith(JOURNAL) else written_ns <= companion.lost_ns
+    return is_together and is_safe and companion.how == How.REMOVED

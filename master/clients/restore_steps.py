@@ -30,7 +30,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES
-from master.clients.restore_choice import Choice, Scope, choose
+from master.clients.restore_choice import COMPANIONS, Choice, Scope, choose, is_needed, is_transient
 from master.state import trash
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
@@ -95,12 +95,14 @@ class StepWork:
             self._check_days(source, scope.tree)
         may_read = may(source, self.asked.caller, READ | EXECUTE)
         wanted, directory_ns = list[Restoring](), _time_before(directory, scope, page)
-        for name, versions in page:
+        names, needed = dict(page), set[bytes]()  # `needed`: logs of databases that come back
+        for name in (todo := list(names)):
             present = find_inode(self.tables, inode_at(self.tables, directory.number, name))
-            shown = [one for one in versions if self._may_see(one[1])]
-            choice = choose(scope, name, shown, present is not None, self._born_ns)
+            shown = [one for one in names[name] if self._may_see(one[1])]
+            chosen = shown[-1:] if name in needed else self._lasting(scope, name, shown)
+            choice = choose(scope, chosen, present is not None, self._born_ns)
             if choice is None and may_read and present is None:
-                self._note_if_just_before(scope, shown)
+                self._note_if_left(scope, name, shown)
             elif choice is not None and not may_read:
                 self.missing.append(Missing(b"", Why.REFUSED, errno.EACCES))
                 return [], None
@@ -111,9 +113,36 @@ class StepWork:
                 command = RestoreName(source.number, name, choice.id, *place, *how)
                 wanted.append((choice.lost, command))
                 self.missing += [Missing(name, Why.THINNED)] * (not choice.is_exact)
+                logs = self._logs_of(source, name, choice) if scope.since_ns else {}
+                todo += [one for one in logs if one not in names]
+                names, needed = names | logs if logs else names, needed | logs.keys()
         if len(page) < AT_ONCE:
             return wanted, replace(step, phase=Phase.ENTRIES, after=b"")
         return wanted, replace(step, after=page[-1][0])
+
+    def _lasting(self, scope: Scope, name: bytes, versions: list[Found]) -> list[Found]:
+        """Leave out locks and journals, unless a removed directory had them."""
+
+        def lasts(id: int, lost: Lost) -> bool:
+            if lost.note or scope.in_tree(id, lost) or not is_transient(name, lost):
+                return True
+            inode = find_inode(self.tables, lost.inode)
+            return inode is not None and not stat.S_ISREG(inode.mode)
+
+        return [one for one in versions if lasts(*one)]
+
+    def _logs_of(self, source: Inode, name: bytes, choice: Choice) -> dict[bytes, list[Found]]:
+        """Return the names and records of the logs that a database needs."""
+        database, found = find_inode(self.tables, choice.lost.inode), {}
+        for log in (name + suffix for suffix in COMPANIONS):
+            versions = trash.of_name(self.tables, source.number, log)[-1:]
+            if (
+                database
+                and versions
+                and is_needed(log, versions[0][1], choice.lost, database.mtime_ns)
+            ):
+                found[log] = versions
+        return found
 
     def _is_due(
         self, step: RestoreStep, scope: Scope, name: bytes, choice: Choice, present: Inode | None
@@ -143,16 +172,26 @@ class StepWork:
         if directory.next_cookie > FIRST_COOKIE and self.now_ns - tree.lost_ns >= kept_ns:
             self.missing.append(Missing(b"", Why.NOT_KEPT))
 
-    def _note_if_just_before(self, scope: Scope, versions: list[Found]) -> None:
-        if scope.tree is None or scope.since_ns or not versions:
+    def _note_if_left(self, scope: Scope, name: bytes, versions: list[Found]) -> None:
+        """Report a name that stays in the trash, if the user may expect it back."""
+        lost = versions[-1][1] if versions else None
+        if lost is None or lost.how != How.REMOVED or lost.note:
             return
-        lost = versions[-1][1]
-        is_near = 0 < scope.tree.since_ns - lost.lost_ns <= PART_NS
-        if is_near and lost.how == How.REMOVED and not lost.note:
+        if scope.is_since(lost) and is_transient(name, lost):
+            was_there = any(
+                self._born_ns(one.inode) <= scope.since_ns
+                for _, one in versions
+                if scope.is_since(one) and not one.note
+            )
+            self.missing.append(Missing(name, Why.LEFT if was_there else Why.PASSED))
+        elif (
+            scope.tree and not scope.since_ns and 0 < scope.tree.since_ns - lost.lost_ns <= PART_NS
+        ):
             self.before_ns.append(lost.lost_ns)
 
     def _may_see(self, lost: Lost) -> bool:
-        return may_see(self.tables, lost, self.asked.caller)
+        is_within = lost.lost_ns >= self.asked.earliest_ns
+        return is_within and may_see(self.tables, lost, self.asked.caller)
 
     def _born_ns(self, number: int) -> int:
         inode = find_inode(self.tables, number)
@@ -201,7 +240,8 @@ class StepWork:
     def _earlier_contents(self, directory: Inode, name: bytes, file: Inode) -> list[Restoring]:
         versions = trash.of_name(self.tables, file.number, b"", notes=True)
         shown = [one for one in versions if self._may_see(one[1])]
-        choice = choose(Scope(None, self.asked.since_ns), name, shown, True, self._born_ns)
+        scope = Scope(None, self.asked.since_ns)
+        choice = choose(scope, self._lasting(scope, name, shown), True, self._born_ns)
         if choice is None:
             return []
         if choice.lost.note:

@@ -83,9 +83,11 @@ class Restores:
         if not level_at_least(self._tables, TREES_LEVEL):  # the state does not know the moment
             tree = Restored(asked.lost_ns, 0, asked.lost_ns - PART_NS, asked.id)
             first = replace(first, tree=tuple(tree))
-        names, failed, steps = 1, 0, deque([first])
+        arrived_ns = asked.below and trees.arrived_ns(self._tables, asked.directory, asked.below)
+        earliest_ns, names, failed, steps = max(asked.since_ns, arrived_ns), 1, 0, deque([first])
         while steps:
-            taken = await self._take(RestorePage(steps.popleft(), asked.caller))
+            page = RestorePage(steps.popleft(), asked.caller, earliest_ns=earliest_ns)
+            taken = await self._take(page)
             request.is_at_work()
             names, failed = names + taken.names, failed + len(taken.missing)
             steps += taken.following

@@ -22,7 +22,7 @@ from dfs.namespace.directories import (
     find_entry,
     point_entry,
 )
-from dfs.namespace.permissions import WRITE, may
+from dfs.namespace.permissions import READ, WRITE, may, owns
 from dfs.namespace.quotas import check_link
 from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
@@ -187,6 +187,8 @@ def _restore_contents(
 ) -> Attributes:
     """Give a file its earlier contents, under all its names. The present ones become a version."""
     flags.check(file, flags.FIXED, f"contents of inode {file.number}")
+    if not (may(kept, command.caller, READ) or owns(kept, command.caller)):
+        raise refusal(errno.EACCES, f"earlier contents of inode {file.number}")
     trial = transaction.rows()
     trial.changed(_with_data_of(file, kept))
     quotas.check(transaction, trial)

@@ -374,6 +374,27 @@ def test_the_trash_asks_for_the_permissions_that_the_files_did(tmp_path: Path) -
     simulate(tmp_path, scenario, knobs=SLOW)
 
 
+def test_contents_that_were_private_come_back_only_for_those_who_could_read_them(tmp_path):
+    async def scenario(cluster):
+        async with cluster.client("one", sync=False) as one:
+            await until_kept(cluster, one)
+            await one.perform(SetAttributes(1, ROOT, mode=0o777))
+            file = await one.create_file(Create(1, b"f", 0o600, True, ROOT))
+            await file.write(0, b"secret")
+            await file.close()
+            await cluster.world.clock.sleep(AGE_S)
+            await one.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=0))
+            await one.perform(SetAttributes(file.inode, ROOT, mode=0o666))
+            [found] = await TrashCan(one, BOB).versions(b"/f")
+            with pytest.raises(Failure) as caught:
+                await TrashCan(one, BOB).bring_back(found, replaces=True)
+            assert caught.value.errno == errno.EACCES
+            await TrashCan(one, ROOT).bring_back(found, replaces=True)
+            assert (await one.lookup(1, b"f")).size_bytes == 6
+
+    simulate(tmp_path, scenario, knobs=SLOW)
+
+
 def test_emptying_a_directory_forgets_the_earlier_contents_of_its_files(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one") as one:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from dfs.client import snapshots
+from dfs.messages.common import ROOT
+from dfs.messages.operations import RemoveDirectory, Unlink
 from tests.simulation.test_trash import until_kept
 from tests.web.site import ANN, GUEST, Site, User, on_site
 from tests.web.test_shares import share
@@ -42,6 +44,26 @@ def test_a_share_does_not_give_away_the_past(tmp_path: Path) -> None:
         assert await status(guest, "POST", f"kept/{hidden}/restore") == 404
         saved = (await guest.good("PUT", f"files/{saved}/content", b"third"))["file_id"]
         assert await earlier(guest, f"files/{saved}/versions") == [b"public"]
+
+    on_site(tmp_path, work)
+
+
+def test_a_folder_comes_back_without_what_it_lost_just_before_the_share(tmp_path):
+    async def work(site):
+        await until_kept(site.scene.cluster, site.mount)
+        ann, guest = await site.user(ANN), await site.user(GUEST)
+        top, inner = await site.folder(ANN, "/ann/top"), await site.folder(ANN, "/ann/top/inner")
+        for name in ("secret", "public"):
+            await site.put(ANN, f"/ann/top/inner/{name}", b"")
+        await site.scene.clock.sleep(30)
+        await site.mount.perform(Unlink(int(inner), b"secret", ROOT))
+        await share(ann, top, users=[GUEST.name], permission="edit")
+        await site.mount.perform(Unlink(int(inner), b"public", ROOT))
+        await site.mount.perform(RemoveDirectory(int(top), b"inner", ROOT))
+        [kept] = (await guest.good("GET", f"trash?under={top}"))["kept"]
+        await guest.good("POST", f"kept/{kept['kept_id']}/restore")
+        back = (await guest.good("GET", f"files/{inner}/children"))["files"]
+        assert [file["file_name"] for file in back] == ["public"]
 
     on_site(tmp_path, work)
 

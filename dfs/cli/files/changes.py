@@ -11,7 +11,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.paths import in_cluster
+from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.feed import Change, Cursor, Follower
 from dfs.errors import Code, Failure
@@ -23,7 +23,7 @@ LOOK_S = 0.5  # between two looks at the feed
 
 @click.command("changes")
 @cluster_options
-@click.argument("directory", default="/")
+@click.argument("directory", default=the_root)
 @click.option("--since", metavar="CURSOR", help="Only what has changed since then.")
 @click.option("-f", "--follow", is_flag=True, help="Go on with changes as they happen.")
 @click.option("--off", is_flag=True, help="Nobody reads changes any more.")

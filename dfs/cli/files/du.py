@@ -10,7 +10,7 @@ import click
 from dfs.cli import output
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
-from dfs.cli.paths import all_in_cluster
+from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import Session, Target, cluster_options
 
 
@@ -75,7 +75,7 @@ def command(
     """Add up the bytes that directories use (before replication), deepest first."""
 
     async def work(session: Session) -> int:
-        found, outcome = await add_up(session, paths or ("/",), apparent, summarize)
+        found, outcome = await add_up(session, paths or (the_root(),), apparent, summarize)
         show(found, human, as_json)
         return outcome.exit_code()
 

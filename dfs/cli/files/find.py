@@ -12,7 +12,7 @@ from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
-from dfs.cli.paths import all_in_cluster
+from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import base_name
 
@@ -41,7 +41,7 @@ def command(
     as_json: bool,
 ) -> int:
     """List all paths at and below PATHS (/ by default), names sorted."""
-    return target.run(lambda session: find(session, paths or ("/",), pattern, kind, as_json))
+    return target.run(lambda session: find(session, paths or (the_root(),), pattern, kind, as_json))
 
 
 async def find(

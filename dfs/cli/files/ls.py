@@ -13,7 +13,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
-from dfs.cli.paths import all_in_cluster
+from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.tree import join
 from dfs.errors import Failure
@@ -57,7 +57,7 @@ def command(
 ) -> int:
     """List directories (/ by default) or show files, sorted by name."""
     options = Options(long or as_json, recursive, all_, human, as_json)
-    return target.run(lambda session: list_paths(session, paths or ("/",), options))
+    return target.run(lambda session: list_paths(session, paths or (the_root(),), options))
 
 
 async def list_paths(session: Session, paths: tuple[str, ...], options: Options) -> int:

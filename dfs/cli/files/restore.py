@@ -25,10 +25,11 @@ from dfs.errors import Code, Failure, quoted
 from dfs.messages.trash import Missing, Why
 
 _REASONS = {
-    Why.EVICTED: "left the trash early, for lack of space (see `dfs status`)",
+    Why.EVICTED: "left the trash early: it was emptied, or space was short (see `dfs status`)",
     Why.NOT_KEPT: "not kept for so long (see `dfs trash keep`)",
     Why.SLOW: "removing it took over an hour, so files that were new then may be missing",
     Why.THINNED: "the version of that time is not kept any more; the next one is back",
+    Why.LEFT: "left in the trash, as it may be a stale lock or journal; restore it by its name",
 }
 _REMEDIES = {
     errno.EEXIST: "move it away",
@@ -163,6 +164,8 @@ def _explained(error: Failure, path: bytes) -> Failure:
 def _tell(path: bytes, report: Report, options: Options) -> None:
     for place, missing in sorted(report.missing.items()):
         output.complain(f"{quoted(place)}: {_reason(missing)}")
+    for place in sorted(report.passed):
+        output.remark(f"{quoted(place)}: {_REASONS[Why.LEFT]}")
     told = [f"{output.counted(report.names, 'name')} back"]
     if report.reverted:
         told.append(f"{output.counted(report.reverted, 'file')} with earlier contents")
@@ -172,7 +175,7 @@ def _tell(path: bytes, report: Report, options: Options) -> None:
         told = ["nothing is left to restore"]
         if options.since_ns is None:
             told.append("see --since for what it has lost since it came back")
-    if len(told) > 1 or not report.names or sys.stderr.isatty():
+    if len(told) > 1 or not report.names or options.since_ns or sys.stderr.isatty():
         output.remark(f"{quoted(path)}: {', '.join(told)}")
     if report.before:
         since = f"--since '{output.timestamp(report.before_ns)}' --removed-only"

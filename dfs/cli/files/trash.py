@@ -16,7 +16,7 @@ from dfs.cli.files.restore import restore_all as restore_all
 from dfs.cli.files.restore import restore_command as restore_command
 from dfs.cli.files.restore import time_ns
 from dfs.cli.numbers import COUNT
-from dfs.cli.paths import in_cluster
+from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import Session, Target, cluster_options
 from dfs.client.trash import LostPath, TrashCan
 
@@ -34,7 +34,7 @@ def command() -> None:
 
 @command.command("list")
 @cluster_options
-@click.argument("path", default="/")
+@click.argument("path", default=the_root)
 @click.option(
     "-R", "--recursive", is_flag=True, help="Directories below, too, removed ones included."
 )

@@ -73,9 +73,24 @@ def forget_lost(transaction: Transaction, command: ForgetLost) -> Done:
         ends_ns = 0 if lost is None else _later_end(tables, at, lost, now_ns)
         if lost is not None and ends_ns:
             records.change(transaction, at, lost._replace(ends_ns=ends_ns))
-        else:
-            forget(transaction, at)
+        elif (lost := forget(transaction, at)) is not None and command.wholly:
+            _note_emptied(transaction, at, lost)
     return Done()
+
+
+def _note_emptied(transaction: Transaction, at: bytes, lost: Lost) -> None:
+    """Note in a removed directory that names are missing from it."""
+    tables, directory = transaction.tables, key_number(at)
+    if lost.note or not level_at_least(tables, TREES_LEVEL):
+        return
+    _forget_many(transaction, lost.inode)
+    if lost.how == How.REMOVED and records.leads_to(tables, directory):
+        _add_to_many(transaction, at, lost)
+
+
+def _forget_many(transaction: Transaction, directory: int) -> None:
+    for id, _ in records.of_name(transaction.tables, directory, MANY, notes=True):
+        forget(transaction, records.key_of(directory, MANY, id))
 
 
 def _later_end(tables: Tables, at: bytes, lost: Lost, now_ns: int) -> int:
@@ -103,8 +118,7 @@ def evict_lost(transaction: Transaction, command: EvictLost) -> Done:
         trees.tidy(tables, key_number(at))
         if not lost.note:
             names += 1
-            for id, _ in records.of_name(tables, lost.inode, MANY, notes=True):
-                forget(transaction, records.key_of(lost.inode, MANY, id))
+            _forget_many(transaction, lost.inode)
     evictions.add(transaction, command.reason, names=names)
     return Done()
 

@@ -199,7 +199,9 @@ def note_restored(tables: Tables, directory: int, back: Restored) -> None:
 
 
 def note_arrival(tables: Tables, directory: int, now_ns: int) -> None:
-    """The directory has been moved to another one."""
+    """The directory has been moved to another one. That ends a run of removals in it."""
+    if (run := removals(tables, directory)) is not None:
+        put_removals(tables, directory, Removals(0, 0, run.ends_ns))
     tables.put(SETTINGS, ARRIVALS + key(directory), records.encode_number(now_ns))
 
 

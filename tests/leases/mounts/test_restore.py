@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import datetime
 import json
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 import time
@@ -156,6 +159,29 @@ def test_one_command_undoes_a_wrong_rsync(cluster: Local, sides: Sides, tmp_path
     assert {**after, Path(): 0} == {**before, Path(): 0}
 
 
+def test_an_undo_brings_a_database_back_with_its_log_and_names_what_it_leaves(cluster, sides):
+    here, there = sides
+    shell(cluster, here, "mkdir -p d/travel-journal && touch d/travel-journal/day d/server.pid")
+    with contextlib.closing(sqlite3.connect(here / "live.db")) as live:
+        live.executescript("pragma journal_mode=wal; create table t(x); insert into t values (7)")
+        shell(cluster, here, "cp live.db d/a.db && cp live.db-wal d/a.db-wal")
+    since = datetime.datetime.now().isoformat()
+    shell(cluster, here, "touch d/new.lock; mkdir empty; rsync -r --delete empty/ d")
+    said = shell(cluster, there, f"dfs trash restore d --since {since}", 4)
+    assert all(f"d/{name}: left in the trash" in said for name in ("server.pid", "new.lock"))
+    assert (os.listdir(there / "d/travel-journal"), "1 missing" in said) == (["day"], True)
+    with contextlib.closing(sqlite3.connect(there / "d/a.db")) as restored:
+        assert restored.execute("select x from t").fetchall() == [(7,)]
+
+
+def test_a_tree_whose_trash_was_emptied_in_part_is_incomplete(cluster, sides):
+    shell(cluster, sides[0], "mkdir -p d/a/b; touch d/f d/a/g d/a/b/h; rm -r d")
+    shell(cluster, sides[0], "dfs trash empty -y d/a")
+    said = shell(cluster, sides[0], "dfs trash restore d", 4)
+    assert "d/a/: names in it: left the trash early" in said
+    assert (sorted(os.listdir(sides[1] / "d")), os.listdir(sides[1] / "d/a")) == (["a", "f"], [])
+
+
 def test_names_are_found_in_all_directories_that_had_a_path(cluster: Local, sides: Sides) -> None:
     here, there = sides
     shell(cluster, here, "mkdir -p out/x/y && touch out/a out/x/y/b out/x/c; rm -r out; mkdir out")
@@ -199,6 +225,7 @@ def test_paths_mean_what_they_mean_to_other_programs(
     assert shell(cluster, tmp_path, outside) == "1\n" * 3 + "30 days at most\n29 days at most\n"
     for command in ("ls", "stat", "du", "find", "info", "versions", "fsck", "trash list"):
         shell(cluster, here / "d", f"dfs {command} {'.' if command == 'trash list' else 'a'}")
+    assert "give . for this directory" in shell(cluster, here, "dfs trash list")
     assert "is no path on the mount" in shell(cluster, here, "dfs ls ../..", 2)
     assert "is on no mount" in shell(cluster, tmp_path, "dfs trash empty -y .", 2)
     assert "Invalid argument" in shell(cluster, here / "d", "dfs rm -rf .", 1)

@@ -183,11 +183,12 @@ def test_all_losses_since_a_time_are_undone_once(state: Trees) -> None:
         state.remove(name, top)
     state.remove_tree(top, b"sub")
     removed = {"a": b"worse", "b": b"worse", "link": b"worse", "made": b"made"}
-    assert state.undo(b"top", since_ns, removed_only=True) == {}
+    passed = dict.fromkeys((b"db-journal", b"index.lock"), Why.PASSED)
+    assert state.undo(b"top", since_ns, removed_only=True) == passed
     assert state.contents(top) == WHOLE | removed
     undone_ns = state.now_ns + 1
     for _ in range(2):
-        assert state.undo(b"top", since_ns) == {}
+        assert state.undo(b"top", since_ns) == passed
         assert state.contents(top) == WHOLE | {"link": b"b", "made": b"made"}
     assert state.undo(b"top", undone_ns) == {}
     assert state.contents(top) == WHOLE | removed
