@@ -119,21 +119,30 @@ def _by_whom(mountpoint: str) -> str:
 @click.command()
 @click.argument("directory", metavar="DIR")
 def sync(directory: str) -> None:
-    """Make everything durable that was written through the mount at DIR.
+    """Make everything durable that was written through the mount that DIR is on.
 
     sync(1) does not do this: the kernel does not tell the mount about it.
     """
-    lost = _sync(dfs_at(directory).mountpoint)
+    from fuse import mountpoints
+
+    path = mountpoints.resolved(directory)
+    if mountpoints.mounted_at(path) is None:
+        if not os.path.exists(path):
+            fail(f"{directory}: no such file or directory")
+        path = os.path.realpath(path)
+    while mountpoints.mounted_at(path) is None and path != "/":
+        path = os.path.dirname(path)
+    lost = _sync(dfs_at(path, directory).mountpoint)
     if lost is not None:
         fail(f"{directory}: {lost}")
 
 
-def dfs_at(directory: str) -> Mounted:
+def dfs_at(directory: str, typed: str | None = None) -> Mounted:
     from fuse import mountpoints
 
     mounted = mountpoints.mounted_at(mountpoints.resolved(directory))
     if mounted is None or mounted.kind != mountpoints.FILE_SYSTEM_TYPE:
-        fail(f"{directory}: no dfs is mounted here")
+        fail(f"{typed or directory}: no dfs is mounted here")
     return mounted
 
 

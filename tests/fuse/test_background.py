@@ -98,7 +98,10 @@ def test_before_that_it_can_be_looked_at_from_outside_and_unmounted(place: Path)
             ["ls", "-l", str(place.parent)], capture_output=True, text=True, timeout=IN_TIME_S
         )
         assert (listed.returncode, listed.stderr) == (0, "")
-        subprocess.run(["df", "-a"], stdout=subprocess.DEVNULL, timeout=IN_TIME_S, check=True)
+        # Its exit code also depends on the machine's other mounts.
+        df = subprocess.run(["df", "-a"], capture_output=True, text=True, timeout=IN_TIME_S)
+        assert str(place) in df.stdout
+        assert str(place) not in df.stderr
         subprocess.run([*umount, str(place)], timeout=IN_TIME_S, check=True)
         assert os.listdir(place) == []
 

@@ -271,6 +271,17 @@ def test_a_read_only_mount_is_synced_and_unmounted_like_any(tmp_path: Path) -> N
         assert (ended.exit_code, ended.output) == (0, "")
 
 
+def test_sync_by_command_takes_any_path_on_the_mount(
+    process: MountProcess, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path.mkdir()
+    monkeypatch.chdir(path)
+    (path / "f").write_bytes(b"thirteen byte")
+    assert CliRunner().invoke(sync, ["."]).exit_code == 0
+    assert newest_synced(process) == 13
+    assert "no such file" in CliRunner().invoke(sync, ["typo"]).output
+
+
 def test_sync_of_what_is_no_mount_is_one_clear_line(tmp_path: Path) -> None:
     ended = CliRunner().invoke(sync, [str(tmp_path)])
     assert ended.exit_code == 1
