@@ -71,6 +71,21 @@ def test_the_time_follows_clocks_that_come_back(tmp_path: Path, *, restarts: boo
     at_site(tmp_path, scenario)
 
 
+def test_a_client_that_wrote_while_the_clocks_were_ahead_follows_them_back(tmp_path: Path) -> None:
+    async def scenario(site: Site) -> None:
+        async with site.client() as client:
+            for leap_s in (YEAR_S, -YEAR_S):
+                await site.set_clocks(leap_s)
+                await site.wait(5)
+                made = await client.perform(
+                    MakeDirectory(client.root_inode, b"%d" % leap_s, 0o755, ROOT)
+                )
+                for time_ns in (made.mtime_ns, client.now_ns()):
+                    assert abs(time_ns - clock_ns(site)) < 2 * NS
+
+    at_site(tmp_path, scenario)
+
+
 def test_clocks_that_jump_again_and_again_cost_no_snapshot(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         for _ in range(2):

@@ -40,6 +40,7 @@ from dfs.runtime import Env
 from dfs.runtime.news import News
 
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
+SET_BACK_NS = 60 * 10**9  # if the masters' clocks go back by more, the times of changes follow
 RETURNED_AT_ONCE = 10_000  # leases in one request: the leader has other things to do
 
 
@@ -288,7 +289,10 @@ class Leases:
         return tuple(inode for inode, state in self._states.items() if state.uncommitted)
 
     def now_ns(self) -> int:
-        """The time for a change: the leader's, as far as this client knows it. Never goes back."""
+        """The time for a change: the leader's, as far as this client knows it.
+
+        It goes back only if the masters' clocks were set back by more than `SET_BACK_NS`.
+        """
         self._last_ns = max(self._last_ns + 1, _in_ns(self._boottime()) + self._ahead_ns)
         return self._last_ns
 
@@ -530,6 +534,8 @@ class Leases:
         """
         least = now_ns - _in_ns(self._boottime())
         self._ahead_ns = min(max(self._ahead_ns, least), now_ns - _in_ns(sent_at))
+        if self._last_ns - (_in_ns(self._boottime()) + self._ahead_ns) > SET_BACK_NS:
+            self._last_ns = 0
 
     def _forget_shared(self) -> None:
         """The right to answer has run out: forget the inodes that other clients may have changed.
