@@ -39,15 +39,23 @@ FLAGS = {  # of mount(2)
     "nodiratime": 2048,
 }
 USERS_TOLD = 5
+SYMLINKS_MAX = 40
 
 
 def resolved(directory: str) -> str:
-    """The absolute path without symlinks. The last component is not looked at.
+    """The absolute path without symlinks. The last component gets readlink(2), but no stat(2).
 
     It may be the mount of a dead process, or of one that does not answer.
     """
-    parent, name = os.path.split(os.path.abspath(directory))
-    return os.path.join(os.path.realpath(parent), name)
+    path = os.path.abspath(directory)
+    for _ in range(SYMLINKS_MAX):
+        parent = os.path.realpath(os.path.dirname(path))
+        path = os.path.join(parent, os.path.basename(path))
+        try:
+            path = os.path.normpath(os.path.join(parent, os.readlink(path)))
+        except OSError:
+            break
+    return path
 
 
 def describe(mountpoint: str) -> dict[str, str | int] | None:

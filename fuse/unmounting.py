@@ -126,10 +126,8 @@ def sync(directory: str) -> None:
     from fuse import mountpoints
 
     path = mountpoints.resolved(directory)
-    if mountpoints.mounted_at(path) is None:
-        if not os.path.exists(path):
-            fail(f"{directory}: no such file or directory")
-        path = os.path.realpath(path)
+    if mountpoints.mounted_at(path) is None and not os.path.exists(path):
+        fail(f"{directory}: no such file or directory")
     while mountpoints.mounted_at(path) is None and path != "/":
         path = os.path.dirname(path)
     lost = _sync(dfs_at(path, directory).mountpoint)

@@ -369,6 +369,13 @@ def test_umount_by_force_ends_a_mount_in_use(running: MountProcess, place: Path)
     assert running.wait_end()[0] == 0
 
 
+def test_umount_follows_a_symlink(running: MountProcess, place: Path) -> None:
+    link = place.with_name("link")
+    link.symlink_to(place.name)
+    assert CliRunner().invoke(umount, [f"{link}/"]).exit_code == 0
+    assert not is_mounted(place)
+
+
 def test_umount_of_nothing_is_one_clear_line(tmp_path: Path) -> None:
     ended = CliRunner().invoke(umount, [str(tmp_path)])
     assert ended.exit_code == 1
