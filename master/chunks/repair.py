@@ -368,6 +368,9 @@ class Repair:
             return True
         kind = judged
         step = self._plan(kind, needs, handle, fleet)
+        if step is None and self._may_stay(handle, needs, fleet):
+            self._leaving.forget(handle)
+            return self._start(nursery, kind, handle)
         self._leaving.strand(handle, stranded=step is None)
         if step is Pause.BUSY:
             return False
@@ -381,6 +384,11 @@ class Repair:
             return False
         self._begin(nursery, Job(kind, step, size), chunk)
         return True
+
+    def _may_stay(self, handle: int, needs: Needs, fleet: Fleet) -> bool:
+        """Whether the servers that failed a writer are back. If they still fail, it says so."""
+        are_back = all(server in fleet and fleet[server].takes for server in needs.leaving)
+        return are_back and self._leaving.is_hurried(handle, self._now())
 
     def _has_slot(self, limit: int) -> bool:
         return sum(isinstance(job.step, Copy) for job in self.running.values()) < limit

@@ -83,10 +83,10 @@ def refusal(known: dict[int, Member], id: int, nonce: bytes) -> str | None:
     if member is None or member.nonce == nonce:
         return None
     return (
-        f"the disk of master {id} is not the one the cluster knows: a master that lost its disk "
-        f"must come back under a new id: `dfs master remove {id}`, give it a new id in its "
-        "configuration, empty its data_dir and start it, then `dfs master add NEW-ID ADDRESS` "
-        "(docs/operations-metadata.md)"
+        f"the disk of master {id} is not the one the cluster knows. If the disk is not mounted, "
+        "mount it and start the master again. If it is lost, the master must come back under a new "
+        f"id: `dfs master remove {id}`, give it a new id in its configuration, empty its data_dir "
+        "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operations-metadata.md)"
     )
 
 

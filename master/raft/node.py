@@ -619,6 +619,7 @@ class RaftNode:
         elif self._core is None:
             self._founding.empty_disk(peer, nonce)
         self.refused.pop(peer, None)
+        self.clones.forget(peer, message["address"])
         self._links.accept(connection, message)
         self.clock.heard(peer, message["wall_ns"])
         assert self.nursery is not None

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import trio
 
 from dfs.cli.operators.health import Health, State
 from dfs.config import MasterLimits
@@ -23,6 +24,7 @@ from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
 from tests.simulation.cluster import PORT
+from tests.simulation.test_whole_cluster import content, write_file
 from tests.simulation.world.network import SimNetwork
 
 SAFE, DEGRADED, UNAVAILABLE = State.SAFE, State.DEGRADED, State.UNAVAILABLE
@@ -340,6 +342,26 @@ async def a_host_name_in_listen_is_loopback(site: Site) -> None:
 async def two_of_three_masters_are_stopped(site: Site) -> None:
     for name in (site.follower(), site.leader()):
         site.world.crash(name)
+
+
+@row(SAFE, "TWO_MASTERS", "add a third", masters=2)
+async def there_are_two_masters(site: Site) -> None:
+    pass
+
+
+@row(SAFE, "")
+async def two_chunkservers_are_restarted_during_a_write(site: Site) -> None:
+    away = "chunkserver-1", "chunkserver-2"
+    async with site.client() as client:
+        await write_file(client, b"before", content(1, 70_000), sync=True)
+        for name in away:
+            site.world.crash(name)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(write_file, client, b"f", content(2, 70_000), sync=True))
+            await site.wait(6)
+            for name in away:
+                site.world.restart(name)
+    await site.until(lambda health: health.state is SAFE, 10)
 
 
 # -- limits and schedules

@@ -37,6 +37,8 @@ def without_leader(answers: Sequence[Answer], view: ClusterStatus | None) -> Fin
     text = "no master leads"
     if told <= members // 2:
         text += f": {told} of {members} masters answer, {members // 2 + 1} are needed"
+    if not told:
+        text += "; if they run, check the network and `masters` in this machine's client.toml"
     return Finding(State.UNAVAILABLE, "NO_LEADER", text)
 
 
@@ -75,6 +77,7 @@ def _silent(answer: Answer, view: ClusterStatus | None) -> Finding:
         text = f"master at {answer.address}: {answer.problem}"
         return Finding(State.DEGRADED, "MASTER_SILENT", text)
     text = f"client.toml names a master at {answer.address}, which is no member and silent"
+    text += ": take it out, or give its new address (`dfs master list`)"
     return Finding(State.SAFE, "NO_MEMBER", text)
 
 
@@ -135,6 +138,9 @@ def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Findin
     if missed and members - len(missed) == members // 2 + 1:
         text = f"{members - len(missed)} of {members} masters are up: one more loss stops all"
         yield Finding(State.DEGRADED, "BARE_MAJORITY", text)
+    if members == 2:
+        text = "there are two masters, and the loss of either stops all: add a third"
+        yield Finding(State.SAFE, "TWO_MASTERS", text)
 
 
 def _off(ahead_s: float) -> str:

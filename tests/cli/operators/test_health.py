@@ -90,13 +90,13 @@ def test_without_a_leader_nothing_works_and_it_is_told_how_many_masters_lack() -
 
 def test_a_master_that_was_removed_and_still_runs_is_noted_and_does_no_harm() -> None:
     health = judge(answers(status(masters=MASTERS[:2])))
-    assert found(health) == [(SAFE, "NO_MEMBER")]
+    assert found(health) == [(SAFE, "NO_MEMBER"), (SAFE, "TWO_MASTERS")]
     assert "master 3 at m3 runs but is no member" in texts(health)
 
 
 def test_a_removed_master_that_was_stopped_is_noted_and_does_no_harm() -> None:
     health = judge([*answers(status(masters=MASTERS[:2]))[:2], Answer("m3", None, "refused")])
-    assert found(health) == [(SAFE, "NO_MEMBER")]
+    assert found(health) == [(SAFE, "NO_MEMBER"), (SAFE, "TWO_MASTERS")]
 
 
 def test_without_a_leader_who_has_applied_the_most_knows_the_members() -> None:
