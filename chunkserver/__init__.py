@@ -7,3 +7,5 @@
   `masters` stores where the masters are, and which group was replaced.
 - `disk`, `settling` and `scrub` are packages of their own.
 """
+
+import dfs  # noqa: F401  (installs `dfs.aliases`)

@@ -20,7 +20,7 @@ import trio
 from msgspec.structs import replace
 
 from chunkserver.disk.format import ENTRY_BYTES, block_count
-from chunkserver.disk.store import Entry, Part
+from chunkserver.disk.store import Part, ReplicaEntry
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import (
@@ -90,7 +90,7 @@ def check_blocks(message: ClearBlocks) -> None:
         raise Failure(Code.BAD_MESSAGE, f"a chunk has no blocks {message.first} to {end - 1}")
 
 
-def check_version(entry: Entry, wanted: int) -> None:
+def check_version(entry: ReplicaEntry, wanted: int) -> None:
     """Raise Failure STALE_VERSION unless the replica serves the version in the request.
 
     Raises UNAVAILABLE until a leader has confirmed that the disk is not an old copy (`epochs`).
@@ -108,7 +108,7 @@ def check_version(entry: Entry, wanted: int) -> None:
         raise Failure(Code.STALE_VERSION, text)
 
 
-def check_write(entry: Entry, message: WriteChunk | ClearBlocks) -> None:
+def check_write(entry: ReplicaEntry, message: WriteChunk | ClearBlocks) -> None:
     """Raise Failure STALE_VERSION unless the replica has the request's version and generation."""
     check_version(entry, message.version)
     if message.generation != entry.generation:

@@ -30,11 +30,11 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     """
     from chunkserver import server
     from dfs.config import Chunkserver, load
+    from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
+    from dfs.daemon.reloading import Reloading
     from dfs.errors import Failure
-    from dfs.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
-    from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.manager import Ready
+    from dfs.runtime.real.sd_notify import Ready
 
     said = {"log_format": log_format, "log_level": "debug" if verbose else None}
     try:

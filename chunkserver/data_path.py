@@ -17,15 +17,15 @@ import trio
 
 from chunkserver import chain
 from chunkserver.chain import ChainRequest, Window
+from chunkserver.chain_waits import WaitingRequests
+from chunkserver.disk.chunk_queues import Turn
+from chunkserver.disk.deferred_size import End
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Entry, Part, Store
+from chunkserver.disk.store import Part, ReplicaEntry, Store
 from chunkserver.disk.streams import Streams
-from chunkserver.disk.told_end import End
-from chunkserver.disk.turns import Turn
 from chunkserver.fence import Fence
-from chunkserver.waiting import WaitingRequests
-from dfs.checksums import verify
+from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import (
@@ -107,7 +107,7 @@ class DataPath:
     async def _write_in_turn(
         self, message: WriteChunk, payload: memoryview, parts: list[Part], turn: Turn
     ) -> ChunkChanged:
-        async def apply(entry: Entry) -> None:
+        async def apply(entry: ReplicaEntry) -> None:
             self._store.client_bytes += len(payload)
             await self._store.write_parts(entry, parts, End(message.note, message.end_bytes))
             self.streams.written(entry, len(payload))
@@ -120,7 +120,7 @@ class DataPath:
         self.fence.enter(message.session, request.connection)
         turn = self._store.turns.enter(message.handle)
 
-        async def apply(entry: Entry) -> None:
+        async def apply(entry: ReplicaEntry) -> None:
             await self._store.clear(entry, message.first, message.count, message.clearing)
 
         change = self._change_in_turn(message, (), turn, apply, sync=False)
@@ -131,19 +131,19 @@ class DataPath:
         message: WriteChunk | ClearBlocks,
         payload: Sequence[Buffer],
         turn: Turn,
-        change: Callable[[Entry], Awaitable[None]],
+        change: Callable[[ReplicaEntry], Awaitable[None]],
         *,
         sync: bool,
     ) -> ChunkChanged:
         """Change blocks here and down the chain."""
         blocks = 0
 
-        async def admit() -> Entry:
+        async def admit() -> ReplicaEntry:
             entry = await self._found_or_made(message)
             self._check(partial(chain.check_write, entry, message))
             return entry
 
-        async def apply(entry: Entry) -> None:
+        async def apply(entry: ReplicaEntry) -> None:
             nonlocal blocks
             await change(entry)
             replica = entry.replica
@@ -159,12 +159,12 @@ class DataPath:
         return self._through(request, turn, self._cut_in_turn(message, turn))
 
     async def _cut_in_turn(self, message: CutChunk, turn: Turn) -> Done:
-        async def admit() -> Entry:
+        async def admit() -> ReplicaEntry:
             entry = await self._found_or_made(message)
             self._check(partial(chain.check_version, entry, message.version))
             return entry
 
-        async def apply(entry: Entry) -> None:
+        async def apply(entry: ReplicaEntry) -> None:
             await self._store.cut(entry, message.generation, message.length_bytes)
 
         await self._in_turn(message, (), turn, admit, apply, changes=True, sync=False)
@@ -183,10 +183,10 @@ class DataPath:
             self.waiting.end(turn)
 
     async def _sync_in_turn(self, message: SyncChunk, turn: Turn) -> Done:
-        async def admit() -> Entry:
+        async def admit() -> ReplicaEntry:
             return self._with_version(message.handle, message.version)
 
-        async def apply(_: Entry) -> None: ...
+        async def apply(_: ReplicaEntry) -> None: ...
 
         await self._in_turn(message, (), turn, admit, apply, changes=False, sync=True)
         return Done()
@@ -196,8 +196,8 @@ class DataPath:
         message: ChainRequest,
         payload: Sequence[Buffer],
         turn: Turn,
-        admit: Callable[[], Awaitable[Entry]],
-        apply: Callable[[Entry], Awaitable[None]],
+        admit: Callable[[], Awaitable[ReplicaEntry]],
+        apply: Callable[[ReplicaEntry], Awaitable[None]],
         *,
         changes: bool,
         sync: bool,
@@ -286,7 +286,7 @@ class DataPath:
         entry = self._with_version(message.handle, message.version)
         return self._read_at_hand(message, entry) or self._read_from_disk(message, entry)
 
-    def _read_at_hand(self, message: ReadChunk, entry: Entry) -> Reply | None:
+    def _read_at_hand(self, message: ReadChunk, entry: ReplicaEntry) -> Reply | None:
         """Read from the page cache, unless the chunk has other work or the data is not there."""
         replica = entry.replica
         if replica is None or self._store.turns.busy(message.handle):
@@ -298,7 +298,7 @@ class DataPath:
         self._store.client_bytes += len(answer[0])
         return _reply(answer)
 
-    async def _read_from_disk(self, message: ReadChunk, entry: Entry) -> Reply:
+    async def _read_from_disk(self, message: ReadChunk, entry: ReplicaEntry) -> Reply:
         """Wait for the disk without the turn, then read from the page cache under it."""
         warmed = await self._store.warm(entry, message.offset, message.length_bytes)
         if warmed:
@@ -328,12 +328,12 @@ class DataPath:
 
     # -- inside
 
-    async def _found_or_made(self, message: WriteChunk | CutChunk | ClearBlocks) -> Entry:
+    async def _found_or_made(self, message: WriteChunk | CutChunk | ClearBlocks) -> ReplicaEntry:
         if message.create and not self._store.has(message.handle):
             return await self._store.create(message.handle, message.version, message.generation)
         return self._store.find(message.handle)
 
-    def _with_version(self, handle: int, version: int) -> Entry:
+    def _with_version(self, handle: int, version: int) -> ReplicaEntry:
         entry = self._store.find(handle)
         self._check(partial(chain.check_version, entry, version))
         return entry
@@ -354,10 +354,10 @@ class _Here:
     def __init__(
         self,
         store: Store,
-        entry: Entry,
+        entry: ReplicaEntry,
         turn: Turn,
         scope: trio.CancelScope,
-        apply: Callable[[Entry], Awaitable[None]],
+        apply: Callable[[ReplicaEntry], Awaitable[None]],
         *,
         changes: bool,
         sync: bool,

@@ -28,7 +28,7 @@ from dfs.messages.chunks import FenceSession
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Identity, Request
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 
 SESSIONS_REMEMBERED = 65_536
 
@@ -48,7 +48,7 @@ class Fence:
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
         self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
-        self._through = News()  # a session has no more changes in progress
+        self._through = Broadcast()  # a session has no more changes in progress
 
     def handlers(self) -> Handlers:
         return {FenceSession: self._fence}

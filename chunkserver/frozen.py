@@ -1,7 +1,7 @@
 """Makes the replicas of a new snapshot durable, as the leader orders (`SyncFrozen`).
 
 Nobody writes to these replicas any more. So they come to rest now, and a server that is killed
-later has no doubts about them. `master.snapshots.taking` has the protocol.
+later has no doubts about them. `master.history.snapshots.taking` has the protocol.
 
 A server that is cut off misses that order. It may have a write that no other replica has, and that
 is not part of a snapshot taken meanwhile. So it fences the replicas that may differ, as if it had

@@ -20,14 +20,13 @@ from functools import partial
 
 import trio
 
+from chunkserver.disk.monitor import Watching
 from chunkserver.disk.store import Store
-from chunkserver.disk.watching import Watching
 from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
+from dfs.daemon.setup_report import loopback_address, setup_of
 from dfs.errors import Code, Failure
-from dfs.known_masters import KnownMasters
-from dfs.levels import OURS
 from dfs.messages.cluster import (
     AcceptDisk,
     CountMissingDisks,
@@ -47,14 +46,15 @@ from dfs.messages.cluster import (
     TellEpochs,
 )
 from dfs.messages.common import Done
-from dfs.other_cluster import check_master
-from dfs.own_setup import loopback_address, setup_of
 from dfs.rpc import Backoff, Connection, Endpoint, Handlers, Request, connect
+from dfs.rpc.master_addresses import KnownMasters
+from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
+from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 
-TOLD_AFTER_S = 10.0
+LOG_AFTER_S = 10.0
 ANSWERED_S = 0.1  # until the answer to an order has left
 MASTERS_BEATS = 5  # heartbeats between two requests for the addresses of the masters
 
@@ -262,7 +262,7 @@ class ControlConnection:
         now = self._env.clock.monotonic()
         if self._alone_since is None:
             self._alone_since = now
-        elif now - self._alone_since >= TOLD_AFTER_S:
+        elif now - self._alone_since >= LOG_AFTER_S:
             text = "%s: no master has taken this server for %.0f s; the last one asked, %s: %s"
             log.info(text, self._env.name, now - self._alone_since, address, error.message)
             self._alone_since = math.inf

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.instruments import TimingsByName
+from dfs.metrics.instruments import TimingsByName
 
 
 class StoreMeter:

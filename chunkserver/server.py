@@ -11,22 +11,22 @@ from functools import partial
 
 import trio
 
+from chunkserver.advertised_address import own_address
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import Moving
 from chunkserver.disk.store import Store
 from chunkserver.frozen import fence_while_away, sync_frozen
 from chunkserver.leader import ControlConnection
 from chunkserver.listing import Listing
+from chunkserver.local_reads import LocalReads
 from chunkserver.metrics import ChunkserverMetrics
-from chunkserver.neighbours import Neighbours
-from chunkserver.own_address import own_address
+from chunkserver.resync.copy import Copier
+from chunkserver.resync.member import ResyncMember
+from chunkserver.resync.source import ResyncSource
 from chunkserver.scrub.service import Scrub
-from chunkserver.settling.copy import Copier
-from chunkserver.settling.member import SettlingMember
-from chunkserver.settling.source import SettlingSource
 from dfs.config import Chunkserver
+from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
-from dfs.keys import Keyring
 from dfs.messages.cluster import FetchReplica, SettleChunk
 from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
@@ -73,7 +73,7 @@ class ChunkServer:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._monitor.run)
             pool = Pool(self._endpoint, nursery)
-            member = SettlingMember(self.store, self._address)
+            member = ResyncMember(self.store, self._address)
             data_path = DataPath(self._env, self._config, self.store, pool, self._address)
             scrub = Scrub(self._env, self._config, self.store)
             await scrub.load()
@@ -83,13 +83,11 @@ class ChunkServer:
                 **member.handlers(),
                 **scrub.handlers(),
                 **listing.handlers(),
-                **Neighbours(self._env, self.store).handlers(),
+                **LocalReads(self._env, self.store).handlers(),
                 **key_handlers(self._endpoint),
             }
             address = await self._listen(nursery, handlers)
-            source = SettlingSource(
-                self._env, self._config, self.store, member, pool, self._address
-            )
+            source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)
             control = ControlConnection(
                 self._env,

@@ -5,4 +5,8 @@ the configuration, checksums, the client library (`client`) and the command line
 `chunkserver` and `fuse` import this package. Nothing here imports them.
 """
 
+from dfs import aliases
+
 __version__ = "0.4.0"
+
+aliases.install()

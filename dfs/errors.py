@@ -110,3 +110,21 @@ def printable(text: str) -> str:
 
 def _escaped(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in os.fsencode(character))
+
+
+class Refusal(Exception):
+    """An HTTP request that is not served. `code` is for programs, `message` for people."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code, self.message = code, message
+
+
+def unknown_format(what: str, found: str) -> Failure:
+    """Return the error for a file or directory whose format this release does not know.
+
+    Such data is not damaged, and is left as it is. `found` says what is unknown about it.
+    """
+    text = f"{what} was written by another version of dfs: {found}. Nothing was changed"
+    remedy = "Start the version that wrote it; docs/operations.md tells how to bring the files over"
+    return Failure(Code.CONFIG, f"{text}. {remedy}")

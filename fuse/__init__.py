@@ -8,6 +8,8 @@ Everything here stands on `dfs.client`, seen through `backend`.
 
 import contextlib
 
+import dfs  # noqa: F401  (installs `dfs.aliases`)
+
 # Works only if it comes before pyfuse3. That it is missing, `calls` says when it is wanted.
 with contextlib.suppress(ImportError):
     import fuse._calls  # noqa: F401

@@ -5,7 +5,7 @@ handler returns the answer, or a coroutine that finds it. The coroutine runs in 
 not in one of pyfuse3's tasks. So a program that waits for a lock does not delay other requests.
 
 Any signal interrupts a program that waits for a lock. Other requests are given up only when their
-program is killed (`fuse.killed`).
+program is killed (`fuse.killed_callers`).
 
 Without the compiled part the kernel handles file locks by itself, and other mounts do not see them.
 So the mount then begins only with `--local-locks`.
@@ -31,7 +31,7 @@ from dfs.messages.common import ROOT, Credentials
 from fuse.errors import errno_of
 
 if TYPE_CHECKING:
-    from fuse.killed import Waiting
+    from fuse.killed_callers import Waiting
 
 log = logging.getLogger(__name__)
 

@@ -4,8 +4,8 @@
 mount answers. Until then the child writes errors to the user's standard error, so a failure is one
 clear line. Afterwards the child writes to its log file only.
 
-With `--keep` the child stays as a keeper (`fuse.keeping`), and starts the mount's processes as its
-own children.
+With `--keep` the child stays as a keeper (`fuse.supervisor`), and starts the mount's processes as
+its own children.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import IO, TYPE_CHECKING, NoReturn
 
 import click
 
-from dfs import hangups
+from dfs.daemon import hangups
 from fuse.unmounting import EXIT_FAILED, dfs_at, fail
 from fuse.unmounting import sync as sync
 from fuse.unmounting import umount as umount
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dfs.config import Client
-    from dfs.mountinfo import Mounted
-    from dfs.reloading import Reloading
-    from fuse.mounting import Place
+    from dfs.daemon.mountinfo import Mounted
+    from dfs.daemon.reloading import Reloading
+    from fuse.mounting import MountOptions
     from fuse.options import Options
 
 EXIT_CONFIG = 2
@@ -113,7 +113,7 @@ def mount(
     _refuse_to_hide(config.key_file, place.mountpoint)
     keep = keep or asked.keep
     if foreground:
-        from dfs.runtime.real.manager import Ready
+        from dfs.runtime.real.sd_notify import Ready
 
         serve, ready = partial(_serve, reloading, place, sys.stderr), Ready().started
         sys.exit(_kept(place, serve, ready) if keep else serve(ready))
@@ -125,8 +125,8 @@ def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
     """The configuration file, with options of the command line in place of its values."""
     from dfs.cli.target import default_config
     from dfs.config import Client, check_address, load
+    from dfs.daemon.reloading import Reloading
     from dfs.errors import Failure
-    from dfs.reloading import Reloading
 
     try:
         if instead.get("metrics_listen"):
@@ -175,16 +175,16 @@ def _options(
     )
 
 
-def _place(directory: str, cluster: str, asked: Options) -> Place:
+def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
     from fuse import mountpoints
 
     try:
-        from fuse.mounting import Place
+        from fuse.mounting import MountOptions
     except ImportError as error:
         fail(f"{error}: install the package fuse3, and then dfs anew if that does not help")
     everybody = os.geteuid() == 0 if asked.allow_other is None else asked.allow_other
     mountpoint = mountpoints.resolved(directory)
-    return Place(
+    return MountOptions(
         mountpoint,
         cluster,
         everybody,
@@ -216,7 +216,7 @@ def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
         fail(failure.message)
 
 
-def _is_mounted(place: Place) -> bool:
+def _is_mounted(place: MountOptions) -> bool:
     """Whether this cluster is mounted there already and answers.
 
     Fails if another cluster is mounted there.
@@ -244,7 +244,7 @@ def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int])
         fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")
 
 
-def _check_options(place: Place, mounted: Mounted) -> None:
+def _check_options(place: MountOptions, mounted: Mounted) -> None:
     """Fail if the existing mount lacks options that were asked for."""
     lacking = sorted(place.kernel_options - mounted.options)
     if "ro" in mounted.options - place.kernel_options:
@@ -256,14 +256,14 @@ def _check_options(place: Place, mounted: Mounted) -> None:
 
 
 def _serve(
-    reloading: Reloading[Client], place: Place, log_to: IO[str], on_ready: Callable[[], None]
+    reloading: Reloading[Client], place: MountOptions, log_to: IO[str], on_ready: Callable[[], None]
 ) -> int:
     """Run as the mount's process. Returns the exit code."""
     import contextlib
 
     import trio
 
-    from dfs.process import log_as, run_process
+    from dfs.daemon.process import log_as, run_process
     from dfs.runtime.real import RealEnv
     from fuse import mounting
 
@@ -278,10 +278,10 @@ def _serve(
 
 
 def _kept(
-    place: Place, serve: Callable[[Callable[[], None]], int], on_ready: Callable[[], None]
+    place: MountOptions, serve: Callable[[Callable[[], None]], int], on_ready: Callable[[], None]
 ) -> int:
-    from dfs.process import log_to_stderr
-    from fuse.keeping import keep
+    from dfs.daemon.process import log_to_stderr
+    from fuse.supervisor import keep
 
     def begin() -> None:
         on_ready()
@@ -295,7 +295,7 @@ def _kept(
 
 
 def _start_in_background(
-    reloading: Reloading[Client], place: Place, log_path: str, *, keep: bool
+    reloading: Reloading[Client], place: MountOptions, log_path: str, *, keep: bool
 ) -> int:
     """Start the mount's process, and wait until it is ready or has failed.
 
@@ -331,7 +331,7 @@ def _leave_the_terminal(log_file: IO[str]) -> None:
 
 
 def _be_the_process(
-    reloading: Reloading[Client], place: Place, log_file: IO[str], ready: int, *, keep: bool
+    reloading: Reloading[Client], place: MountOptions, log_file: IO[str], ready: int, *, keep: bool
 ) -> NoReturn:
     def on_ready() -> None:
         _leave_the_terminal(log_file)
@@ -366,7 +366,7 @@ def _be_the_process(
         os._exit(code)
 
 
-def _leave_the_session(config: Client, place: Place) -> None:
+def _leave_the_session(config: Client, place: MountOptions) -> None:
     from dfs.errors import Failure
     from fuse import systemd
 

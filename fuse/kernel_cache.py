@@ -6,10 +6,10 @@ the clock later. Every answer with a name or attributes goes through this module
 what the kernel was told, and a recall concerns nothing else.
 
 Names: to forget one, the kernel takes the lock of its directory. An operation of this mount may
-hold that lock while it waits for the cluster. Such an operation gives way (`fuse.restarts`). No
-recall waits longer than the name may be cached. Once other clients have changed names in a
-directory, the kernel may cache none of its names for a while. It asks the mount each time, and
-there is nothing to forget.
+hold that lock while it waits for the cluster. Such an operation gives way
+(`fuse.syscall_restarts`). No recall waits longer than the name may be cached. Once other clients
+have changed names in a directory, the kernel may cache none of its names for a while. It asks the
+mount each time, and there is nothing to forget.
 
 Pages: before the kernel forgets pages, it writes out those that were changed through a mapping.
 That may need the very file that another client waits for, so the mount may wait only a moment.
@@ -42,8 +42,8 @@ from dfs.runtime import Env
 from fuse.backend import Backend
 from fuse.entries import entry_of
 from fuse.invalidation import ForgetInode, ForgetName, Invalidation, Kernel
-from fuse.restarts import Attempt, Restarts
 from fuse.sizes import Sizes
+from fuse.syscall_restarts import Attempt, Restarts
 
 MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
 MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is forgotten
@@ -56,7 +56,7 @@ EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay 
 
 
 class KernelCache:
-    """The kernel's caches of one mount. Implements `dfs.client.rows.caches.Caches`."""
+    """The kernel's caches of one mount. Implements `dfs.client.rows.dependent_caches.Caches`."""
 
     def __init__(self, env: Env, config: Mount, backend: Backend, kernel: Kernel) -> None:
         self._clock, self._config, self._backend, self._kernel = env.clock, config, backend, kernel

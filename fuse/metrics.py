@@ -13,8 +13,8 @@ from typing import Any
 import pyfuse3
 from prometheus_client.core import Metric
 
-from dfs.instruments import CountsByName, Timings, TimingsByName
 from dfs.metrics.families import counter, gauge, histogram
+from dfs.metrics.instruments import CountsByName, Timings, TimingsByName
 from dfs.runtime import Env
 
 Handler = Callable[..., Awaitable[Any]]

@@ -32,10 +32,10 @@ from dfs import config as configuration
 from dfs.client import Client, open_client
 from dfs.client.access_times import Policy
 from dfs.client.metrics import ClientMetrics, reasons
+from dfs.daemon.mountinfo import source_of
 from dfs.errors import Code, Failure, os_failure
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
-from dfs.mountinfo import source_of
 from dfs.namespace import history
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
@@ -52,11 +52,11 @@ log = logging.getLogger(__name__)
 
 FUSE_DEVICE = "/dev/fuse"
 LANE = "mount"
-TOLD_AFTER_S = 1.0  # seconds of waiting at the end, after which this is logged
+LOG_AFTER_S = 1.0  # seconds of waiting at the end, after which this is logged
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class MountOptions:
     """The place and the options of a mount."""
 
     mountpoint: str  # absolute, without symlinks
@@ -83,7 +83,7 @@ class Place:
 async def run(
     env: Env,
     config: configuration.Client,
-    place: Place,
+    place: MountOptions,
     stop: trio.Event,
     on_ready: Callable[[], None],
     hurry: trio.Event | None = None,
@@ -106,7 +106,7 @@ async def run(
     ) as client:
         # Check this only now: until the mount can begin, programs had better fail than write into
         # the directory below it.
-        make_way(place.mountpoint)
+        prepare_mountpoint(place.mountpoint)
         client.snapshots_name = place.snapshots
         mounting = Mounting(env, client, config.mount, place, hurry)
         client.shared.leases.caches = mounting.kernel_cache
@@ -137,7 +137,7 @@ def is_left(mountpoint: str) -> bool:
     return True
 
 
-def make_way(mountpoint: str) -> None:
+def prepare_mountpoint(mountpoint: str) -> None:
     """Check the directory, and remove the mount of a dead process.
 
     Raises Failure like `is_left`.
@@ -164,7 +164,7 @@ class Mounting:
         env: Env,
         backend: Backend,
         config: configuration.Mount,
-        place: Place,
+        place: MountOptions,
         hurry: trio.Event | None = None,
     ) -> None:
         about: dict[str, str | int] = {
@@ -273,7 +273,7 @@ class Mounting:
         scope.cancel()
 
     async def _tell_what_is_waited_for(self) -> None:
-        await self._env.clock.sleep(TOLD_AFTER_S)
+        await self._env.clock.sleep(LOG_AFTER_S)
         log.warning(
             "%s: waiting for the cluster to take what was written, for %.0f s at most: %s. Another"
             " SIGTERM gives it up",

@@ -1,7 +1,7 @@
 """Mountpoints as the operating system sees them: unmounting, read-ahead, and their processes.
 
-What is mounted is read from the kernel's table (`dfs.mountinfo`), and never by looking at the
-mountpoint itself. That would send a request to the process that waits for the answer.
+What is mounted is read from the kernel's table (`dfs.daemon.mountinfo`), and never by looking at
+the mountpoint itself. That would send a request to the process that waits for the answer.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from dfs.daemon.mountinfo import Mounted, mount_table, parse
+from dfs.daemon.mountinfo import mounted_at as mounted_at
 from dfs.errors import Code, Failure, os_failure
-from dfs.mountinfo import Mounted, mount_table, parse
-from dfs.mountinfo import mounted_at as mounted_at
 from fuse.xattrs import MOUNT_NAME, SYNC_NAME
 
 FILE_SYSTEM_TYPE = "fuse.dfs"

@@ -60,20 +60,20 @@ from fuse.calls import (
     times_are_now,
     writes_back,
 )
-from fuse.changers import Changers
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
 from fuse.errors import handler, refusal
 from fuse.flags import MountFlags
 from fuse.handles import Handle, Handles, passes_page_cache
 from fuse.kernel_cache import KernelCache
-from fuse.killed import Waiting, killable
+from fuse.killed_callers import Waiting, killable
 from fuse.locks import MountLocks
 from fuse.pages import Pages
 from fuse.removals import Removals
 from fuse.root import Root
+from fuse.set_id_credentials import Changers
 from fuse.space import MountSpace
-from fuse.tasks import describe_tasks
+from fuse.task_dump import describe_tasks
 from fuse.xattrs import CAPABILITY, SYNC_NAME, Xattrs
 
 log = logging.getLogger(__name__)

@@ -12,9 +12,9 @@ from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Credentials
 from fuse.calls import caller_of_request
-from fuse.changers import Changers
 from fuse.handles import Handles
 from fuse.kernel_cache import KernelCache
+from fuse.set_id_credentials import Changers
 
 # fallocate(2)
 KEEP_SIZE = 0x01

@@ -21,8 +21,8 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any
 
+from dfs.daemon.mountinfo import Mounted, mount_table
 from dfs.errors import Code, Failure
-from dfs.mountinfo import Mounted, mount_table
 from fuse.mountpoints import FILE_SYSTEM_TYPE
 
 log = logging.getLogger(__name__)

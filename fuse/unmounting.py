@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 if TYPE_CHECKING:
-    from dfs.mountinfo import Mounted
+    from dfs.daemon.mountinfo import Mounted
 
 EXIT_FAILED = 1
 EXIT_UMOUNT_FAILED = 32  # of umount(8)
@@ -55,7 +55,7 @@ def umount(directory: str, lazy: bool, force: bool) -> None:
 
 def _end_at_once(mounted: Mounted) -> None:
     """Abort the mount, and tell its process not to write what it still has."""
-    from dfs.process import AGAIN_S
+    from dfs.daemon.process import AGAIN_S
     from fuse import mountpoints, processes
 
     about = _describe_quickly(mounted.mountpoint)

@@ -6,3 +6,5 @@ clients and end their sessions (`clients`), grant leases and locks (`leases`, `l
 and their replicas (`chunks`), and serve operators (`operators`, `check`, `backup`). `server`
 combines the parts of one master.
 """
+
+import dfs  # noqa: F401  (installs `dfs.aliases`)

@@ -13,7 +13,7 @@ import click
 
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT, ID
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.messages.cluster import ClusterStatus
@@ -43,11 +43,11 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     SIGHUP has it read its configuration again and open its log file anew.
     """
     from dfs.config import Master, load
+    from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
+    from dfs.daemon.reloading import Reloading
     from dfs.errors import Failure
-    from dfs.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
-    from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.manager import Ready
+    from dfs.runtime.real.sd_notify import Ready
     from master import server
 
     said = {"log_format": log_format, "log_level": "debug" if verbose else None}
@@ -75,7 +75,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 def list_masters(target: Target, as_json: bool) -> int:
     """Show the members of the group, as the leader sees them."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.messages.cluster import GetClusterStatus
 
         status: ClusterStatus = await session.client.cluster_call(GetClusterStatus())
@@ -116,7 +116,7 @@ def add(target: Target, id: int, address: str) -> int:
     return target.run(partial(_add, id, address))
 
 
-async def _add(id: int, address: str, session: Session) -> int:
+async def _add(id: int, address: str, session: CommandSession) -> int:
     from dfs.cli import output
     from dfs.errors import Failure
     from dfs.messages.cluster import CATCHING_UP, AddMaster
@@ -205,7 +205,7 @@ def recover(config_path: str, yes: bool) -> int:
 
 
 def _ask(target: Target, message: Message, told: str) -> int:
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         await session.client.cluster_call(message)
         click.echo(told)
         return Exit.OK

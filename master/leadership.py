@@ -63,33 +63,33 @@ from dfs.messages.cluster import Heartbeat
 from dfs.messages.metadata import CloseInode
 from dfs.rpc import Handlers, Pool, Request
 from master.check.service import Checking
-from master.chunks.census import Census
 from master.chunks.deletions import Deletions
 from master.chunks.drain import DiskDrain
-from master.chunks.reach import ServerReach
+from master.chunks.reachability import ServerReach
 from master.chunks.recovery import Recovery
 from master.chunks.repair import Repair
+from master.chunks.replica_audit import ReplicaAudit
 from master.chunks.reports import Reports
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.chunks.settling import Settling
-from master.clients.feed import FeedReader
 from master.clients.names import NameIndex
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
-from master.clients.trash import Trash
-from master.leases.accesses import Accesses
+from master.history.feed import FeedReader
+from master.history.snapshots.service import SnapshotService
+from master.history.snapshots.taking import Taking
+from master.history.trash import Trash
+from master.leases.access_times import Accesses
 from master.leases.leases import Leases
 from master.leases.overview import Overview
-from master.locks.book import LockBook
 from master.locks.overview import LocksOverview
 from master.locks.service import LockService
-from master.operators import Upkeep
+from master.locks.table import LockTable
+from master.operators import Maintenance
 from master.shared import Shared
-from master.snapshots.service import SnapshotService
-from master.snapshots.taking import Taking
 from master.state import queries
 from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
@@ -108,11 +108,11 @@ class Leadership:
         self.sessions = LiveSessions(shared.limits.session_ttl_s, known, now)
         self.chunkservers = Chunkservers(shared)
         self.leases = Leases(shared, self.sessions, self.chunkservers)
-        self.lock_book = LockBook()
+        self.lock_book = LockTable()
         self.locks = LockService(shared, self.sessions, self.leases, self.lock_book)
         self.reaper = Reaper(shared, self.sessions, self.leases)
-        self.settling = Settling(shared, self.chunkservers)
-        self.settling.on_settled = self.leases.keeper.settled
+        self.settling = Resync(shared, self.chunkservers)
+        self.settling.on_resynced = self.leases.keeper.settled
         self.repair = Repair(shared, self.chunkservers, self.settling)
         self.deletions = Deletions(shared, self.chunkservers)
         self.trash = Trash(shared, self.leases, self.chunkservers)
@@ -121,11 +121,13 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.settling
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self.upkeep = Upkeep(shared, self.chunkservers, self.settling, self.repair, self.deletions)
+        self.upkeep = Maintenance(
+            shared, self.chunkservers, self.settling, self.repair, self.deletions
+        )
         self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
         self._reach = ServerReach(shared, self.chunkservers)
-        self._census = Census(shared, self.chunkservers, self.settling, self.repair)
+        self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.settling, self.repair)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
@@ -140,7 +142,7 @@ class Leadership:
         operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.settling, self.repair
         )
-        operations.makes_room = self.trash.limits.makes_room_for_names
+        operations.frees_space = self.trash.limits.frees_space_for_names
         return {
             **recovery.guarding(
                 {**clients.handlers(), **self.leases.handlers(), **operations.handlers()}
@@ -192,7 +194,7 @@ class Leadership:
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)
-                nursery.start_soon(self._census.run, pool)
+                nursery.start_soon(self._replica_audit.run, pool)
                 nursery.start_soon(self._reach.run)
                 nursery.start_soon(self.checking.run, pool)
 
@@ -206,7 +208,7 @@ class Leadership:
     def _reported(self, server: int, handles: array[int]) -> None:
         self.settling.server_reported(server)
         self.repair.wake()
-        self._census.reported(server, handles)
+        self._replica_audit.reported(server, handles)
 
     def _returned(self, server: int) -> None:
         self.settling.server_returned(server)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dfs.instruments import CountsByName, Timings
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import Operation
+from dfs.metrics.instruments import CountsByName, Timings
 
 
 class MasterMeter:

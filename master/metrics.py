@@ -18,13 +18,13 @@ from dfs.messages.cluster import RepairStatus
 from dfs.metrics.families import counter, gauge, histogram
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
+from master.history.snapshots import scheduling
+from master.history.snapshots.summary import summary
 from master.leadership import Leadership
 from master.leases.leases import Leases
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
-from master.snapshots import timetable
-from master.snapshots.summary import summary
 from master.state import queries
 
 log = logging.getLogger(__name__)
@@ -222,7 +222,7 @@ class MasterMetrics:
     def _history(self) -> Iterator[Metric]:
         now_ns = self._raft.clock.now_ns()
         found = summary(self._store, now_ns)
-        late_s = timetable.late_s(self._store, now_ns, self._config.limits.clock_doubt_s)
+        late_s = scheduling.late_s(self._store, now_ns, self._config.limits.clock_doubt_s)
         yield gauge("dfs_master_snapshots", "On the leader: snapshots.", found.snapshots)
         yield gauge(
             "dfs_master_newest_snapshot_age_seconds",
@@ -240,7 +240,7 @@ class MasterMetrics:
         yield gauge("dfs_master_evicted_snapshots", about, early)
 
     def _leases(self, leases: Leases) -> Iterator[Metric]:
-        book, now = leases.book, leases.attendance.now()
+        book, now = leases.book, leases.lease_clock.now()
         about = "On the leader: sessions that hold any lease."
         yield gauge("dfs_master_lease_sessions", about, book.sessions)
         yield gauge("dfs_master_leases", "On the leader: leases, each on one inode.", book.count)

@@ -1,4 +1,4 @@
-"""Answers operators. Every master has `Operators`; only the leader has `Upkeep`.
+"""Answers operators. Every master has `Operators`; only the leader has `Maintenance`.
 
 Any master reports its status as far as it knows. Only the leader knows which chunkservers are
 alive. Changes of the group of masters go through Raft. Modes of servers and disks are replicated
@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure
-from dfs.levels import OURS
 from dfs.messages.cluster import (
     AddMaster,
     ClusterStatus,
@@ -37,21 +37,21 @@ from dfs.messages.cluster import (
     TransferLeadership,
 )
 from dfs.messages.common import Done, Refused
-from dfs.own_setup import setup_of
 from dfs.rpc import Handlers, Request
+from dfs.upgrade.levels import OURS
 from master.chunks import repair_plan
-from master.chunks.absences import Absences
 from master.chunks.deletions import Deletions
 from master.chunks.fleet import Fleet
+from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.repair import Repair
 from master.chunks.repair_plan import used_fraction
 from master.chunks.repair_queue import Assessment
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, statuses
-from master.chunks.settling import Settling
+from master.history.snapshots import scheduling
+from master.history.snapshots.summary import summary
 from master.shared import Shared
-from master.snapshots import timetable
-from master.snapshots.summary import summary
-from master.state import leaps, queries, recovery, snapshots
+from master.state import clock_jumps, queries, recovery, snapshots
 from master.state.commands import SetMode, StrikeServer
 from master.state.level import level_of
 
@@ -95,7 +95,7 @@ class Operators:
         heard, state = self._chunkservers(), recovery.recovering(self._tables)
         encryption = self._env.disk.encryption(self._data_dir)
         alive = heard.alive() if heard is not None else []
-        absences = heard.absences if heard is not None else Absences()
+        absences = heard.absences if heard is not None else MissingReplicas()
         lacks = absences.lacks(queries.replica_sets(self._tables), [live.id for live in alive])
         level = level_of(self._tables)
         return ClusterStatus(
@@ -144,7 +144,7 @@ class Operators:
         tables, now_ns = self._tables, self._raft.clock.now_ns()
         try:
             found = summary(tables, now_ns)
-            late_s = timetable.late_s(tables, now_ns, self._limits.clock_doubt_s)
+            late_s = scheduling.late_s(tables, now_ns, self._limits.clock_doubt_s)
         except Failure as failure:  # a record is damaged, and the rest of the status is of use
             return History(0, 0.0, 0, 0.0, 0, failure.message)
         problem = self._meter.schedule_problem if self._raft.is_leader() else ""
@@ -152,12 +152,12 @@ class Operators:
 
     def _time(self) -> ClusterTime:
         clock_ns = self._raft.clock.now_ns()
-        leapt_ns, left_ns = leaps.doubted(self._tables, clock_ns, self._limits.clock_doubt_s)
-        ahead_ns = max(0, leaps.time_of(self._tables) - clock_ns)
+        leapt_ns, left_ns = clock_jumps.doubted(self._tables, clock_ns, self._limits.clock_doubt_s)
+        ahead_ns = max(0, clock_jumps.time_of(self._tables) - clock_ns)
         return ClusterTime(clock_ns, ahead_ns / NS, leapt_ns / NS, left_ns / NS)
 
     def _disk(self) -> MasterDisk:
-        """The same measures as in `master.clients.room` and `master.backup.dumps`."""
+        """The same measures as in `master.clients.disk_space` and `master.backup.dumps`."""
         store, limits = self._store, self._limits
         try:
             free_bytes = self._env.disk.space(self._data_dir).free_bytes
@@ -210,20 +210,20 @@ class Operators:
         return Done()
 
 
-class Upkeep:
+class Maintenance:
     """The leader's handlers for `dfs node`, `dfs disk`, and the repair lines of `dfs status`."""
 
     def __init__(
         self,
         shared: Shared,
         chunkservers: Chunkservers,
-        settling: Settling,
+        settling: Resync,
         repair: Repair,
         deletions: Deletions,
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._chunkservers = shared.limits, chunkservers
-        self._settling, self._repair, self._deletions = settling, repair, deletions
+        self._resync, self._repair, self._deletions = settling, repair, deletions
 
     def handlers(self) -> Handlers:
         return {
@@ -310,7 +310,7 @@ class Upkeep:
             bytes_per_s=pace.rate(now),
             cap_bytes_per_s=pace.allowed(),
             eta_s=pace.eta_s(now, sum(c.bytes for c in classes)),
-            copied_bytes=pace.copied_bytes + self._settling.copied_bytes,
+            copied_bytes=pace.copied_bytes + self._resync.copied_bytes,
             unreadable=self._repair.assessment.unreadable,
             stuck=self._why_stuck(fleet),
         )
@@ -321,7 +321,7 @@ class Upkeep:
         return why_stuck(self._repair.assessment, fleet, self._repair.stranded())
 
     def _classes(self, fleet: Fleet) -> tuple[RepairClass, ...]:
-        settling, settling_now = self._settling.counts()
+        settling, settling_now = self._resync.counts()
         deletions = self._deletions.waiting
         return (
             RepairClass("settling", settling, settling_now, 0),

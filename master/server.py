@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from dfs.config import Master
-from dfs.keys import Keyring
+from dfs.config.key_file import Keyring
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
@@ -25,7 +25,7 @@ from master.backup.opening import open_store
 from master.check.audit import remove_copy
 from master.chunks.servers import Chunkservers
 from master.leadership import Leadership
-from master.leases.rehearsal import rehearse
+from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons
 from master.operators import Operators
 from master.raft import RaftNode
@@ -47,7 +47,7 @@ class MasterServer:
         self.tables: Tables = store
         self.raft = RaftNode(env, endpoint, config, store, StateMachine(store))
         self.raft.on_leadership = self._leadership_changed
-        self.raft.rehearse = lambda command: rehearse(store, command, self.raft.clock.now_ns())
+        self.raft.rehearse = lambda command: dry_run(store, command, self.raft.clock.now_ns())
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
         self._dumps = Dumps(env, self.raft, store, config)

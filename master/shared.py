@@ -11,7 +11,7 @@ from dfs.rpc import Endpoint
 from dfs.runtime import Env
 from master.meter import MasterMeter
 from master.raft import RaftNode
-from master.state import leaps
+from master.state import clock_jumps
 from master.store import Store
 from master.tables import Tables
 
@@ -41,4 +41,6 @@ class Shared:
 
     def retention_ns(self) -> int:
         """The time by which kept things expire. A recent leap of the clocks does not count."""
-        return leaps.steady_ns(self.store, self.raft.clock.now_ns(), self.limits.clock_doubt_s)
+        return clock_jumps.steady_ns(
+            self.store, self.raft.clock.now_ns(), self.limits.clock_doubt_s
+        )

@@ -26,9 +26,9 @@ import trio
 
 from dfs.config import Raft
 from dfs.errors import Failure
-from dfs.instruments import Timings
+from dfs.metrics.instruments import Timings
 from dfs.runtime import Env, KeyValue, WriteBatch
-from dfs.runtime.ahead import LoggedKeyValue, Overlay, in_order, merged
+from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, in_order, merged
 from master.tables import STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log
@@ -242,7 +242,7 @@ class Store:
 
 
 def _is_refused(file: KeyValue) -> bool:
-    """Whether releases that do not know the log refuse this file: from level 2 on (`dfs.levels`).
+    """Whether releases that do not know the log refuse this file: from level 2 on.
 
     `master.raft.formats` describes the record.
     """

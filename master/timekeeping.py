@@ -1,4 +1,4 @@
-"""The leader's care for the state's time. `master.state.leaps` has the rules.
+"""The leader's care for the state's time. `master.state.clock_jumps` has the rules.
 
 An idle leader makes an entry now and then, so that idleness does not look like a leap, and so that
 the state's time follows clocks that have come back. Below level 3 the state notes no leaps, so
@@ -14,7 +14,7 @@ from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
 from master.shared import Shared
-from master.state import leaps
+from master.state import clock_jumps
 from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
@@ -27,7 +27,7 @@ class Timekeeping:
 
     def __init__(self, shared: Shared) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._early: leaps.Leap | None = None
+        self._early: clock_jumps.Leap | None = None
 
     def handlers(self) -> Handlers:
         return {ResetTime: self._reset}
@@ -55,14 +55,14 @@ class Timekeeping:
                 log.info("%s: the time is not noted yet: %s", self._env.name, failure.message)
 
     def _has_level(self) -> bool:
-        return level_at_least(self._tables, leaps.LEVEL)
+        return level_at_least(self._tables, clock_jumps.LEVEL)
 
     def _look_for_leap(self, before_ns: int) -> None:
         after_ns = self._raft.clock.now_ns()
-        if after_ns - before_ns >= leaps.LEAP_NS:
-            self._early = leaps.Leap(before_ns, after_ns)
+        if after_ns - before_ns >= clock_jumps.LEAP_NS:
+            self._early = clock_jumps.Leap(before_ns, after_ns)
 
     def _needs_entry(self) -> bool:
         tables, clock_ns = self._tables, self._raft.clock.now_ns()
-        is_idle = clock_ns - leaps.time_of(tables) >= leaps.LEAP_NS // 2
-        return is_idle or self._early is not None or leaps.has_returned(tables, clock_ns)
+        is_idle = clock_ns - clock_jumps.time_of(tables) >= clock_jumps.LEAP_NS // 2
+        return is_idle or self._early is not None or clock_jumps.has_returned(tables, clock_ns)

@@ -1,8 +1,8 @@
 """The leader's part in an upgrade: it raises the state's level once all nodes know the next one.
 
-`dfs.levels` has the rules. All members of the group of masters and all registered chunkservers must
-know the level. A node that is away prevents the rise, since it may return with any release. Clients
-count only while they have a session, and only for levels that concern them.
+`dfs.upgrade.levels` has the rules. All members of the group of masters and all registered
+chunkservers must know the level. A node that is away prevents the rise, since it may return with
+any release. Clients count only while they have a session, and only for levels that concern them.
 
 As soon as the leader begins to raise the level, chunkservers and clients that are too old cannot
 register any more. Masters that are too old are refused by every other master (`master.raft`).
@@ -16,11 +16,11 @@ from functools import partial
 from typing import Any
 
 from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST, LEVELS, Release, refusal
 from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
+from dfs.upgrade.levels import HIGHEST, LEVELS, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
 from master.raft import formats

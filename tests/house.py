@@ -10,10 +10,12 @@ from __future__ import annotations
 import ast
 import io
 import tokenize
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
+
+from dfs.aliases import present_name
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("dfs", "master", "chunkserver", "fuse")
@@ -25,14 +27,19 @@ SIMULATED_WORLD = "tests/simulation/world"
 
 # Who may import whom, beside itself.
 MAY_IMPORT = {"dfs": (), "master": ("dfs",), "chunkserver": ("dfs",), "fuse": ("dfs",)}
-# The packages of dfs that stand on its core, and those of them that each may import.
-_SERVING = ("files", "http", "people")
+# The packages of dfs that stand on its core, and those of them that each may import beside itself.
+_COMMON = ("client", "files", "gateway.common")
+_GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web")
 LAYERS = {
-    **dict.fromkeys(_SERVING, _SERVING),
-    "s3": (*_SERVING, "s3"),
-    "web": (*_SERVING, "web"),
-    **dict.fromkeys(("cli", "local"), (*_SERVING, "s3", "web", "cli", "local")),
+    "client": (),
+    "files": ("client",),
+    "admin": ("client",),
+    "retired": ("client", "files"),
+    "gateway.common": _COMMON,
+    **dict.fromkeys(_GATEWAYS, (*_COMMON, "admin", "gateway.accounts")),
+    **dict.fromkeys(("cli", "local"), (*_COMMON, *_GATEWAYS, "admin", "cli", "local")),
 }
+CYCLE_MODULES = 3  # no more may import each other in a circle
 
 SEAM = "dfs/runtime/"
 # What reaches around the seams: modules, functions and builtins, by their dotted names.
@@ -102,26 +109,32 @@ _PATH_METHODS = frozenset({"read_text", "write_text", "read_bytes", "write_bytes
 
 # (path prefix, name) -> why. The name "" stands for all.
 ALLOWED: dict[tuple[str, str], str] = {
-    ("dfs/keys.py", "builtins.open"): "reads the key file, before any Env exists",
-    ("dfs/config_file.py", "builtins.open"): "reads the configuration, before any Env exists",
+    ("dfs/config/key_file.py", "builtins.open"): "reads the key file, before any Env exists",
+    ("dfs/config/loader.py", "builtins.open"): "reads the configuration, before any Env exists",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",
     ("master/command.py", "sys.exit"): "the process's exit code",
     ("chunkserver/command.py", "sys.exit"): "the process's exit code",
-    ("fuse/keeping.py", ""): "replaces the mount's own process: fork, signals, rests",
+    ("fuse/supervisor.py", ""): "replaces the mount's own process: fork, signals, rests",
     ("fuse/command.py", ""): "makes the mount's own process: fork, log file, exit code",
     ("fuse/unmounting.py", ""): "waits for the mount's process: signals, umount(8), exit code",
     ("fuse/systemd.py", ""): "the machine's service manager and its programs",
-    ("dfs/process.py", "os.statvfs"): "whether a unit's sandbox has made a directory read-only",
-    ("fuse/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
-    ("dfs/mountinfo.py", "builtins.open"): "the kernel's mount table",
     (
-        "dfs/web/assets.py",
+        "dfs/daemon/process.py",
+        "os.statvfs",
+    ): "whether a unit's sandbox has made a directory read-only",
+    ("fuse/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
+    ("dfs/daemon/mountinfo.py", "builtins.open"): "the kernel's mount table",
+    (
+        "dfs/gateway/web/assets.py",
         "pathlib.Path.read_bytes",
     ): "the package's own files, read once like code",
     ("fuse/mountpoints.py", ""): "the kernel's files in /sys, fusermount",
-    ("fuse/changers.py", "pathlib.Path.read_bytes"): "what a caller may do, in /proc",
-    ("fuse/killed.py", "pathlib.Path.read_text"): "what the kernel says of a program, in /proc",
+    ("fuse/set_id_credentials.py", "pathlib.Path.read_bytes"): "what a caller may do, in /proc",
+    (
+        "fuse/killed_callers.py",
+        "pathlib.Path.read_text",
+    ): "what the kernel says of a program, in /proc",
     ("fuse/processes.py", "pathlib.Path.read_text"): "what the kernel says of a program, in /proc",
     ("fuse/processes.py", "os.listdir"): "the processes of this machine, in /proc",
     ("dfs/rpc/codec.py", "registry"): "message classes register themselves when defined",
@@ -233,16 +246,59 @@ def import_direction(module: Module) -> Iterator[Violation]:
 
 
 def import_layers(module: Module) -> Iterator[Violation]:
-    """Within dfs: the core, then files, http and people, then the gateways and the commands."""
-    top, home, *_ = module.path.split("/")
-    for node in module.nodes if top == "dfs" else ():
-        names = _imported(node)
-        if isinstance(node, ast.ImportFrom) and node.module == "dfs":
-            names = [f"dfs.{alias.name}" for alias in node.names]
-        for name in names:
-            package = name.split(".")[1] if name.startswith("dfs.") else ""
-            if package in LAYERS and package not in LAYERS.get(home, ()):
-                yield module.at(node, f"dfs/{home} must not import {name}")
+    """Within dfs: the core, the client, files, then the gateways, and last the commands."""
+    home = _layer(module.path.replace("/", "."))
+    for node in module.nodes if module.path.startswith("dfs/") else ():
+        for name in _imported_names(node):
+            if (layer := _layer(name)) and layer not in (home, *LAYERS.get(home, ())):
+                yield module.at(node, f"{module.path} must not import {name}")
+
+
+def _layer(name: str) -> str:
+    return next((layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}.")), "")
+
+
+def old_names(module: Module) -> Iterator[Violation]:
+    """The aliases are for other people's programs."""
+    for node in module.nodes:
+        for name in _imported_names(node):
+            if present_name(name) != name:
+                yield module.at(node, f"{name} is {present_name(name)} now")
+
+
+def import_cycles(modules: Iterable[Module]) -> list[list[str]]:
+    """The groups of more than `CYCLE_MODULES` that import each other, for types alone, too."""
+    imports = {
+        module.path[:-3].replace("/", ".").removesuffix(".__init__"): [
+            name for node in module.nodes for name in _imported_names(node)
+        ]
+        for module in modules
+    }
+    graph = {
+        module: {name if name in imports else name.rpartition(".")[0] for name in names}
+        for module, names in imports.items()
+    }
+    reached = {module: _reachable(graph, module) for module in graph}
+    cycles = {
+        tuple(sorted(other for other in found if module in reached.get(other, ())))
+        for module, found in reached.items()
+    }
+    return [list(cycle) for cycle in sorted(cycles) if len(cycle) > CYCLE_MODULES]
+
+
+def _reachable(graph: dict[str, set[str]], start: str) -> set[str]:
+    found, waiting = set[str](), [start]
+    while waiting:
+        new = graph.get(waiting.pop(), set()) - found
+        found |= new
+        waiting += new
+    return found
+
+
+def _imported_names(node: ast.AST) -> list[str]:
+    if isinstance(node, ast.ImportFrom) and node.module:
+        return [f"{node.module}.{alias.name}" for alias in node.names]
+    return _imported(node)
 
 
 def _imported(node: ast.AST) -> list[str]:
@@ -517,6 +573,7 @@ REPLAY_RULES: tuple[Rule, ...] = (mutable_globals, set_order, identity_order)
 CODE_RULES: tuple[Rule, ...] = (
     import_direction,
     import_layers,
+    old_names,
     function_length,
     module_length,
     module_docstring,

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from dfs.checksums import checksum, pack_checksums, piece_checksums, verify
+from dfs.chunk.checksums import checksum, pack_checksums, piece_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, block_pieces
 

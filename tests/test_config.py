@@ -8,7 +8,7 @@ import pytest
 
 from dfs import config
 from dfs.config import Chunkserver, Client, Master
-from dfs.config_file import C
+from dfs.config.loader import C
 from dfs.errors import Code, Failure
 from tests.conftest import ExpectedLogs
 

@@ -54,6 +54,12 @@ def test_the_simulated_world_keeps(rule: Rule) -> None:
     assert not found, "\n" + "\n".join(found)
 
 
+def test_import_cycles_are_short() -> None:
+    assert house.import_cycles(house.tree_modules(*PACKAGES)) == []
+    ring = [Module(f"dfs/m{n}.py", f"from dfs import m{(n + 1) % 4}") for n in range(4)]
+    assert house.import_cycles(ring) == [["dfs.m0", "dfs.m1", "dfs.m2", "dfs.m3"]]
+
+
 def test_long_modules_are_pointed_out() -> None:
     """Advice, shown among the warnings: only `module_length` fails."""
     for module in house.tree_modules(*PACKAGES, "tests"):
@@ -74,9 +80,11 @@ CAUGHT = [
     (house.import_direction, CODE, "import master.server"),
     (house.import_direction, "master/x.py", "from chunkserver.replica import Replica"),
     (house.import_direction, "fuse/x.py", "def f() -> None:\n    from tests import house"),
-    (house.import_layers, "dfs/web/x.py", "from dfs.s3.keys import Keys"),
-    (house.import_layers, "dfs/people/x.py", "from dfs import web"),
-    (house.import_layers, "dfs/client/x.py", "import dfs.files.acting"),
+    (house.import_layers, "dfs/gateway/web/x.py", "from dfs.gateway.s3.auth.keys import Keys"),
+    (house.import_layers, "dfs/gateway/accounts/x.py", "from dfs.gateway import web"),
+    (house.import_layers, "dfs/client/x.py", "import dfs.files.user_files"),
+    (house.import_layers, "dfs/files/x.py", "from dfs.gateway.common import rights"),
+    (house.old_names, CODE, "from dfs import logs"),
     (house.function_length, CODE, LONG_FUNCTION),
     (house.module_length, CODE, "x = 1\n" * (house.MODULE_LINES + 1)),
     (house.module_length, TEST, "x = 1\n" * (house.MODULE_LINES + 1)),
@@ -90,7 +98,7 @@ CAUGHT = [
     (house.seams, CODE, "import trio\ntrio.open_tcp_stream('h', 1)"),
     (house.seams, CODE, "open('x')"),
     (house.seams, CODE, "from pathlib import Path\nPath('x').read_text()"),
-    (house.seams, "dfs/config.py", "import random"),
+    (house.seams, "dfs/config/__init__.py", "import random"),
     (house.mutable_globals, CODE, "seen = {}\ndef f() -> None:\n    seen['x'] = 1"),
     (house.mutable_globals, CODE, "seen: list[int] = []\ndef f() -> None:\n    seen.append(1)"),
     (house.mutable_globals, CODE, "n = 0\ndef f() -> None:\n    global n\n    n = 1"),
@@ -118,12 +126,12 @@ CAUGHT = [
 
 PASSED = [
     (house.import_direction, "master/x.py", "from dfs.errors import Failure\nimport master.y"),
-    (house.import_layers, "dfs/web/x.py", "from dfs.people import tokens"),
+    (house.import_layers, "dfs/gateway/web/x.py", "from dfs.gateway.accounts import tokens"),
     (house.module_docstring, CODE, ""),
     (house.seams, "dfs/runtime/real/x.py", "import socket, time, threading"),
     (house.seams, CODE, "import trio\nx = trio.Event()\ny = trio.sleep_forever()"),
     (house.seams, CODE, "def f(env) -> None:\n    env.disk.open('x')\n    env.clock.sleep(1)"),
-    (house.seams, "dfs/keys.py", "open('x')"),
+    (house.seams, "dfs/config/key_file.py", "open('x')"),
     (house.seams, CODE, "def f(time: int) -> str:\n    return str(time.real)"),
     (house.mutable_globals, CODE, "LIMITS = {'a': 1}\ndef f() -> int:\n    return LIMITS['a']"),
     (house.mutable_globals, CODE, "x = []\ndef f() -> None:\n    x = []\n    x.append(1)"),

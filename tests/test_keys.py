@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from dfs.config.key_file import Keyring, fingerprint, read_keys, warn_if_public
 from dfs.errors import Failure
-from dfs.keys import Keyring, fingerprint, read_keys, warn_if_public
 from tests.conftest import ExpectedLogs
 
 OLD, NEW = b"0123456789abcdef" * 4, b"FEDCBA9876543210" * 2

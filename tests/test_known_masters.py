@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dfs.config import Client
-from dfs.known_masters import KnownMasters
-from dfs.reloading import take_over
+from dfs.daemon.reloading import take_over
+from dfs.rpc.master_addresses import KnownMasters
 
 
 def test_what_was_told_and_the_configured_are_asked_in_turn() -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfs.config import Log
-from dfs.logs import LogHandler, formatter
+from dfs.daemon.logs import LogHandler, formatter
 from tests.conftest import ExpectedLogs
 
 LIMITS = Log(similar_lines=3, similar_interval_s=60.0, max_kinds=4)
@@ -221,7 +221,7 @@ def test_a_log_that_its_path_does_not_lead_to_stays_where_it_is(tmp_path: Path) 
 
 PROGRAM = """
 import logging
-from dfs.process import log_to_stderr
+from dfs.daemon.process import log_to_stderr
 log_to_stderr("node-1", log_format="json")
 for i in range(1000):
     logging.getLogger("dfs.x").warning("again %d", i, extra={"server": i})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs.mountinfo import Mounted, mounted_at, parse
+from dfs.daemon.mountinfo import Mounted, mounted_at, parse
 
 MOUNTINFO = r"""21 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
 36 21 0:52 / /mnt/with\040space\134and\011tab rw,nosuid - fuse.dfs dfs\043home rw,user_id=0

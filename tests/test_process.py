@@ -7,7 +7,7 @@ import sys
 
 PROGRAM = """
 import resource
-from dfs.process import run_process
+from dfs.daemon.process import run_process
 
 async def main(stop):
     print(*resource.getrlimit(resource.RLIMIT_NOFILE))

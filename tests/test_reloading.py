@@ -16,8 +16,8 @@ import pytest
 import trio
 
 from dfs import config
+from dfs.daemon.reloading import CHANGEABLE, Reloading, take_over
 from dfs.errors import Code, Failure
-from dfs.reloading import CHANGEABLE, Reloading, take_over
 from dfs.runtime.real import RealEnv
 from tests import house
 from tests.conftest import ExpectedLogs
@@ -100,7 +100,7 @@ hangups.hold()
 hang_up = lambda: os.kill(os.getpid(), signal.SIGHUP)
 hang_up()
 import trio
-from dfs.process import log_to_stderr, run_process
+from dfs.daemon.process import log_to_stderr, run_process
 log_to_stderr("node")
 reloaded = trio.Event()
 

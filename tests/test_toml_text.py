@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dfs import toml_text
+from dfs.config import toml_text
 
 TEXT = '# für alle\nname = "a"\nsize = 1\n'
 TABLE = {"name": "a", "size": 1}

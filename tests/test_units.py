@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dfs import units
+from dfs.config import units
 
 
 @pytest.mark.parametrize(

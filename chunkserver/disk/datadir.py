@@ -48,12 +48,11 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
-from chunkserver.disk.lane import Lane
+from chunkserver.disk.io_threads import Lane
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.replica import Replica
-from dfs import unknown_format
 from dfs.config import ChunkserverLimits
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, unknown_format
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState, Emptying
 from dfs.runtime import DiskSpace, Env, File
@@ -313,7 +312,7 @@ class DataDir:
         self.take(DATA_OFFSET)
         path = self.replica_path(handle)
         with self._must_be_permitted():
-            self.make_room_for_name(handle)
+            self.free_space_for_name(handle)
             self._new_names[handle] = None
             file = self._env.disk.open(path, write=True, create=True)
         if file.size() > layout.HEADER_BYTES:
@@ -332,7 +331,7 @@ class DataDir:
             raise
         return replica
 
-    def make_room_for_name(self, handle: int) -> None:
+    def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""
         directory = self._directory_of(handle)
         if directory not in self._made:
@@ -462,7 +461,7 @@ class DataDir:
             -self.used_fraction() if is_ample else self.free_bytes,
         )
 
-    def has_room_for(self, length_bytes: int) -> bool:
+    def has_space_for(self, length_bytes: int) -> bool:
         """Whether a replica can be moved here, and the disk is not nearly full then."""
         kept_bytes = int(self._space.total_bytes * _KEPT_FREE)
         return self.takes_replicas and self.free_bytes - length_bytes - DATA_OFFSET > kept_bytes
@@ -608,7 +607,7 @@ def _check_identity(content: bytes, path: str, cluster: str, server: int) -> str
         raise Failure(Code.CONFIG, f"{path} is not a chunkserver's data directory but {magic!r}")
     if form != IDENTITY_FORMAT:
         found = f"it has format {form}, this version knows {IDENTITY_FORMAT}"
-        raise unknown_format.refusal(f"data directory {path}", found)
+        raise unknown_format(f"data directory {path}", found)
     if owner != (cluster, server):
         text = f"data directory {path} belongs to chunkserver {owner[1]} of cluster {owner[0]!r}"
         raise Failure(Code.CONFIG, f"{text}, this is chunkserver {server} of cluster {cluster!r}")

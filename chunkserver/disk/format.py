@@ -4,7 +4,7 @@
          0     512  header slot 0
        512     512  header slot 1; the valid slot with the highest sequence counts
       1024     512  header slot 2
-      2048    1024  the told end of the file, in two slots (`told_end`)
+      2048    1024  the told end of the file, in two slots (`deferred_size`)
       4096    8192  checksum table: 1024 entries of 8 bytes, big-endian, one per 64 KiB block
      65536       -  data; the file ends where the replica ends
 
@@ -48,7 +48,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.format import DATA_OFFSET, Header
-from dfs import unknown_format
+from dfs.errors import unknown_format
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.runtime import File
 
@@ -35,7 +35,7 @@ def read_headers(file: File, about: str) -> list[tuple[Header, int]]:
     slots = sectors.read_start(file, 0, layout.HEADER_BYTES)
     found = layout.valid_headers(slots)
     if len(found) < layout.SLOTS and layout.is_of_unknown_format(slots):
-        raise unknown_format.refusal(about, "its header has another format")
+        raise unknown_format(about, "its header has another format")
     return found
 
 

@@ -35,11 +35,11 @@ from functools import partial
 
 import trio
 
-from chunkserver.disk.arrivals import Arrivals
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import block_bits, block_count, runs_in
+from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Entry, Store
+from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
@@ -71,10 +71,10 @@ class Piece:
 class Move:
     """A replica on its way from one disk to another."""
 
-    entry: Entry
+    entry: ReplicaEntry
     source: DataDir
     target: DataDir
-    arrivals: Arrivals  # of the target
+    arrivals: IncomingReplicas  # of the target
     copy: Replica
 
 
@@ -133,7 +133,7 @@ class Moving:
         is_useful = target.used_fraction(moved_bytes) <= source.used_fraction(-moved_bytes)
         return target if is_useful else None
 
-    async def _move_some(self, waiting: Iterator[Entry], source: DataDir) -> None:
+    async def _move_some(self, waiting: Iterator[ReplicaEntry], source: DataDir) -> None:
         band = self._limits.even_band / 2
         for entry in waiting:
             if self._drained.is_set() or self._emptier(source, 0, band) is None:
@@ -151,7 +151,7 @@ class Moving:
         with suppress(Failure):  # the disk's health shows it
             await directory.run(directory.measure, waits=True)
 
-    async def _try_move(self, entry: Entry, source: DataDir, target: DataDir) -> None:
+    async def _try_move(self, entry: ReplicaEntry, source: DataDir, target: DataDir) -> None:
         try:
             if self._is_movable(entry, source):
                 await self._move(entry, source, target)
@@ -159,14 +159,14 @@ class Moving:
             text = "%s: replica %x stays on %s for now: %s"
             log.warning(text, self._env.name, entry.handle, source.path, error.message)
 
-    def _quiet_first(self, source: DataDir) -> Iterator[Entry]:
+    def _quiet_first(self, source: DataDir) -> Iterator[ReplicaEntry]:
         """The replicas of a disk; first those that nobody writes to."""
         entries = self._store.on(source, -1)
         return iter(sorted(entries, key=lambda entry: self._store.is_changing(entry.handle)))
 
     async def _empty(self, source: DataDir) -> None:
         """Move what can be moved now."""
-        waiting, left = self._quiet_first(source), list[Entry]()
+        waiting, left = self._quiet_first(source), list[ReplicaEntry]()
         async with trio.open_nursery() as nursery:
             for _ in range(_AT_ONCE):
                 nursery.start_soon(self._move_all, waiting, source, left)
@@ -176,7 +176,9 @@ class Moving:
             )
             source.emptying = Emptying.ELSEWHERE if is_left else Emptying.BESIDE
 
-    async def _move_all(self, waiting: Iterator[Entry], source: DataDir, left: list[Entry]) -> None:
+    async def _move_all(
+        self, waiting: Iterator[ReplicaEntry], source: DataDir, left: list[ReplicaEntry]
+    ) -> None:
         """Move one after another. `left` gets those that other servers have to take."""
         for entry in waiting:
             if not source.emptying or not source.writable:
@@ -191,7 +193,7 @@ class Moving:
                 await self._try_move(entry, source, target)
             await trio.lowlevel.checkpoint()
 
-    def _is_movable(self, entry: Entry, source: DataDir) -> bool:
+    def _is_movable(self, entry: ReplicaEntry, source: DataDir) -> bool:
         handle, store = entry.handle, self._store
         return (
             store.has(handle)
@@ -204,19 +206,19 @@ class Moving:
             and not store.has_spares(handle)
         )
 
-    def _target(self, entry: Entry) -> DataDir | None:
+    def _target(self, entry: ReplicaEntry) -> DataDir | None:
         return max(self._fit(entry.length_bytes), key=DataDir.worth, default=None)
 
     def _fit(self, length_bytes: int) -> list[DataDir]:
         """The disks to which a replica of that length may move."""
         in_service = (d for d in self._store.directories if d.vouched and not d.emptying)
-        return [directory for directory in in_service if directory.has_room_for(length_bytes)]
+        return [directory for directory in in_service if directory.has_space_for(length_bytes)]
 
     # -- one replica
 
-    async def _move(self, entry: Entry, source: DataDir, target: DataDir) -> None:
+    async def _move(self, entry: ReplicaEntry, source: DataDir, target: DataDir) -> None:
         """Raises Failure if a disk refuses, or a block is damaged."""
-        arrivals = Arrivals(self._env, target)
+        arrivals = IncomingReplicas(self._env, target)
         begin = partial(arrivals.begin, entry.handle, entry.version, entry.generation)
         copy = await target.run(begin, waits=True)
         move = Move(entry, source, target, arrivals, copy)
@@ -290,7 +292,7 @@ class Moving:
     async def _replace(self, move: Move) -> None:
         """Raises Failure while the old file still counts."""
         entry, handle = move.entry, move.entry.handle
-        end = await self._store.run(entry, lambda replica: replica.told_end)
+        end = await self._store.run(entry, lambda replica: replica.deferred_size)
         take_over = partial(move.copy.take_over, entry.version, entry.generation, end)
         await move.target.run(take_over, waits=True)
         try:

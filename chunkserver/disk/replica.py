@@ -51,9 +51,9 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.blocks import Blocks
+from chunkserver.disk.deferred_size import DeferredSize, End
 from chunkserver.disk.format import DATA_OFFSET, TABLE_BYTES, TABLE_OFFSET, Header
 from chunkserver.disk.headers import Headers, headers_after_stop, read_headers
-from chunkserver.disk.told_end import End, ToldEnd
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -68,7 +68,7 @@ class Replica:
     def __init__(self, file: File, headers: Headers, blocks: Blocks, about: str) -> None:
         self._file, self._headers, self._about = file, headers, about
         self.blocks = blocks
-        self._told_end = ToldEnd(file)
+        self._deferred_size = DeferredSize(file)
         self.broken = False
         self.pins = 0  # number of other users of the file: syncs and `warm`; see `store`
 
@@ -299,7 +299,7 @@ class Replica:
     def take_over(self, version: int, generation: int, end: End) -> None:
         """Become the settled replica of which this is a copy. All data and the header are durable.
 
-        `end` is the replica's `told_end`.
+        `end` is the replica's `deferred_size`.
 
         The intent is empty then: a stop before the next write leaves no doubts.
         """
@@ -326,21 +326,21 @@ class Replica:
     # -- the end of the file, as its writer has told it
 
     @property
-    def told_end(self) -> End:
+    def deferred_size(self) -> End:
         """The end that counts. It lies within the replica."""
-        end = self._told_end.get()
+        end = self._deferred_size.get()
         return End(end.note, min(end.bytes, self.length_bytes))
 
-    def tell_end(self, end: End) -> None:
+    def store_deferred_size(self, end: End) -> None:
         """Take an end from the file's writer. The next sync makes it durable."""
         with _Breaking(self, None):
-            if self._told_end.tell(end):
+            if self._deferred_size.tell(end):
                 self._headers.touch(0)
 
     def take_end(self, end: End) -> None:
         """Take the end of the replica with which this one is made equal."""
         with _Breaking(self, None):
-            if self._told_end.replace(end):
+            if self._deferred_size.replace(end):
                 self._headers.touch(0)
 
     # -- verifying

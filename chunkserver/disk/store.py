@@ -1,7 +1,7 @@
 """All replicas of one chunkserver: the index of them, and access to their files.
 
-The index (handle -> `Entry`) is read from the headers at the start. The number of open files is
-limited. Every access to a replica needs its chunk's turn (`turns`), and runs in the lane of its
+The index (handle -> `ReplicaEntry`) is read from the headers at the start. The number of open files
+is limited. Every access to a replica needs its chunk's turn (`turns`), and runs in the lane of its
 disk (`run`).
 
 A replica is in use from its first change until a sync during which nothing was written. Then its
@@ -29,15 +29,15 @@ from typing import NamedTuple, TypeVar
 import trio
 from msgspec.structs import replace
 
-from chunkserver.disk.arrivals import Arrivals
+from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.deferred_size import NO_END, End
 from chunkserver.disk.format import Header, block_bits, block_count, blocks_in, runs_in
+from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.told_end import NO_END, End
-from chunkserver.disk.turns import Turns
 from chunkserver.meter import StoreMeter
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -55,7 +55,7 @@ ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
 
 
 class Part(NamedTuple):
-    """Data for one range of a chunk. `checksums` are packed as in `dfs.checksums`."""
+    """Data for one range of a chunk. `checksums` are packed as in `dfs.chunk.checksums`."""
 
     offset: int
     data: memoryview
@@ -63,7 +63,7 @@ class Part(NamedTuple):
 
 
 @dataclass(slots=True)
-class Entry:
+class ReplicaEntry:
     """One replica: its properties, and the open file if there is one."""
 
     handle: int
@@ -88,9 +88,9 @@ class Store:
         self._env, self._limits, self._address = env, config.limits, address
         self._cluster, self._server = config.cluster, config.id
         self._accepts_empty = config.accept_empty_disks
-        self.turns, self.meter = Turns(), StoreMeter()
+        self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
-        self._index: dict[int, Entry] = {}
+        self._index: dict[int, ReplicaEntry] = {}
         self._open: OrderedDict[int, None] = OrderedDict()
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
@@ -129,7 +129,7 @@ class Store:
                 claimed.append(directory)
                 await self._add_all(directory.scan, directory)
         for directory in claimed:
-            take_in = partial(Arrivals(self._env, directory).take_in, self.version_of)
+            take_in = partial(IncomingReplicas(self._env, directory).take_in, self.version_of)
             await self._add_all(take_in, directory)
         for directory in claimed:
             for handle in directory.unreadable:
@@ -157,7 +157,7 @@ class Store:
                 return
             self._give_up(old)
         directory.replicas += 1
-        self._index[header.handle] = Entry(
+        self._index[header.handle] = ReplicaEntry(
             header.handle,
             directory,
             header.version,
@@ -180,7 +180,7 @@ class Store:
 
     # -- queries
 
-    def find(self, handle: int) -> Entry:
+    def find(self, handle: int) -> ReplicaEntry:
         """Return a replica's entry. Raises Failure NO_REPLICA."""
         entry = self._index.get(handle)
         if entry is None:
@@ -204,7 +204,7 @@ class Store:
         entry = self._index.get(handle)
         return None if entry is None else entry.version
 
-    def on(self, directory: DataDir, after: int) -> list[Entry]:
+    def on(self, directory: DataDir, after: int) -> list[ReplicaEntry]:
         """Return the replicas on one disk with handles above `after`, in order."""
         found = (e for h, e in self._index.items() if h > after and e.directory is directory)
         return sorted(found, key=lambda entry: entry.handle)
@@ -303,7 +303,9 @@ class Store:
 
     # -- work on a replica; the caller holds its turn
 
-    async def run(self, entry: Entry, work: Callable[[Replica], T], *, waits: bool = False) -> T:
+    async def run(
+        self, entry: ReplicaEntry, work: Callable[[Replica], T], *, waits: bool = False
+    ) -> T:
         """Run the work on the opened replica, in the lane of its disk."""
         replica = entry.replica or await self._opened(entry)
         self._open.move_to_end(entry.handle)
@@ -314,7 +316,7 @@ class Store:
         finally:
             self._note(entry, replica)
 
-    def run_inline(self, entry: Entry, replica: Replica, work: Callable[[Replica], T]) -> T:
+    def run_inline(self, entry: ReplicaEntry, replica: Replica, work: Callable[[Replica], T]) -> T:
         """The same, in the event loop, for work that never waits for the disk.
 
         So it needs no lane. The replica must be open, and nobody may have its turn.
@@ -328,7 +330,7 @@ class Store:
             self._note(entry, replica)
             raise self._named(error) from None
 
-    async def warm(self, entry: Entry, offset: int, length_bytes: int) -> bool:
+    async def warm(self, entry: ReplicaEntry, offset: int, length_bytes: int) -> bool:
         """Read a range into the page cache. This needs no turn, as the data is not used.
 
         Returns False when the replica is not open.
@@ -345,18 +347,22 @@ class Store:
         return True
 
     async def change(
-        self, entry: Entry, work: Callable[[Replica], None], *, waits: bool = False
+        self, entry: ReplicaEntry, work: Callable[[Replica], None], *, waits: bool = False
     ) -> None:
         """Run work that writes. Raises Failure DISK EROFS on a read-only disk."""
         entry.directory.must_be_writable()
         await self.run(entry, work, waits=waits)
         self._uses(entry.handle)
 
-    async def write(self, entry: Entry, offset: int, data: memoryview, packed: bytes) -> None:
+    async def write(
+        self, entry: ReplicaEntry, offset: int, data: memoryview, packed: bytes
+    ) -> None:
         """Write data whose checksums were verified."""
         await self.write_parts(entry, (Part(offset, data, packed),))
 
-    async def write_parts(self, entry: Entry, parts: Sequence[Part], end: End = NO_END) -> None:
+    async def write_parts(
+        self, entry: ReplicaEntry, parts: Sequence[Part], end: End = NO_END
+    ) -> None:
         """Write parts whose checksums were verified, in rising order, as one change.
 
         `end` is the file's end, if the writer tells it.
@@ -369,12 +375,12 @@ class Store:
             await self.run(entry, lambda r: r.announce(offset, length_bytes), waits=True)
         await self.change(entry, partial(_write, entry.directory, parts, end))
 
-    async def cut(self, entry: Entry, generation: int, length_bytes: int) -> None:
+    async def cut(self, entry: ReplicaEntry, generation: int, length_bytes: int) -> None:
         """Cut to a length, once for each generation. Durable, including the name of the file."""
         work = partial(_cut, entry.directory, generation, length_bytes)
         await self.change(entry, work, waits=True)
 
-    async def clear(self, entry: Entry, first: int, count: int, clearing: Clearing) -> None:
+    async def clear(self, entry: ReplicaEntry, first: int, count: int, clearing: Clearing) -> None:
         """Clear blocks; see `Clearing`."""
         if clearing is Clearing.HOLE:
             await self.change(entry, lambda r: r.punch(first, first + count), waits=True)
@@ -386,7 +392,9 @@ class Store:
             work = partial(_put_zeros, entry.directory, start, stop)
             await self.change(entry, work, waits=True)
 
-    async def overwrite(self, entry: Entry, offset: int, data: memoryview, packed: bytes) -> None:
+    async def overwrite(
+        self, entry: ReplicaEntry, offset: int, data: memoryview, packed: bytes
+    ) -> None:
         """Replace whole blocks by those of another replica.
 
         Damaged blocks are put into quarantine first.
@@ -406,17 +414,17 @@ class Store:
                 await self.clear(entry, block, count, Clearing.HOLE)
             block += count
 
-    async def verify_blocks(self, entry: Entry, blocks: int) -> None:
+    async def verify_blocks(self, entry: ReplicaEntry, blocks: int) -> None:
         """Verify these blocks on the disk. The replica remembers damaged ones."""
         writable = entry.directory.writable
         await self._verify(entry, lambda r: r.verify_blocks(blocks, writable=writable))
 
-    async def verify_header(self, entry: Entry) -> None:
+    async def verify_header(self, entry: ReplicaEntry) -> None:
         """Verify the header slots on the disk, and write damaged ones again."""
         writable = entry.directory.writable
         await self._verify(entry, lambda r: r.verify_header(writable=writable))
 
-    async def must_exist(self, entry: Entry) -> None:
+    async def must_exist(self, entry: ReplicaEntry) -> None:
         """Raise Failure CORRUPT if the replica's file has vanished.
 
         It is then no replica any more.
@@ -424,7 +432,7 @@ class Store:
         if not await entry.directory.run(partial(entry.directory.exists, entry.handle), waits=True):
             raise self._vanished(entry)
 
-    async def _verify(self, entry: Entry, work: Callable[[Replica], int]) -> None:
+    async def _verify(self, entry: ReplicaEntry, work: Callable[[Replica], int]) -> None:
         """Run a check. If it has repaired something, that is synced later."""
         await self.run(entry, work, waits=True)
         if entry.replica is not None and entry.replica.dirty:
@@ -436,13 +444,13 @@ class Store:
         version: int,
         generation: int,
         state: ReplicaState = ReplicaState.SETTLED,
-    ) -> Entry:
+    ) -> ReplicaEntry:
         """Create a replica on the emptiest working disk, if possible on none that is drained or
         slow."""
         directory = self._place()
         work = partial(directory.create, handle, version, generation, state)
         replica = await directory.run(work, waits=True)
-        entry = Entry(handle, directory, version, generation, 0, state, recovered=True)
+        entry = ReplicaEntry(handle, directory, version, generation, 0, state, recovered=True)
         self._index[handle] = entry
         directory.replicas += 1
         self._keep_open(entry, replica)
@@ -469,7 +477,7 @@ class Store:
         """Whether there are older replicas of the chunk on other disks."""
         return handle in self._spares
 
-    def moved(self, entry: Entry, directory: DataDir, replica: Replica) -> None:
+    def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
         self._close(entry)
         entry.directory.replicas -= 1
@@ -511,7 +519,7 @@ class Store:
                 if entry.state is ReplicaState.SETTLED:
                     await self._delete_spares(entry)
 
-    async def _delete_spares(self, entry: Entry) -> None:
+    async def _delete_spares(self, entry: ReplicaEntry) -> None:
         for directory in self._spares.pop(entry.handle, ()):
             if directory is entry.directory:
                 continue  # the replica was created again on that disk
@@ -521,12 +529,12 @@ class Store:
                 text = "%s: an older replica of %x stays: %s"
                 log.warning(text, self._env.name, entry.handle, error.message)
 
-    def _forget(self, entry: Entry) -> None:
+    def _forget(self, entry: ReplicaEntry) -> None:
         entry.directory.replicas -= 1
         del self._index[entry.handle]
         self._in_use.pop(entry.handle, None)
 
-    async def lose(self, entry: Entry, why: str) -> None:
+    async def lose(self, entry: ReplicaEntry, why: str) -> None:
         """Put a bad replica's file into quarantine, and let the leader replace the replica."""
         self._close(entry)
         work = partial(entry.directory.set_aside, entry.handle, why)
@@ -534,7 +542,7 @@ class Store:
         self._forget(entry)
         self.damage.lost(entry.handle, entry.version)
 
-    def leave(self, entry: Entry) -> bool:
+    def leave(self, entry: ReplicaEntry) -> bool:
         """Forget a replica on a failed disk, so that another disk can get a new one.
 
         Returns False if its disk works, or if no disk does.
@@ -545,12 +553,12 @@ class Store:
         self._give_up(entry)
         return True
 
-    def _give_up(self, entry: Entry) -> None:
+    def _give_up(self, entry: ReplicaEntry) -> None:
         self._close(entry)
         self._forget(entry)
         self.damage.gone(entry.handle)
 
-    def _vanished(self, entry: Entry) -> Failure:
+    def _vanished(self, entry: ReplicaEntry) -> Failure:
         """Forget a replica whose file has vanished. Returns the error that says so."""
         text = "%s: the file of replica %x has vanished from %s"
         log.error(text, self._env.name, entry.handle, entry.directory.path)
@@ -615,7 +623,7 @@ class Store:
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
 
-    async def _begin_sync(self, handle: int, *, clean: bool) -> tuple[Entry, Replica, int]:
+    async def _begin_sync(self, handle: int, *, clean: bool) -> tuple[ReplicaEntry, Replica, int]:
         async with self.turns.enter(handle):
             entry = self.find(handle)
             entry.directory.must_be_writable()
@@ -625,7 +633,9 @@ class Store:
             entry.replica.pins += 1
             return entry, entry.replica, number
 
-    async def _end_sync(self, entry: Entry, replica: Replica, number: int, *, clean: bool) -> None:
+    async def _end_sync(
+        self, entry: ReplicaEntry, replica: Replica, number: int, *, clean: bool
+    ) -> None:
         if not clean and not self.turns.busy(entry.handle):
             if entry.replica is replica:
                 replica.end_sync(number)  # writes nothing, so it needs neither turn nor lane
@@ -636,14 +646,14 @@ class Store:
                 if clean and replica.intent:
                     self._uses(entry.handle)
 
-    async def sync_name(self, entry: Entry) -> None:
+    async def sync_name(self, entry: ReplicaEntry) -> None:
         """Make the name of the replica's file durable."""
         work = partial(entry.directory.sync_entry, entry.handle)
         await entry.directory.run(work, waits=True)
 
     # -- open files
 
-    async def _opened(self, entry: Entry) -> Replica:
+    async def _opened(self, entry: ReplicaEntry) -> Replica:
         known = entry.state if entry.recovered else None
         work = partial(entry.directory.open, entry.handle, known=known)
         try:
@@ -669,7 +679,7 @@ class Store:
             self._uses(entry.handle)
         return replica
 
-    def _keep_open(self, entry: Entry, replica: Replica) -> None:
+    def _keep_open(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.replica = replica
         self._note(entry, replica)
         self._open[entry.handle] = None
@@ -680,7 +690,7 @@ class Store:
             if not pinned and not self.turns.busy(handle):
                 self._close(idle)
 
-    def _note(self, entry: Entry, replica: Replica) -> None:
+    def _note(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.version, entry.generation = replica.version, replica.generation
         entry.length_bytes, entry.state = replica.length_bytes, replica.state
         entry.doubtful = replica.blocks.doubtful
@@ -692,7 +702,7 @@ class Store:
             self.may_differ(entry, self._address)
             self._close(entry)
 
-    def may_differ(self, entry: Entry, address: str) -> None:
+    def may_differ(self, entry: ReplicaEntry, address: str) -> None:
         """A change was applied on only one of two servers: here, or at `address`.
 
         The client reports this if it is alive; otherwise the leader has to learn it from this
@@ -710,27 +720,27 @@ class Store:
                 await self.change(entry, lambda r: r.fence(version, state), waits=True)
                 self._tell([handle])
 
-    def _note_damage(self, entry: Entry, replica: Replica) -> None:
+    def _note_damage(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.damaged = replica.blocks.damaged
         self.damage.saw(entry.handle, entry.version, entry.damaged)
         errors, replica.blocks.read_errors = replica.blocks.read_errors, 0
         if errors:
             entry.directory.count_read_errors(errors)
 
-    def _note_unreadable(self, entry: Entry) -> None:
+    def _note_unreadable(self, entry: ReplicaEntry) -> None:
         """The disk cannot read the replica's checksums, so all its blocks count as damaged."""
         if not self.damage.blocks(entry.handle):
             blocks = block_bits(0, max(1, block_count(entry.length_bytes)))
             self.damage.saw(entry.handle, entry.version, blocks)
             entry.directory.count_read_errors(1)
 
-    def _close(self, entry: Entry) -> None:
+    def _close(self, entry: ReplicaEntry) -> None:
         replica, entry.replica = entry.replica, None
         self._open.pop(entry.handle, None)
         if replica is not None and not replica.pins:
             replica.close()
 
-    def _unpin(self, entry: Entry, replica: Replica) -> None:
+    def _unpin(self, entry: ReplicaEntry, replica: Replica) -> None:
         """A user of the file that was counted in `pins` has finished."""
         replica.pins -= 1
         if entry.replica is not replica and not replica.pins:
@@ -742,11 +752,11 @@ class Store:
         return Failure(error.code, error.message, errno=error.errno, detail=detail)
 
 
-def _is_lost(entry: Entry) -> bool:
+def _is_lost(entry: ReplicaEntry) -> bool:
     return entry.state is ReplicaState.LOST
 
 
-def _distrust(entry: Entry) -> None:
+def _distrust(entry: ReplicaEntry) -> None:
     if entry.state is not ReplicaState.JOINING:
         entry.state, entry.distrusted = ReplicaState.LOST, True
 
@@ -781,4 +791,4 @@ def _write(directory: DataDir, parts: Sequence[Part], end: End, replica: Replica
             directory.take(min(more, len(data)))
         replica.write(offset, data, checksums)
     if end.note:
-        replica.tell_end(end)
+        replica.store_deferred_size(end)

@@ -14,11 +14,11 @@ import logging
 
 import trio
 
-from chunkserver.disk.store import Entry, Store
+from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 
 log = logging.getLogger(__name__)
 
@@ -29,9 +29,9 @@ class Streams:
     def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
         self._env, self._limits, self._store = env, limits, store
         self._due: dict[str, dict[int, None]] = {d.path: {} for d in store.directories}
-        self._news = News()
+        self._news = Broadcast()
 
-    def written(self, entry: Entry, length_bytes: int) -> None:
+    def written(self, entry: ReplicaEntry, length_bytes: int) -> None:
         """Count data that a client has written to the replica."""
         entry.unsynced_bytes += length_bytes
         if entry.unsynced_bytes >= self._limits.sync_ahead_bytes:

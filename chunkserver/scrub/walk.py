@@ -28,9 +28,9 @@ from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
-from chunkserver.scrub.pace import Pace, allowed_rate
+from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.state import ScrubState
-from chunkserver.scrub.survey import Survey
+from chunkserver.scrub.throttle import Pace, allowed_rate
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -282,10 +282,10 @@ class Walk:
         return f"{self._directory.path}/scrub.json"
 
 
-def _begin_survey(directory: DataDir, handle: int) -> tuple[File, Survey]:
+def _begin_survey(directory: DataDir, handle: int) -> tuple[File, Precheck]:
     file = directory.open_apart(handle)
     try:
-        return file, Survey(file, handle)
+        return file, Precheck(file, handle)
     except BaseException:
         file.close()
         raise

@@ -59,7 +59,7 @@ def command(directory: str, against: str | None, seconds: float, as_json: bool) 
     dfs bench ~/dfs --against /var/tmp     also tells how many times as fast ~/dfs is
     """
     directories = [directory] if against is None else [directory, against]
-    _check_room(directories)
+    _check_space(directories)
     if against and not as_json:
         output.line(f"{directory}, {against}, and how many times as fast {directory} is:")
     figures = []
@@ -84,7 +84,7 @@ def _measure(places: Sequence[Path], seconds: float) -> Iterator[Figure]:
         yield Figure(measurement, rates)
 
 
-def _check_room(directories: Sequence[str]) -> None:
+def _check_space(directories: Sequence[str]) -> None:
     """Refuse a file system that would be full before the end. Both directories may be on one."""
     from dfs.cli.measurements import ROOM_BYTES
 

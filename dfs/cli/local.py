@@ -68,11 +68,11 @@ def up_command(
 
     Run it again after anything was stopped or killed: it brings back exactly that.
     """
-    from dfs.local.up import Wish, up
+    from dfs.local.up import UpOptions, up
 
     root = _root(root_path)
     directory = os.path.realpath(mount) if mount else None
-    wish = Wish(masters, chunkservers, base_port, directory, s3, timeout_s, web)
+    wish = UpOptions(masters, chunkservers, base_port, directory, s3, timeout_s, web)
     _greet(root, _run(lambda env: up(env, root, wish, output.remark)))
     return Exit.OK
 

@@ -17,9 +17,10 @@ from typing import NoReturn
 import click
 from click.shell_completion import CompletionItem
 
-from dfs import __version__, hangups
+from dfs import __version__
 from dfs.cli import output
 from dfs.cli.exits import Exit, exit_for
+from dfs.daemon import hangups
 from dfs.errors import Failure
 
 DEBUG_VARIABLE = "DFS_DEBUG"

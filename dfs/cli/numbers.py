@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from dfs import units
+from dfs.config import units
 
 END = 2**63  # the end of the numbers that messages and rows can hold
 

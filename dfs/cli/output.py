@@ -1,4 +1,4 @@
-"""Formats and prints all output of the command line: lines, tables, JSON, sizes, times and errors.
+"""Prints all output of the command line: lines, JSON, times and errors.
 
 File names are bytes. They are written to a pipe unchanged. On a terminal, control characters and
 bytes that are not UTF-8 are shown as \\xNN. Results go to standard output, everything else to
@@ -15,11 +15,13 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from dfs.admin.formatting import counted as counted
+from dfs.admin.formatting import duration as duration
+from dfs.admin.formatting import human_bytes as human_bytes
+from dfs.admin.formatting import table as table
 from dfs.errors import printable
 
 STANDARD = "standard output"  # its name in error messages
-_UNITS = ("B", "K", "M", "G", "T", "P", "E")
-_TIMES = ((86_400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s"))
 _KINDS = {
     stat.S_IFREG: "file",
     stat.S_IFDIR: "directory",
@@ -102,16 +104,6 @@ def shown(name: bytes) -> str:
     return printable(text) if sys.stdout.isatty() else text
 
 
-def human_bytes(count: int) -> str:
-    """Format a size with at most five characters: 0B, 999B, 1.5K, 12M, 3.0T (powers of 1024)."""
-    value, unit = float(count), 0
-    while value >= 999.5 and unit < len(_UNITS) - 1:
-        value, unit = value / 1024, unit + 1
-    if unit == 0:
-        return f"{count}B"
-    return f"{value:.1f}{_UNITS[unit]}" if value < 9.95 else f"{value:.0f}{_UNITS[unit]}"
-
-
 def timestamp(time_ns: int) -> str:
     """Format a time as local time with seconds."""
     try:
@@ -123,38 +115,3 @@ def timestamp(time_ns: int) -> str:
 def kind(mode: int) -> str:
     """Return the type of an inode as a word."""
     return _KINDS.get(stat.S_IFMT(mode), "unknown")
-
-
-def table(rows: Sequence[Sequence[str]], right: frozenset[int] = frozenset()) -> list[str]:
-    """Format rows as aligned columns with two blanks between them.
-
-    `right`: right-aligned columns.
-    """
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)] if rows else []
-    return ["  ".join(_aligned(row, widths, right)).rstrip() for row in rows]
-
-
-def _aligned(row: Sequence[str], widths: list[int], right: frozenset[int]) -> list[str]:
-    return [
-        cell.rjust(width) if i in right else cell.ljust(width)
-        for i, (cell, width) in enumerate(zip(row, widths, strict=True))
-    ]
-
-
-def duration(seconds: float) -> str:
-    """Format a time span: 42 s, 4 min 18 s, 16 min, 2 h 5 min, 3 d 4 h.
-
-    A second unit appears only if the first one counts less than ten.
-    """
-    whole = max(0, round(seconds))
-    for size, unit, next_size, next_unit in _TIMES:
-        if whole >= size:
-            count, rest = divmod(whole, size)
-            second = rest // next_size
-            return f"{count} {unit}" + (f" {second} {next_unit}" if second and count < 10 else "")
-    return f"{whole} s"
-
-
-def counted(count: int, noun: str) -> str:
-    """Format a number with a noun that takes an s: `1 chunk`, `12 chunks`."""
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

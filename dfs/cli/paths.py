@@ -20,11 +20,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal
 
 from dfs.cli.output import remark
+from dfs.daemon.mountinfo import Mounted, mount_table, source_of
 from dfs.errors import Code, Failure, printable
-from dfs.mountinfo import Mounted, mount_table, source_of
 
 if TYPE_CHECKING:
-    from dfs.cli.target import Session
+    from dfs.cli.target import CommandSession
 
 # What a command does with a path. "source": `DIR/.` is more than `DIR`. "target": it may not exist
 # yet. "any": nor may its parents. "setting": it is not for the root by mistake.
@@ -33,7 +33,7 @@ KIND, ABOUT = "fuse.dfs", "system.dfs.mount"
 LINKS_MAX = 40
 
 
-async def in_cluster(session: Session, text: str, use: Use = "plain") -> bytes:
+async def in_cluster(session: CommandSession, text: str, use: Use = "plain") -> bytes:
     """Return the cluster's path for an argument. Raises Failure."""
     mounts = _mounts()
     here = _working_directory()
@@ -64,7 +64,7 @@ def the_root() -> str:
 
 
 async def all_in_cluster(
-    session: Session, texts: tuple[str, ...], use: Use = "plain"
+    session: CommandSession, texts: tuple[str, ...], use: Use = "plain"
 ) -> list[bytes]:
     """Return the cluster's paths for several arguments. If one is refused, all are."""
     return [await in_cluster(session, text, use) for text in texts]
@@ -144,7 +144,12 @@ def _about(mount: Mounted) -> dict[str, Any]:
 
 
 async def _is_literal(
-    session: Session, text: str, found: tuple[Mounted, str, list[str]], use: Use, *, is_inside: bool
+    session: CommandSession,
+    text: str,
+    found: tuple[Mounted, str, list[str]],
+    use: Use,
+    *,
+    is_inside: bool,
 ) -> bool:
     """Whether a path that leads onto a mount also has a meaning from the cluster's root."""
     from dfs.client.trash import TrashCan
@@ -165,7 +170,7 @@ async def _is_literal(
     return is_there
 
 
-async def _must_be_ours(session: Session, mount: Mounted, text: str) -> None:
+async def _must_be_ours(session: CommandSession, mount: Mounted, text: str) -> None:
     about, root = _about(mount), await session.client.attributes(session.client.root_inode)
     is_named_alike = mount.source == source_of(session.settings.cluster)
     if about.get("born_ns") == root.btime_ns or (is_named_alike and not about.get("born_ns")):

@@ -1,10 +1,10 @@
-"""Parses sizes on the command line: 500M, 1.5T, 4096. `dfs.units` has the units."""
+"""Parses sizes on the command line: 500M, 1.5T, 4096. `dfs.config.units` has the units."""
 
 from __future__ import annotations
 
 import click
 
-from dfs import units
+from dfs.config import units
 
 
 def size(text: str) -> int:

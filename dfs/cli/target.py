@@ -1,8 +1,9 @@
 """Connects a command to the cluster that the user has chosen.
 
 The cluster is given by `--config FILE`, or by DFS_CONFIG. Otherwise it is the cluster of `dfs local
-up` in its default directory. A command's work is an async function of a `Session`; `Target.run`
-reads the configuration, opens a session and returns the exit code that the work returns.
+up` in its default directory. A command's work is an async function of a `CommandSession`;
+`Target.run` reads the configuration, opens a session and returns the exit code that the work
+returns.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ WITHOUT_KEY = (
 
 
 @dataclass(frozen=True)
-class Session:
+class CommandSession:
     """What a command needs: an open client, its `Env`, and the user for whom it acts."""
 
     env: Env
@@ -67,7 +68,7 @@ class Target:
         limits = dataclasses.replace(found.limits, retry_for_s=self.timeout_s)
         return dataclasses.replace(found, limits=limits)
 
-    def run(self, work: Callable[[Session], Awaitable[int]]) -> int:
+    def run(self, work: Callable[[CommandSession], Awaitable[int]]) -> int:
         """Connect to the cluster, do the work, and disconnect. Returns the work's exit code."""
         import trio
 
@@ -91,7 +92,7 @@ def _quiet_logs() -> None:
 
 
 async def _in_session(
-    env: Env, settings: config.Client, work: Callable[[Session], Awaitable[int]]
+    env: Env, settings: config.Client, work: Callable[[CommandSession], Awaitable[int]]
 ) -> int:
     from dfs.cli.files.access import acting_user, current_umask
     from dfs.client import open_client
@@ -103,7 +104,7 @@ async def _in_session(
         tree = Tree(client, caller)
         if client.shared.sessions.other_cluster:
             remark(f"warning: {client.shared.sessions.other_cluster}")
-        code = await work(Session(env, client, tree, caller, current_umask(), settings))
+        code = await work(CommandSession(env, client, tree, caller, current_umask(), settings))
         await client.commit()
         return code
 

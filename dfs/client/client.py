@@ -20,11 +20,11 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
 from dfs.client.files import Files
-from dfs.client.masters.session import Session, expired
+from dfs.client.masters.session import ClientSession, expired
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
+from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
-from dfs.keys import Keyring
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
 from dfs.messages.common import Attributes, Credentials, Done
@@ -118,10 +118,10 @@ class Client(Files):
 
     async def lookup(self, parent: int, name: bytes) -> Attributes:
         """The inode under that name, with this client's unflushed size and times. ENOENT."""
-        at_hand = self.shared.leases.attributes_at(parent, name)
-        if at_hand is not None:
+        cached = self.shared.leases.attributes_at(parent, name)
+        if cached is not None:
             self.shared.meter.row_hits += 1
-            return self._shown(at_hand)
+            return self._shown(cached)
         question = partial(queries.lookup, parent=parent, name=name)
         neighbours = not self.shared.leases.held.has_names(parent)
         wanted = Wanted(parent, (name,), neighbours=neighbours)
@@ -129,9 +129,9 @@ class Client(Files):
 
     async def attributes(self, inode: int) -> Attributes:
         """The inode's attributes, with this client's unflushed size and times. ENOENT."""
-        at_hand = self.known_attributes(inode)
-        if at_hand is not None:
-            return at_hand
+        cached = self.known_attributes(inode)
+        if cached is not None:
+            return cached
         question = partial(queries.attributes, inode=inode)
         return self._shown(await self.shared.rows.ask(question, Wanted(inode)))
 
@@ -181,9 +181,9 @@ class Client(Files):
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes:
         """An extended attribute's value. ENODATA."""
-        at_hand = self.shared.rows.known(queries.get_xattr, inode, name, caller)
-        if at_hand is not None:
-            return at_hand
+        cached = self.shared.rows.known(queries.get_xattr, inode, name, caller)
+        if cached is not None:
+            return cached
         question = partial(queries.get_xattr, inode=inode, name=name, caller=caller)
         return await self.shared.rows.ask(question, Wanted(inode))
 
@@ -241,7 +241,7 @@ class Client(Files):
     # -- changes
 
     async def perform(
-        self, operation: Operation, *, session: Session | int | None = None
+        self, operation: Operation, *, session: ClientSession | int | None = None
     ) -> Answer:
         """Carry out one change, exactly once over failovers. Raises Failure when refused.
 
@@ -272,7 +272,7 @@ class Client(Files):
         return answer
 
     async def _perform_here(
-        self, operation: Operation, session: Session | None = None
+        self, operation: Operation, session: ClientSession | None = None
     ) -> Attributes | Done | None:
         """Carry out an operation here. None: the leader has to do it."""
         if type(operation) is Rename or type(operation) is MakeLink:
@@ -370,7 +370,7 @@ class Client(Files):
         return self._opened(row, caller, write=write)
 
     @contextmanager
-    def _closing_after_failure(self, session: Session, inode: int) -> Iterator[None]:
+    def _closing_after_failure(self, session: ClientSession, inode: int) -> Iterator[None]:
         try:
             yield
         except BaseException:

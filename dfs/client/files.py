@@ -23,7 +23,7 @@ import trio
 from dfs import config as configuration
 from dfs.client.chunks.holes import chunks_with_data
 from dfs.client.chunks.locations import ChunkLocations
-from dfs.client.file.history import History
+from dfs.client.file.data_versions import History
 from dfs.client.file.open_file import OpenFile
 from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
@@ -37,7 +37,7 @@ from dfs.namespace.history import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
-from dfs.runtime.through import see_through
+from dfs.runtime.shielding import see_through
 
 log = logging.getLogger(__name__)
 

@@ -35,12 +35,12 @@ from dfs.messages.locks import (
     LocksReturned,
     RecallLocks,
 )
-from dfs.namespace.locks import Locks, first_in_the_way, with_lock, without
+from dfs.namespace.locks import Locks, first_conflict, with_lock, without
 from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime import Env
+from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock as Turn
-from dfs.runtime.news import News
-from dfs.runtime.through import see_through
+from dfs.runtime.shielding import see_through
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ class _File:
     number: int = 0  # of the last message; one higher once the leader has given something in answer
     users: int = 0  # tasks that use this record: no other record of the inode is made meanwhile
     turn: Turn = field(default_factory=Turn)  # held by the task that may ask the leader
-    free: News = field(default_factory=News)  # told when it makes sense to ask again
+    free: Broadcast = field(default_factory=Broadcast)  # told when it makes sense to ask again
 
 
 class FileLocking:
@@ -93,9 +93,9 @@ class FileLocking:
         file = self._files.get(inode)
         if file is None or not (file.kept and self._leases.valid()) or file.turn.locked():
             return False
-        self._must_have_room(inode)
+        self._require_space(inode)
         held = _before(file.held, lock)
-        if first_in_the_way(lock, held) is not None:
+        if first_conflict(lock, held) is not None:
             return False
         file.held = with_lock(held, lock)
         self._files.move_to_end(inode)
@@ -107,14 +107,14 @@ class FileLocking:
         With `waits`, this waits until the lock is free. Otherwise it raises EAGAIN. Raises also
         EDEADLK, ENOLCK, and EIO when the session is lost. A cancelled caller does not get the lock.
         """
-        self._must_have_room(inode)
+        self._require_space(inode)
         with self._using(inode) as file:
             if waits:
                 await self._wait_for(file, lock)
             elif not await self._try(file, lock, waits=False):
                 raise os_failure(errno.EAGAIN, f"inode {inode} is locked")
 
-    def _must_have_room(self, inode: int) -> None:
+    def _require_space(self, inode: int) -> None:
         """Raise ENOLCK if programs hold so many locks that a new leader could not be told of them.
 
         A new lock may split another one, so it counts as two. The locks are counted anew only when
@@ -175,7 +175,7 @@ class FileLocking:
 
     async def _get(self, file: _File, lock: Lock, *, waits: bool, is_told: bool) -> bool:
         before, file.held = file.held, _before(file.held, lock)
-        if first_in_the_way(lock, file.held) is not None:
+        if first_conflict(lock, file.held) is not None:
             if is_told or not waits:
                 if file.held != before and not file.kept:
                     await self._tell(file)
@@ -200,7 +200,7 @@ class FileLocking:
         with self._using(inode) as file:
 
             async def work() -> Lock | None:
-                found = first_in_the_way(lock, file.held)
+                found = first_conflict(lock, file.held)
                 if found is not None or (file.kept and self._leases.valid()):
                     return found
                 return (await self._tell(file, lock, asks=True)).in_the_way
@@ -222,7 +222,7 @@ class FileLocking:
         if held == file.held:
             return None
         if len(held) > len(file.held):  # one was split
-            self._must_have_room(inode)
+            self._require_space(inode)
         file.held = held
         if file.kept and not file.turn.locked():
             return None

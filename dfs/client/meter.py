@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from dfs.instruments import TimingsByName
+from dfs.metrics.instruments import TimingsByName
 
 
 @dataclass(slots=True)

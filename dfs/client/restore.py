@@ -1,6 +1,6 @@
 """Brings files and whole trees back from the trash, and says what is missing.
 
-The leader does the work, a page at a time (`master.clients.restores`). This module finds what a
+The leader does the work, a page at a time (`master.history.restores`). This module finds what a
 path means, takes the steps, and collects the outcome. It keeps no state that matters: a restore
 that was interrupted or refused in part goes on when it is asked for again.
 """

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Awaitable, Callable, Collection
+from typing import Protocol, TypeVar
 
 import trio
 
 from dfs import config as configuration
 from dfs.client.access_times import AccessTimes
-from dfs.client.chunks.neighbours import LocalReplicas
+from dfs.client.chunks.local_reads import LocalReplicas
 from dfs.client.chunks.packet import Grid
-from dfs.client.chunks.places import Places
+from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.stalls import Stalls
 from dfs.client.file.budget import ByteBudget
@@ -21,22 +21,31 @@ from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.sessions import Sessions
 from dfs.client.meter import ClientMeter
-from dfs.client.pause import Pause
+from dfs.client.rows.inode_numbers import Numbers
 from dfs.client.rows.leases import Leases
 from dfs.client.rows.listings import Listings
-from dfs.client.rows.local import LocalChanges
-from dfs.client.rows.numbers import Numbers
-from dfs.client.rows.quotas import QuotaRoom
+from dfs.client.rows.local_changes import LocalChanges
+from dfs.client.rows.quotas import QuotaReservations
 from dfs.client.rows.reader import RowReader
+from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
 from dfs.rpc import Endpoint, Pool
 from dfs.rpc.retry import Backoff, retry
 from dfs.runtime import Env
 
-if TYPE_CHECKING:
-    from dfs.client.files import Files
-
 T = TypeVar("T")
+
+
+class OpenFiles(Protocol):
+    """What leases, sessions and budgets ask of the client's files (`dfs.client.files`)."""
+
+    async def commit_inodes(self, inodes: Collection[int]) -> None: ...
+    def send_inodes(self, inodes: Collection[int]) -> None: ...
+    def send_all(self) -> None: ...
+    def others_may_write(self, inode: int) -> None: ...
+    def lose_files(self, changed: Collection[int]) -> None: ...
+    async def hand_over(self) -> bool: ...
+    def forget_chunks(self) -> None: ...
 
 
 class Shared:
@@ -49,7 +58,7 @@ class Shared:
         endpoint: Endpoint,
         nursery: trio.Nursery,
         description: str,
-        files: Files,
+        files: OpenFiles,
     ) -> None:
         limits, rpc, meter = config.limits, config.rpc, ClientMeter()
         self.env, self.limits, self.rpc, self.meter = env, limits, rpc, meter
@@ -87,14 +96,14 @@ class Shared:
         self.sizes = SizeAnnouncer(leader, sessions, self.leases)
         handlers.update(self.sizes.handlers())
         self.rows = RowReader(env, rpc, leader, self.leases, meter)
-        self.quotas = QuotaRoom(env, limits, self.leases, sessions, nursery)
+        self.quotas = QuotaReservations(env, limits, self.leases, sessions, nursery)
         self.listings = Listings(self.rows, self.leases, nursery)
         numbers = Numbers(leader, limits, nursery, sessions)
         self.local = LocalChanges(self.leases, self.rows, numbers, self.quotas)
         self.access_times = AccessTimes(env, limits, leader, self.leases)
         self.servers = Servers(env, limits.avoid_server_s)
         self.local_replicas = LocalReplicas(env, self.pool, sessions, self.servers, limits)
-        self.places = Places(env, leader, limits, nursery, sessions)
+        self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)

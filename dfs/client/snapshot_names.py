@@ -18,7 +18,7 @@ from dfs.namespace import history
 from dfs.namespace.queries import DOTDOT_COOKIE
 
 if TYPE_CHECKING:
-    from dfs.client import Client
+    from dfs.client.client import Client
 
 PAGE_ENTRIES = 1024
 SECOND_NAME = b".snapshots.dfs"

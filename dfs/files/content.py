@@ -17,10 +17,10 @@ import os
 from collections.abc import Callable
 
 from dfs.client import OpenFile
+from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure
 from dfs.files import encrypted
-from dfs.files.acting import READ_BYTES, Files, pieces, stamp_of
-from dfs.http import memory
+from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
@@ -50,7 +50,7 @@ def whole(file: Attributes) -> tuple[int, int]:
 
 def claim_reading(length_bytes: int) -> None:
     """Claim the memory for reading so many bytes, piece by piece. Raises OverloadedError."""
-    memory.keep("reading", min(length_bytes, READ_BYTES) * 3 // 2)
+    memory_budget.keep("reading", min(length_bytes, READ_BYTES) * 3 // 2)
 
 
 class Version:

@@ -12,12 +12,12 @@ from collections.abc import Sequence
 
 from dfs.client import OpenFile
 from dfs.errors import os_failure
-from dfs.files.acting import Files
-from dfs.files.acting import attribute_of as attribute_of
 from dfs.files.content import Version
 from dfs.files.inheritance import for_another_group
-from dfs.files.replacing import PRIVATE, Namer, NewFile, Place
+from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
 from dfs.files.trees import Item, Progress
+from dfs.files.user_files import Files
+from dfs.files.user_files import attribute_of as attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
@@ -79,13 +79,13 @@ class Copier:
                 await version.copy_to(new.file)
                 await new.finish()
                 await self._make_like(new.attributes.inode, like)
-                await self._name(new, Place(name, replaces))
+                await self._name(new, FinalName(name, replaces))
         finally:
             await version.close()
         self._progress.bytes += like.size_bytes
         return new.attributes
 
-    async def _name(self, new: NewFile, place: Place) -> None:
+    async def _name(self, new: NewFile, place: FinalName) -> None:
         if place.old is not None:
             await self._writer.must_remove(new.directory, place.old)
         if (place.old is not None and not await new.inherit(place)) or not await new.rename(place):

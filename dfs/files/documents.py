@@ -1,7 +1,7 @@
 """The gateways' own data, as small JSON files that all of them see at once.
 
-They are below `/.dfs-s3`, which only root may enter. `dfs.s3.documents` and the modules of
-`dfs.people` say which there are.
+They are below `/.dfs-s3`, which only root may enter. `dfs.gateway.s3.store.documents` and the
+modules of `dfs.gateway.accounts` say which there are.
 
 A document is replaced as a whole, and only if it has not changed since the gateway read it.
 Gateways read documents from leased rows. So none uses an old one, and none has to ask for one that
@@ -19,10 +19,10 @@ from typing import Generic, TypeVar
 import msgspec
 
 from dfs.client import Client
+from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
-from dfs.files.acting import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.files.replacing import PRIVATE, NewFile
-from dfs.http import memory
+from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.runtime import Env
 
@@ -90,7 +90,9 @@ class Documents(Generic[T]):
         """The document, or None. Do not modify it: use `change`."""
         known = self.known(name)
         if known is not None:
-            memory.keep(self._folder[0], self._known[name].size_bytes)  # it may outlast the cache
+            memory_budget.keep(
+                self._folder[0], self._known[name].size_bytes
+            )  # it may outlast the cache
             return known
         found = await self._find(name)
         return None if found is None else (await self._parse(name, found))
@@ -183,7 +185,9 @@ class Documents(Generic[T]):
         async for entry in self._files.listed(folder, prefix.encode()):
             if not entry.name.startswith(HIDDEN):
                 found.append(entry.name.decode())
-                memory.keep(f"names of {self._folder[0]}", len(found) * (100 + len(entry.name)))
+                memory_budget.keep(
+                    f"names of {self._folder[0]}", len(found) * (100 + len(entry.name))
+                )
         return found
 
     async def each(self, prefix: str = "") -> AsyncIterator[tuple[str, T]]:
@@ -199,7 +203,7 @@ class Documents(Generic[T]):
     def claim(self, name: str) -> None:
         """Claim the memory of a document that was just read, and is held beside others."""
         known = self._known.get(name)
-        memory.take(self._kept_bytes if known is None else known.size_bytes)
+        memory_budget.take(self._kept_bytes if known is None else known.size_bytes)
 
     async def directory(self, name: str, *below: str) -> int:
         """The inode of a directory beside a document. It is made if it is missing."""
@@ -249,7 +253,7 @@ class Documents(Generic[T]):
     async def _parse(self, name: str, found: Attributes) -> T:
         stamp, known = stamp_of(found), self._known.get(name)
         size_bytes = ENTRY_BYTES + self._decoded * found.size_bytes
-        memory.keep(self._folder[0], size_bytes)
+        memory_budget.keep(self._folder[0], size_bytes)
         row = self._files.client.known_row(found.inode)
         if row is not None and (stamp_of(row) != stamp or not row.nlink):
             row = None  # the row was just changed or replaced

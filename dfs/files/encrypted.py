@@ -1,7 +1,8 @@
 """Tells whether a file has the ciphertext of an object that S3 has encrypted.
 
 Only the S3 gateway decrypts. Every other way out of the cluster but a mount refuses such a file,
-so that nobody takes the ciphertext for his document. `dfs.s3.record` describes the attribute.
+so that nobody takes the ciphertext for his document. `dfs.gateway.s3.store.record` describes the
+attribute.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import msgspec
 
 from dfs.client import OpenFile
 from dfs.errors import Code, Failure
-from dfs.files.acting import Files, attribute_of
+from dfs.files.user_files import Files, attribute_of
 from dfs.layout import RECOVERY_JUMP
 from dfs.messages.common import ROOT, Attributes
 

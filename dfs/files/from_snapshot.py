@@ -15,16 +15,16 @@ from msgspec.structs import replace
 
 from dfs.client.tree import require
 from dfs.errors import os_failure
-from dfs.files.acting import Files, attribute_of
 from dfs.files.content import Version
 from dfs.files.encrypted import RECORD
-from dfs.files.replacing import NewFile, Place
+from dfs.files.replacing import FinalName, NewFile
+from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace.history import present_of
 from dfs.namespace.permissions import WRITE
 
-# Returns S3's record for a restored file: `dfs.s3.record.of_restored`.
+# Returns S3's record for a restored file: `dfs.gateway.s3.store.record.of_restored`.
 Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]
 _USER = b"user."
 
@@ -40,13 +40,13 @@ async def restore(
     """`as_new` gives a file its owner and permissions if there is no present one."""
     version = await Version.of(files, await files.open(frozen.inode), takes_ciphertext=True)
 
-    async def choose() -> Place:
+    async def choose() -> FinalName:
         old = await files.child(directory, name)
         if old is not None and not stat.S_ISREG(old.mode):
             raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)
         if old is not None:
             require(old, files.caller, WRITE, name)
-        return Place(name, old)
+        return FinalName(name, old)
 
     try:
         old = (await choose()).old
@@ -58,7 +58,7 @@ async def restore(
                 await version.copy_to(new.file)
                 inode = (await new.finish()).inode
 
-                async def adjust(place: Place) -> None:
+                async def adjust(place: FinalName) -> None:
                     if place.old is None:
                         await as_new(inode)
                     await _take_attributes(files, frozen, inode, place.old, records)

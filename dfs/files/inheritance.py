@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import stat
 
-from dfs.files.acting import Files, attribute_of
 from dfs.files.encrypted import RECORD
+from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls

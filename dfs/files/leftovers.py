@@ -19,8 +19,8 @@ from contextlib import asynccontextmanager, suppress
 
 from dfs.client import Client
 from dfs.errors import Failure
-from dfs.files.acting import HIDDEN, TOKEN_BYTES, Files, is_errno
 from dfs.files.documents import Documents
+from dfs.files.user_files import HIDDEN, TOKEN_BYTES, Files, is_errno
 from dfs.messages.common import ROOT
 from dfs.messages.sessions import GetSessions, Sessions
 from dfs.messages.trash import SetKeep

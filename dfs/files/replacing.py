@@ -18,8 +18,8 @@ from typing import NamedTuple, Self
 
 from dfs.client import OpenFile
 from dfs.errors import Failure, os_failure
-from dfs.files.acting import CHANGE, Files, attribute_of, is_errno, stamp_of
 from dfs.files.inheritance import take_after
+from dfs.files.user_files import CHANGE, Files, attribute_of, is_errno, stamp_of
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeLink, RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace import acls
@@ -31,7 +31,7 @@ PRIVATE = 0o600
 Namer = Callable[[int], Awaitable[bytes]]
 
 
-class Place(NamedTuple):
+class FinalName(NamedTuple):
     """The name that a new file shall get, and the file that has it now.
 
     `is_exact`: `old` is replaced only with its present bytes. `caller` replaces it, if that is not
@@ -123,9 +123,9 @@ class NewFile:
 
     async def publish(
         self,
-        choose: Callable[[], Awaitable[Place]],
-        adjust: Callable[[Place], Awaitable[None]] | None = None,
-    ) -> Place:
+        choose: Callable[[], Awaitable[FinalName]],
+        adjust: Callable[[FinalName], Awaitable[None]] | None = None,
+    ) -> FinalName:
         """Give the finished file its name. Returns where it went.
 
         `choose` checks the name and may refuse; it is asked again if others change the name
@@ -146,7 +146,7 @@ class NewFile:
             before = old
         raise os_failure(errno.EBUSY)
 
-    async def inherit(self, place: Place) -> bool:
+    async def inherit(self, place: FinalName) -> bool:
         """Take over the old file's attributes, or get those of a new file. False: it is gone."""
         is_private = self.attributes.mode & 0o777 == PRIVATE
         if self._inherited is not None or (place.old is None and is_private):
@@ -163,7 +163,7 @@ class NewFile:
             return False
         return True
 
-    async def rename(self, place: Place, *, blindly: bool = False) -> bool:
+    async def rename(self, place: FinalName, *, blindly: bool = False) -> bool:
         """Make one attempt. Returns False if the name no longer leads to the old file."""
         name, old, at = place.name, place.old, self.directory
         expects = None if old is None or blindly else stamp_of(old)
@@ -178,7 +178,7 @@ class NewFile:
             return False
         return True
 
-    def _acting(self, place: Place) -> Files:
+    def _acting(self, place: FinalName) -> Files:
         return self.files if place.caller is None else self.files.as_user(place.caller)
 
     async def must_go_on(self, name: bytes) -> None:

@@ -16,10 +16,9 @@ from typing import NamedTuple
 import trio
 
 from dfs.client.tree import require
+from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
-from dfs.files.acting import CHANGE, HIDDEN, Files, is_errno, stamp_of
-from dfs.files.rights import Node
-from dfs.http import memory
+from dfs.files.user_files import CHANGE, HIDDEN, Files, is_errno, stamp_of
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, Unlink
 from dfs.namespace import flags
@@ -66,12 +65,6 @@ class Item(NamedTuple):
         return self.name.startswith(HIDDEN)
 
 
-def item_of(node: Node) -> Item:
-    """Return a file as the top of a tree. The root's directory is 0."""
-    directory = node.way[-2].attributes.inode if len(node.way) > 1 else 0
-    return Item(directory, node.name, node.attributes)
-
-
 async def entries(files: Files, folder: Attributes) -> AsyncIterator[Item]:
     """Yield what is in a folder, hidden names included. Raises EACCES."""
     require(folder, files.caller, READ | EXECUTE, b"")
@@ -90,7 +83,7 @@ async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[It
                 raise os_failure(errno.E2BIG)
             if item.is_folder and not item.is_hidden:
                 waiting.append(item)
-                memory.keep("walk", len(waiting) * memory.ENTRY_BYTES)
+                memory_budget.keep("walk", len(waiting) * memory_budget.ENTRY_BYTES)
             yield item
 
 
@@ -102,7 +95,9 @@ async def survey(
     async with aclosing(walk(files, top, progress)) as found:
         async for item in found:
             admit()
-            memory.take(memory.ENTRY_BYTES + len(item.name) + len(item.attributes.acl))
+            memory_budget.take(
+                memory_budget.ENTRY_BYTES + len(item.name) + len(item.attributes.acl)
+            )
             items.append(item)
     return items
 

@@ -12,7 +12,7 @@ from typing import NoReturn
 
 import trio
 
-from dfs.logs import LogHandler
+from dfs.daemon.logs import LogHandler
 from dfs.runtime import Env
 
 DELAY_S = 0.1

@@ -3,7 +3,7 @@
 h11 reads heads and chunked bodies, so its rules decide what is malformed. Programs mostly send
 simple heads. Those are read without h11, at a tenth of the cost. Bodies of a known length bypass
 h11, too, and arrive in buffers that are passed on without a copy. Heads and pieces are claimed
-from the gateway's budget (`dfs.http.memory`).
+from the gateway's budget (`dfs.daemon.memory_budget`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from urllib.parse import unquote, unquote_plus
 import h11
 import trio
 
-from dfs.http import memory
+from dfs.daemon import memory_budget
+from dfs.errors import Refusal as Refusal
 from dfs.http.proxies import SIGNATURE, address_of
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import remaining
@@ -48,14 +49,6 @@ _PLAIN = re.compile(
 LENGTH_DIGITS = 18  # enough for any real body
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _URL = re.compile(r"https?://[^/?]*", re.IGNORECASE)
-
-
-class Refusal(Exception):
-    """A request that is not served. `code` is a word for programs, `message` one for people."""
-
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(message)
-        self.code, self.message = code, message
 
 
 class Body(Protocol):
@@ -215,7 +208,7 @@ class Connection:
         claimed, head = 0, bytearray(received)
         try:
             while (event := reader.next_event()) is h11.NEED_DATA:
-                memory.take(3 * len(head) + HEAD_BYTES - claimed)
+                memory_budget.take(3 * len(head) + HEAD_BYTES - claimed)
                 claimed, more = 3 * len(head) + HEAD_BYTES, await self.receive(HEAD_BYTES)
                 head += more
                 reader.receive_data(more)
@@ -249,7 +242,10 @@ class Connection:
         answer.
         """
         if self._body is not None and not self._body.waits:
-            with self._env.clock.move_on_after(LINGER_S), suppress(Refusal, memory.OverloadedError):
+            with (
+                self._env.clock.move_on_after(LINGER_S),
+                suppress(Refusal, memory_budget.OverloadedError),
+            ):
                 while len(await self._body.read(FIRST_BYTES)):
                     pass
 
@@ -395,9 +391,9 @@ class _Counted(_Body):
         length, pending = min(most_bytes, self._pace, self._left), self._connection.pending
         if not length:
             return b""
-        if length > FIRST_BYTES and not memory.try_keep("body", COPIES * length):
+        if length > FIRST_BYTES and not memory_budget.try_keep("body", COPIES * length):
             length = FIRST_BYTES
-        memory.keep("body", COPIES * length)
+        memory_budget.keep("body", COPIES * length)
         if len(pending) >= length:
             self._connection.pending = pending[length:]
             self._left -= length
@@ -442,7 +438,7 @@ class _Chunked(_Body):
         return piece
 
     async def _next(self) -> bytes:
-        memory.keep("body", (COPIES + 2) * RECEIVE_BYTES)  # h11 has a buffer, too
+        memory_budget.keep("body", (COPIES + 2) * RECEIVE_BYTES)  # h11 has a buffer, too
         try:
             while (event := self._reader.next_event()) is h11.NEED_DATA:
                 self._reader.receive_data(await self._connection.receive(RECEIVE_BYTES))
@@ -467,7 +463,7 @@ class _Chunked(_Body):
 def _claim_head(head: Buffer) -> None:
     """Claim what a head takes when it is parsed. Raises OverloadedError."""
     text = bytes(head)
-    memory.take(8 * len(text) + FIELD_BYTES * (text.count(b"\n") + text.count(b"&")))
+    memory_budget.take(8 * len(text) + FIELD_BYTES * (text.count(b"\n") + text.count(b"&")))
 
 
 def chunk(data: bytes) -> bytes:

@@ -10,11 +10,11 @@ from typing import NoReturn
 
 import trio
 
+from dfs.daemon import memory_budget
+from dfs.daemon.memory_budget import Budget, Claim, OverloadedError
 from dfs.errors import Code, Failure
-from dfs.http import memory
 from dfs.http.access_log import AccessLog
 from dfs.http.connection import IDLE_S, Connection, Refusal, Request, Response, about_of
-from dfs.http.memory import Budget, Claim, OverloadedError
 from dfs.http.proxies import Arrival, Proxies, network_of
 from dfs.http.tls import Certificate
 from dfs.runtime import Env, Stream, tls
@@ -161,7 +161,7 @@ class Server:
         while goes_on:
             claim = Claim(self.budget, partial(network_of, arrival.address), REQUEST_BYTES)
             self._claims[connection.stream][1:] = [claim]
-            with memory.claiming(claim):
+            with memory_budget.claiming(claim):
                 goes_on = await self._serve_request(connection, arrival, claim)
 
     async def _serve_request(self, connection: Connection, arrival: Arrival, claim: Claim) -> bool:

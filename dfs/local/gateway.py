@@ -9,16 +9,16 @@ from collections.abc import Callable
 from dfs import config
 from dfs.client import open_client
 from dfs.errors import Code, Failure
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.s3.auth.accounts import follow
+from dfs.gateway.s3.auth.keys import Key, Keys, User
 from dfs.local import configure, processes, readiness
 from dfs.local.launcher import Launcher
 from dfs.local.layout import GATEWAY, Member, Root
 from dfs.local.state import State, write_file
-from dfs.people.accounts import Accounts
-from dfs.people.machine import Machine
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
-from dfs.s3.accounts import follow
-from dfs.s3.keys import Key, Keys, User
 
 Tell = Callable[[str], None]
 MEMBER = Member(GATEWAY, 1)

@@ -27,8 +27,8 @@ from typing import Any
 import click
 from setproctitle import setproctitle
 
-from dfs import hangups
 from dfs.cli import main as program
+from dfs.daemon import hangups
 from dfs.errors import Code, Failure
 from dfs.local import processes
 from dfs.local.layout import Member, Root

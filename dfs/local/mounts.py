@@ -13,8 +13,8 @@ import sys
 
 import trio
 
+from dfs.daemon.mountinfo import mounted_at as mounted_at
 from dfs.errors import Code, Failure
-from dfs.mountinfo import mounted_at as mounted_at
 from dfs.runtime import Env
 
 KILLED_S = 5.0  # a killed child leaves its mount within two seconds

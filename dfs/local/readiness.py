@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import trio
 
 from dfs import config
-from dfs.client.masters.asking import Answer, ask_all, leader_among
+from dfs.client.masters.direct_queries import Answer, ask_all, leader_among
 from dfs.errors import Code, Failure, first_failure
 from dfs.local import processes
 from dfs.local.launcher import Child

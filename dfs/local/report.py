@@ -6,11 +6,11 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from dfs import config
-from dfs.client.masters.asking import ask_all, leader_among
+from dfs.client.masters.direct_queries import ask_all, leader_among
+from dfs.daemon.mountinfo import mount_table
 from dfs.local import configure, processes, state
 from dfs.local.layout import GATEWAY, MASTER, MOUNT, WEB, Member, Root
 from dfs.local.state import State
-from dfs.mountinfo import mount_table
 from dfs.runtime import Env
 
 _ASK_TIMEOUT_S = 2.0

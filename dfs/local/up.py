@@ -30,7 +30,7 @@ Tell = Callable[[str], None]
 
 
 @dataclass(frozen=True)
-class Wish:
+class UpOptions:
     """The user's options. None: as before, or the default for a new cluster."""
 
     masters: int | None = None
@@ -42,7 +42,7 @@ class Wish:
     web: bool = False  # with a web gateway from now on
 
 
-async def up(env: Env, root: Root, wish: Wish, tell: Tell) -> State:
+async def up(env: Env, root: Root, wish: UpOptions, tell: Tell) -> State:
     """Start the cluster in ROOT. Raises Failure with a sentence that says what to repair."""
     os.makedirs(root.path, mode=0o700, exist_ok=True)
     with state.locked(root), ExitStack() as held:
@@ -73,7 +73,7 @@ async def up(env: Env, root: Root, wish: Wish, tell: Tell) -> State:
     return wanted
 
 
-async def wanted_state(env: Env, root: Root, wish: Wish, held: ExitStack) -> State:
+async def wanted_state(env: Env, root: Root, wish: UpOptions, held: ExitStack) -> State:
     """Return the wanted state, from the stored state and the user's options.
 
     No other `up` takes its ports until `held` is closed.

@@ -12,18 +12,18 @@ from msgspec.structs import replace
 from dfs import config
 from dfs.client import Client, open_client
 from dfs.errors import Failure
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.passwords import Passwords
+from dfs.gateway.accounts.registry import Registry
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.accounts.tokens import Token
+from dfs.gateway.s3.auth.accounts import follow
+from dfs.gateway.s3.auth.keys import Keys, User
 from dfs.local import gateway, processes
 from dfs.local.launcher import Launcher
 from dfs.local.layout import WEB, Member, Root
 from dfs.local.state import State, write_file
-from dfs.people.accounts import Account
-from dfs.people.machine import Machine
-from dfs.people.passwords import Passwords
-from dfs.people.registry import Registry
-from dfs.people.tokens import Token
 from dfs.runtime import Env
-from dfs.s3.accounts import follow
-from dfs.s3.keys import Keys, User
 
 MEMBER = Member(WEB, 1)
 ADMINISTRATOR = "admin"

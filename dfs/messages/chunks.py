@@ -31,13 +31,13 @@ RUNS_MAX = 256  # of one WriteChunk
 class WriteChunk(Message, tag=110):
     """Write the payload. Answers ChunkChanged once every replica of the chain has applied it.
 
-    `checksums` are packed as in `dfs.checksums`, computed by the client and verified by each
+    `checksums` are packed as in `dfs.chunk.checksums`, computed by the client and verified by each
     server. `create` makes the replica when it is missing (the chunk was just allocated). With
     `sync` the answer comes only once the data is durable on every server (fsync in the same round
     trip). `session` is the client's session, and 0 between chunkservers.
 
-    From level 2 on (`dfs.levels`): with a `note` other than 0, `end_bytes` tells where the file
-    ends in this chunk. `dfs.client.file.open_end` explains this.
+    From level 2 on (`dfs.upgrade.levels`): with a `note` other than 0, `end_bytes` tells where the
+    file ends in this chunk. `dfs.client.file.deferred_size` explains this.
 
     With `runs` the payload has several parts of the chunk: `runs` are the offset and the length of
     each in turn, rising and apart from each other. `offset` is that of the first one, and
@@ -146,7 +146,7 @@ class ReadChunk(Message, tag=113):
 
 
 class ChunkData(Message, tag=114):
-    """`checksums` are those of the payload, from the requested offset on, as in `dfs.checksums`.
+    """`checksums` are those of the payload, from the requested offset on (`dfs.chunk`).
 
     Whole blocks have the checksum that the writer computed. The reader verifies all of them.
     """
@@ -202,7 +202,7 @@ class FenceReplica(Message, tag=117):
 
 
 class ReplicaTable(Message, tag=118):
-    """Payload: the packed checksums of all blocks, as in `dfs.checksums`.
+    """Payload: the packed checksums of all blocks, as in `dfs.chunk.checksums`.
 
     `damaged` and `doubtful` are bitmaps of blocks (bit i of the big-endian integer is block i):
     `damaged` blocks do not match their checksums. The checksums of `doubtful` blocks were computed

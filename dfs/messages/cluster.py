@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import enum
 
-from dfs.levels import Release
 from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import Release
 
 # -- chunkserver to master
 
@@ -367,7 +367,7 @@ class Refusal(Message, tag=455):
 
 
 class ClusterTime(Message, tag=456):
-    """How the time of the masters' state relates to their clocks. See `master.state.leaps`."""
+    """How the time of the masters' state relates to their clocks (`clock_jumps` there)."""
 
     clock_ns: int  # the time on which the masters' clocks agree
     ahead_s: float  # of the clocks; it stands still until they have caught up
@@ -399,7 +399,7 @@ class ClusterStatus(Message, tag=173):
     encrypted: str = ""  # of the answering master's data directory, as in DiskReport
     swap_encrypted: str = ""
     release: Release = Release()  # of the master that answers
-    level: int = 0  # of the state, see `dfs.levels`
+    level: int = 0  # of the state, see `dfs.upgrade.levels`
     # The servers that keep the level from rising, as text. Empty when none does, or no leader
     # answers.
     level_awaits: tuple[str, ...] = ()

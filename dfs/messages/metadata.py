@@ -7,11 +7,11 @@ answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (
 
 from __future__ import annotations
 
-from dfs.levels import Release
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.locks import FileLocks
 from dfs.messages.operations import Operation
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import Release
 
 CHUNKS_MAX = 1024  # the largest range of chunks per request
 
@@ -71,9 +71,9 @@ class Registered(Message, tag=62):
     contents of more small files. `leases`: how many inodes the session may keep a lease on, because
     leases are scarce; 0: no limit. `full`: the masters have no room for more names; the client
     leaves operations that need room to the leader, which refuses them. `level`: that of the state
-    (`dfs.levels`), which all chunkservers know, so the client may send them messages of it.
+    (`dfs.upgrade.levels`), which all chunkservers know, so the client may send them messages of it.
     `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
-    client must not write (`dfs.client.pause`). `passes_sizes`: this leader answers
+    client must not write (`dfs.client.snapshot_pause`). `passes_sizes`: this leader answers
     `dfs.messages.sizes.AnnounceSize`.
     """
 

@@ -227,9 +227,9 @@ class CommitWrite(Message, tag=31):
     replicas: index and generation of each. `written` names the fresh chunks that now have all their
     replicas: index and handle of each. `blocks` tells how many blocks of a chunk are allocated on
     disk: for each chunk its index, the number of blocks, and the number that the writer knew
-    before. `open_ended` (from level 2 on, see `dfs.levels`): until the next change of its data, the
-    writer tells the file's end to the chunk in which the file ends now
-    (`dfs.client.file.open_end`).
+    before. `open_ended` (from level 2 on, see `dfs.upgrade.levels`): until the next change of its
+    data, the writer tells the file's end to the chunk in which the file ends now
+    (`dfs.client.file.deferred_size`).
     """
 
     inode: int

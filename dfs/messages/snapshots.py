@@ -1,6 +1,7 @@
 """Snapshots of the whole file system. Wire ids 280 to 299, and 315. Known from level 2 on.
 
-`master.snapshots.taking` describes how one is taken, and `master.state.snapshots` their records.
+`master.history.snapshots.taking` describes how one is taken, and `master.state.snapshots` their
+records.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ import enum
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
 
-LEVEL = 3  # of the state (`dfs.levels`), from which on the leader knows the ids from 400 on
+LEVEL = 3  # of the state (`dfs.upgrade.levels`), from which on the leader knows the ids from 400 on
 
 
 class How(enum.IntEnum):

@@ -2,7 +2,7 @@
 
 Each node has one `Monitor`, which gets its collectors as arguments. Nothing is global, since a
 simulated cluster has many nodes in one process. Frequently used code only counts in plain numbers
-(`dfs.instruments`). Collectors turn these into metrics when they are requested.
+(`dfs.metrics.instruments`). Collectors turn these into metrics when they are requested.
 
 Modules, from the ground up: `families` (metrics in the form of prometheus_client), `http` (parses
 requests and formats answers), `server` (the endpoint), `process` (memory, files, the event loop),

@@ -15,7 +15,7 @@ from prometheus_client.core import (
     Metric,
 )
 
-from dfs.instruments import BOUNDS_S, Timings
+from dfs.metrics.instruments import BOUNDS_S, Timings
 
 _BOUNDS = (*map(str, BOUNDS_S), "+Inf")
 

@@ -8,8 +8,8 @@ from typing import NoReturn
 import trio
 from prometheus_client.core import Metric
 
-from dfs.instruments import Timings
 from dfs.metrics.families import counter, gauge, histogram
+from dfs.metrics.instruments import Timings
 from dfs.runtime import Env
 
 

@@ -25,7 +25,7 @@ OWNER, USER, GROUP_OWNER, GROUP, MASK, OTHERS = 0x01, 0x02, 0x04, 0x08, 0x10, 0x
 _TAGS, _NAMED = (OWNER, USER, GROUP_OWNER, GROUP, MASK, OTHERS), (USER, GROUP)
 
 
-class Entry(NamedTuple):
+class AclEntry(NamedTuple):
     """One entry of a list. The permissions are those of access(2)."""
 
     tag: int
@@ -33,7 +33,7 @@ class Entry(NamedTuple):
     id: int  # a user or group; meaningless for other tags
 
 
-Entries = tuple[Entry, ...]
+Entries = tuple[AclEntry, ...]
 
 
 def parse(packed: bytes) -> Entries:
@@ -48,7 +48,7 @@ def parse(packed: bytes) -> Entries:
     if _HEADER.unpack_from(packed)[0] != _VERSION:
         raise refusal(errno.EOPNOTSUPP, f"an ACL of version {_HEADER.unpack_from(packed)[0]}")
     entries = tuple(
-        Entry(tag, permissions, number if tag in _NAMED else _NO_ID)
+        AclEntry(tag, permissions, number if tag in _NAMED else _NO_ID)
         for tag, permissions, number in _ENTRY.iter_unpack(packed[_HEADER.size :])
     )
     if any(entry.tag not in _TAGS for entry in entries):
@@ -96,7 +96,7 @@ def with_mode(packed: bytes, mode: int) -> bytes:
     has_mask = any(entry.tag == MASK for entry in entries)
     new = {OWNER: mode >> 6 & 7, MASK if has_mask else GROUP_OWNER: mode >> 3 & 7, OTHERS: mode & 7}
     changed = (
-        Entry(entry.tag, new.get(entry.tag, entry.permissions), entry.id) for entry in entries
+        AclEntry(entry.tag, new.get(entry.tag, entry.permissions), entry.id) for entry in entries
     )
     return pack(tuple(changed))
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import stat
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials, Done
 from dfs.messages.operations import CommitWrite, SetAttributes

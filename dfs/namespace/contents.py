@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import errno
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import CONTENTS_MAX_BYTES, FILE_MAX_BYTES
 from dfs.messages.common import Done
 from dfs.messages.operations import SetContents

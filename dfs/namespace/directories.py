@@ -23,7 +23,7 @@ from dfs.namespace.rows import Rows
 DOTS = (b".", b"..")
 
 
-class Entry(NamedTuple):
+class DirectoryEntry(NamedTuple):
     """A name in a directory."""
 
     name: bytes
@@ -54,14 +54,14 @@ def check_name(name: bytes) -> None:
         raise refusal(errno.EINVAL, f"name {name!r}")
 
 
-def find_entry(rows: Rows, directory: Inode, name: bytes) -> Entry | None:
+def find_entry(rows: Rows, directory: Inode, name: bytes) -> DirectoryEntry | None:
     """The entry of that name (not `.` or `..`), or None. Raises errors like `check_name`."""
     check_name(name)
     stored = rows.get(names.DENTRIES, key(directory.number) + name)
-    return None if stored is None else Entry(name, *records.decode_entry(stored))
+    return None if stored is None else DirectoryEntry(name, *records.decode_entry(stored))
 
 
-def require_entry(rows: Rows, directory: Inode, name: bytes) -> Entry:
+def require_entry(rows: Rows, directory: Inode, name: bytes) -> DirectoryEntry:
     """The entry of that name. Raises ENOENT, and errors like `check_name`."""
     entry = find_entry(rows, directory, name)
     if entry is None:
@@ -107,17 +107,17 @@ def add_entry(rows: Rows, directory: Inode, name: bytes, inode: Inode) -> None:
     cookie = directory.next_cookie
     directory.next_cookie = cookie + 1
     directory.entries += 1
-    _put(rows, directory.number, Entry(name, inode.number, cookie))
+    _put(rows, directory.number, DirectoryEntry(name, inode.number, cookie))
     stamp(rows, directory)
 
 
-def point_entry(rows: Rows, directory: Inode, entry: Entry, inode: Inode) -> None:
+def point_entry(rows: Rows, directory: Inode, entry: DirectoryEntry, inode: Inode) -> None:
     """Have the name lead to another inode. It keeps its cookie, so listings contain it once."""
-    _put(rows, directory.number, Entry(entry.name, inode.number, entry.cookie))
+    _put(rows, directory.number, DirectoryEntry(entry.name, inode.number, entry.cookie))
     stamp(rows, directory)
 
 
-def remove_entry(rows: Rows, directory: Inode, entry: Entry) -> None:
+def remove_entry(rows: Rows, directory: Inode, entry: DirectoryEntry) -> None:
     """Remove a name. The caller changes the link count."""
     rows.delete(names.DENTRIES, key(directory.number) + entry.name)
     rows.delete(names.DIRINDEX, key2(directory.number, entry.cookie))
@@ -131,7 +131,7 @@ def stamp(rows: Rows, directory: Inode) -> None:
     rows.changed(directory)
 
 
-def _put(rows: Rows, parent: int, entry: Entry) -> None:
+def _put(rows: Rows, parent: int, entry: DirectoryEntry) -> None:
     rows.put(
         names.DENTRIES,
         key(parent) + entry.name,

@@ -26,7 +26,7 @@ def exclude(one: Lock, other: Lock) -> bool:
     return one.start < other.end and other.start < one.end
 
 
-def first_in_the_way(wanted: Lock, held: Iterable[Lock]) -> Lock | None:
+def first_conflict(wanted: Lock, held: Iterable[Lock]) -> Lock | None:
     """The first lock of another owner that excludes the wanted one. All are held by one client."""
     return next(
         (lock for lock in held if lock.owner != wanted.owner and exclude(lock, wanted)), None

@@ -11,7 +11,7 @@ import stat
 from itertools import islice
 from typing import NamedTuple
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials

@@ -15,7 +15,7 @@ from dfs.messages.operations import Rename, RenameFlags
 from dfs.namespace import quotas
 from dfs.namespace.directories import (
     DOTS,
-    Entry,
+    DirectoryEntry,
     add_entry,
     check_may_add,
     check_may_remove,
@@ -38,11 +38,11 @@ class _Move:
     """A rename, with the inodes and entries that it concerns."""
 
     old_parent: Inode
-    old_entry: Entry
+    old_entry: DirectoryEntry
     source: Inode
     new_parent: Inode
     new_name: bytes
-    new_entry: Entry | None
+    new_entry: DirectoryEntry | None
     target: Inode | None
     exchange: bool
 

@@ -39,7 +39,7 @@ from dfs.errors import Code, Failure
 from dfs.rpc import codec
 from dfs.rpc.codec import Message
 from dfs.rpc.frame import VERSION
-from dfs.rpc.peer import Identity
+from dfs.rpc.identity import Identity
 
 NONCE_BYTES = 32
 HEADER_MAX_BYTES = 1024  # of any handshake frame; they have no payload

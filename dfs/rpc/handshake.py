@@ -12,8 +12,8 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from dfs.config.key_file import oddity
 from dfs.errors import Code, Failure
-from dfs.keys import oddity
 from dfs.rpc import codec, frame
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer
 from dfs.rpc.encryption import fingerprint_of

@@ -1,6 +1,6 @@
 """Tells operators which keys a server accepts, and which keys its peers have proven.
 
-Keys are named by their fingerprints (`dfs.keys`). Wire ids 204 to 206.
+Keys are named by their fingerprints (`dfs.config.key_file`). Wire ids 204 to 206.
 """
 
 from __future__ import annotations
@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from dfs.keys import fingerprint
+from dfs.config.key_file import fingerprint
 from dfs.rpc.codec import Message
-from dfs.rpc.connection import Connection
-from dfs.rpc.peer import Endpoint
+from dfs.rpc.peer import Endpoint, Inbound
 
 
 class GetKeys(Message, tag=204):
@@ -42,12 +41,12 @@ def key_handlers(endpoint: Endpoint) -> dict[type, Callable[[Any], Any]]:
     def tell(_: object) -> Keys:
         endpoint.keyring.refresh()
         keyring = endpoint.keyring
-        return Keys(keyring.fingerprints, tuple(map(_proven, endpoint.guests)), keyring.problem)
+        return Keys(keyring.fingerprints, tuple(map(_proven, endpoint.inbound)), keyring.problem)
 
     return {GetKeys: tell}
 
 
-def _proven(connection: Connection) -> ProvenKey:
+def _proven(connection: Inbound) -> ProvenKey:
     peer = connection.peer
     key = fingerprint(connection.key)
     return ProvenKey(peer.role, peer.id, connection.address, key, connection.is_encrypted)

@@ -7,7 +7,7 @@ them. Kinds are classes of the message registry, so a peer cannot create new one
 from __future__ import annotations
 
 from dfs.errors import Code
-from dfs.instruments import Timings
+from dfs.metrics.instruments import Timings
 
 
 class Kind(Timings):

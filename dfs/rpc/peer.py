@@ -3,42 +3,33 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from dfs.config import Rpc
-from dfs.keys import Keyring
+from dfs.config.key_file import Keyring
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.encryption import Encryption
+from dfs.rpc.identity import Identity as Identity
 from dfs.rpc.meter import Meter
 from dfs.runtime.env import Env
 from dfs.runtime.network import Stream
 
-if TYPE_CHECKING:
-    from dfs.rpc.connection import Connection
 
+class Inbound(Protocol):
+    """A connection that a peer has made to this node."""
 
-@dataclass(frozen=True, slots=True)
-class Identity:
-    """The identity that a node tells in the handshake.
-
-    `role` is master, chunkserver, client or cli. `id` is unique within the role if the
-    configuration gives one, otherwise 0. `address` is where the node listens, or "".
-    """
-
-    role: str
-    id: int
+    peer: Identity
     address: str
-
-    def __str__(self) -> str:
-        return f"{self.role}-{self.id}" if self.id else self.role
+    key: bytes
+    is_encrypted: bool
 
 
 @dataclass(frozen=True)
 class Endpoint:
     """One node with all that it needs for connections: its `Env`, keys, identity and limits.
 
-    `encrypt`: whether its connections to other machines are encrypted. `guests` are the connections
-    that others have made to it.
+    `encrypt`: whether its connections to other machines are encrypted. `inbound` are the
+    connections that others have made to it.
     """
 
     env: Env
@@ -48,7 +39,7 @@ class Endpoint:
     encrypt: bool = True
     keyring: Keyring = field(init=False, repr=False, compare=False)
     encryption: Encryption = field(init=False, repr=False, compare=False)
-    guests: dict[Connection, None] = field(init=False, repr=False, compare=False)
+    inbound: dict[Inbound, None] = field(init=False, repr=False, compare=False)
     buffers: BufferPool = field(init=False, repr=False, compare=False)
     meter: Meter = field(init=False, repr=False, compare=False)
 
@@ -56,7 +47,7 @@ class Endpoint:
         keyring = self.key if isinstance(self.key, Keyring) else Keyring((self.key,))
         object.__setattr__(self, "keyring", keyring)
         object.__setattr__(self, "encryption", Encryption())
-        object.__setattr__(self, "guests", {})
+        object.__setattr__(self, "inbound", {})
         object.__setattr__(self, "buffers", BufferPool(self.limits.buffer_pool_bytes))
         object.__setattr__(self, "meter", Meter())
 

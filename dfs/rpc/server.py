@@ -151,11 +151,11 @@ class _Server:
             task_status.started(listener.address)
             while True:
                 stream = await listener.accept()
-                self._make_room()
+                self._free_up_space()
                 scope = self._unproven[stream] = trio.CancelScope()
                 nursery.start_soon(self._serve, stream, scope)
 
-    def _make_room(self) -> None:
+    def _free_up_space(self) -> None:
         """If there are too many unproven peers, disconnect the oldest."""
         if len(self._unproven) >= self._endpoint.limits.max_handshakes:
             oldest = next(iter(self._unproven))
@@ -173,13 +173,13 @@ class _Server:
 
     async def _attend(self, connection: Connection) -> None:
         self._open += 1
-        self._endpoint.guests[connection] = None
+        self._endpoint.inbound[connection] = None
         try:
             self._on_connect(connection)
             await connection.run()
         finally:
             self._open -= 1
-            del self._endpoint.guests[connection]
+            del self._endpoint.inbound[connection]
             self._on_disconnect(connection)
 
     async def _admit(self, stream: Stream, scope: trio.CancelScope) -> Connection | None:
@@ -203,7 +203,7 @@ class _Server:
         log.warning("%s: refused %s: %s", self._name, stream.peer, why)
         return None
 
-    def _check_room(self, peer: Identity) -> None:
+    def _check_space(self, peer: Identity) -> None:
         """Raise Failure if there are too many connections. Masters are always admitted.
 
         There are few masters, and nothing works without them. This is checked once per handshake,
@@ -218,5 +218,5 @@ class _Server:
         Raises Failure, OSError, EOFError.
         """
         with self._endpoint.env.clock.move_on_after(self._endpoint.limits.handshake_timeout_s):
-            return await admit(self._endpoint, stream, inbox, self._check_room)
+            return await admit(self._endpoint, stream, inbox, self._check_space)
         raise Failure(Code.TIMEOUT, "it did not complete the handshake in time")

@@ -26,7 +26,7 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.runtime import Env, File
 from dfs.upgrade import headers

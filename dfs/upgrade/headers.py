@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import struct
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 
 SLOT_BYTES = 512
 HEADER_BYTES = 3 * SLOT_BYTES

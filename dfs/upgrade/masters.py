@@ -39,7 +39,7 @@ Tell = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class LogPosition:
     """An entry of the log. Places of equal states are equal on all masters."""
 
     index: int
@@ -51,7 +51,7 @@ class Place:
 class Log:
     """What a master has of the log."""
 
-    place: Place  # of the last change that it has applied
+    place: LogPosition  # of the last change that it has applied
     applied: int
     waiting: tuple[int, ...]  # the changes that it has not applied yet, by index
     members: int  # masters in its group
@@ -199,7 +199,7 @@ def _log(old: KeyValue, path: str) -> Log:
     if index == 1 < min(terms, default=1):
         raise unready(f"{path}: this master has fetched its state, and nothing was changed since")
     term = terms.get(index, 0)
-    place = Place(index, term, terms.get(index - 1, term))
+    place = LogPosition(index, term, terms.get(index - 1, term))
     present = [msgpack.unpackb(value)[2] for _, value in old.scan("members")]
     return Log(place, applied, tuple(c for c in changes if c > applied), sum(present))
 
@@ -222,7 +222,7 @@ def _write_rows(new: KeyValue, rows: Rows, tell: Callable[[int], None]) -> None:
     new.write(batch)
 
 
-def _raft_rows(old: KeyValue, place: Place) -> WriteBatch:
+def _raft_rows(old: KeyValue, place: LogPosition) -> WriteBatch:
     """The same master of the same group, with a log that begins at that place."""
     batch = WriteBatch()
     for table in ("raft", "members"):

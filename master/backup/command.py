@@ -52,7 +52,7 @@ def dump(
     The leader, or the master named, makes a dump and verifies it; then it is copied here and
     verified again. Without a leader the master that is furthest is asked.
     """
-    from master.backup import work as meta_work
+    from master.backup import actions as meta_work
 
     if file != STDOUT and os.path.exists(file) and not os.path.isfile(file):
         raise click.UsageError(f"{file} is no regular file, where a dump could be verified.")
@@ -76,7 +76,7 @@ def dump(
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def check(file: str | None, offline: str | None, as_json: bool) -> int:
     """Read the dump FILE, or a master's state, from beginning to end and verify all of it."""
-    from master.backup import work as meta_work
+    from master.backup import actions as meta_work
 
     if (file is None) == (offline is None):
         raise click.UsageError("Give a FILE, or --offline MASTER.TOML.")
@@ -137,7 +137,7 @@ def dumps(target: Target, as_json: bool) -> int:
 
     Exit code 4 when some master could not be asked, or has one that cannot be used.
     """
-    from master.backup import work as meta_work
+    from master.backup import actions as meta_work
 
     settings = target.settings()
     found = _run(lambda env: meta_work.snapshots(env, settings, min(3.0, target.timeout_s)))
@@ -165,7 +165,7 @@ def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     From then on the cluster can be changed again, and replicas of chunks that the metadata does not
     know are deleted after their grace period: so every chunkserver should have reported.
     """
-    from master.backup import work as meta_work
+    from master.backup import actions as meta_work
 
     settings, timeout_s = target.settings(), target.timeout_s
 

@@ -46,11 +46,10 @@ from typing import Any
 import msgpack
 import xxhash
 
-from dfs import unknown_format
-from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
+from dfs.errors import Code, Failure, unknown_format
 from dfs.namespace.records import FORMAT as STATE_FORMAT
 from dfs.runtime.disk import File
+from dfs.upgrade.levels import HIGHEST
 from master.state import digest
 from master.state.digest import Pair, StateDigest
 from master.tables import STATE_TABLES, Tables
@@ -187,7 +186,7 @@ class Reader:
             raise Failure(Code.CONFIG, f"{self._about} is no dump of dfs metadata")
         if version != VERSION:
             text = f"it has format {version}, this version knows {VERSION}"
-            raise unknown_format.refusal(self._about, text)
+            raise unknown_format(self._about, text)
 
     def _take(self, length_bytes: int) -> bytes:
         data = self._read(length_bytes)
@@ -211,7 +210,7 @@ class Reader:
         unknown = [name for name in header.tables if name not in STATE_TABLES]
         if unknown or header.state_format > STATE_FORMAT + HIGHEST:
             what = f"table {unknown[0]!r}" if unknown else f"state format {header.state_format}"
-            raise unknown_format.refusal(self._about, f"it has {what}")
+            raise unknown_format(self._about, f"it has {what}")
         members = tuple((int(id), str(address)) for id, address in header.members)
         return dataclasses.replace(header, tables=tuple(header.tables), members=members)
 

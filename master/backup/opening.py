@@ -14,13 +14,13 @@ import errno
 import logging
 from functools import partial
 
-from dfs import other_cluster, unknown_format
 from dfs.config import Master
-from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
+from dfs.errors import Code, Failure, unknown_format
 from dfs.namespace.records import FORMAT
+from dfs.rpc import wrong_cluster
 from dfs.runtime import Env
 from dfs.upgrade.directories import explained
+from dfs.upgrade.levels import HIGHEST
 from master.raft.membership import check_format, cluster
 from master.state.records import COUNTERS_BYTES, COUNTERS_KEY, FORMAT_KEY
 from master.store import Store
@@ -69,15 +69,15 @@ def check_state(store: Store, about: str) -> None:
     stored, counters = store.get(SETTINGS, FORMAT_KEY), store.get(COUNTERS, COUNTERS_KEY)
     if stored is not None and not FORMAT <= stored[0] <= FORMAT + HIGHEST:
         text = f"its state has format {stored[0]}, this version knows {FORMAT + HIGHEST}"
-        raise unknown_format.refusal(about, text)
+        raise unknown_format(about, text)
     if counters is not None and len(counters) != COUNTERS_BYTES:
-        raise unknown_format.refusal(about, "its records have other fields")
+        raise unknown_format(about, "its records have other fields")
 
 
 def check_cluster(store: Store, config: Master) -> None:
     """Log a warning if the cluster has another name in this state."""
     about = f"the state in {config.data_dir}"
-    changed = other_cluster.difference(about, cluster(store) or config.cluster, config.cluster)
+    changed = wrong_cluster.difference(about, cluster(store) or config.cluster, config.cluster)
     if changed:
         log.warning("%s", changed)
 

@@ -26,13 +26,13 @@ from dfs.messages.chunks import ListedReplica
 from dfs.namespace.records import key, key2, key_number
 from dfs.rpc import Pool
 from master import tables as names
-from master.check.asking import Asking
-from master.check.driving import LANE, Driver, Slice
+from master.check.collector import Ledger
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.ledger import Ledger
 from master.check.merging import Pages, merged
 from master.check.paths import Paths
+from master.check.replica_queries import Asking
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
+from master.check.runner import LANE, Driver, Slice
 from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.check.state import check_state
 from master.chunks.servers import Chunkservers

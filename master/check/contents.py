@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
 from dfs.namespace import extents
 from dfs.namespace.records import (

@@ -97,7 +97,7 @@ class Kind(enum.StrEnum):
     QUARANTINED = "quarantined"
 
     # Problems of the check and of repairs.
-    NOT_MENDED = "not-mended"
+    NOT_REPAIRED = "not-mended"
 
 
 _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
@@ -120,7 +120,7 @@ _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
         Kind.UNKNOWN_REPLICA: Severity.REDUNDANCY,
         Kind.SILENT_SERVER: Severity.UNCHECKED,
         Kind.IN_FLUX: Severity.UNCHECKED,
-        Kind.NOT_MENDED: Severity.UNCHECKED,
+        Kind.NOT_REPAIRED: Severity.UNCHECKED,
         Kind.QUARANTINED: Severity.NOTE,
     }
 )
@@ -132,7 +132,7 @@ def severity_of(kind: Kind) -> Severity:
 
 
 @dataclass(frozen=True, slots=True)
-class Settle:
+class ResyncChunk:
     """Repair: make the chunk's replicas equal. The one at `server` must not be trusted."""
 
     handle: int
@@ -148,7 +148,7 @@ class Discard:
     server: int
 
 
-Mend = MendRecords | AdjustInode | AttachInode | AdjustCounts | Settle | Discard
+Remedy = MendRecords | AdjustInode | AttachInode | AdjustCounts | ResyncChunk | Discard
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class Found:
     length_bytes: int = 0
     handle: int = 0
     server: int = 0
-    mend: Mend | None = None
+    mend: Remedy | None = None
     saved: bytes = b""
     old: Old | None = None  # the row that it concerns, if only snapshots have that
 
@@ -214,7 +214,7 @@ def saved(*changes: RecordChange) -> bytes:
     return packed
 
 
-def describe(mend: Mend | None) -> str:
+def describe(mend: Remedy | None) -> str:
     """Describe a repair in words; "" for none."""
     match mend:
         case None:
@@ -227,7 +227,7 @@ def describe(mend: Mend | None) -> str:
             return f"name it /lost+found/#{mend.inode}"
         case AdjustCounts():
             return "correct the counters"
-        case Settle():
+        case ResyncChunk():
             return "have the chunk's replicas settled"
         case Discard():
             return f"have chunkserver {mend.server} delete it after its grace period"

@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import partial
 from types import MappingProxyType
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
 from dfs.namespace import records as rows
 from dfs.namespace.records import FORMAT, NUMBER_END, Extent, Inode, key, key_number

@@ -14,7 +14,7 @@ from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.state.commands import MendRecords
-from master.state.quota_use import Quota, decode_room
+from master.state.quota_use import Quota, decode_reservation
 from master.tables import Tables
 
 _COUNTS = ("files_used", "bytes_used", "promised_files", "promised_bytes")
@@ -35,15 +35,15 @@ class QuotaUse:
 
     def check(self) -> Iterator[Event]:
         """Check that each record has the use of its directory and of all quotas below it."""
-        for room_key, value in self.tables.scan(names.ROOMS):
+        for reservation_key, value in self.tables.scan(names.ROOMS):
             yield 1
             try:
-                files, size = decoded(decode_room, value)
+                files, size = decoded(decode_reservation, value)
             except Unreadable as why:
-                yield findings.unreadable(names.ROOMS, room_key, why)
+                yield findings.unreadable(names.ROOMS, reservation_key, why)
                 continue
-            self.counts["promised_files"][key_number(room_key, 8)] += files
-            self.counts["promised_bytes"][key_number(room_key, 8)] += size
+            self.counts["promised_files"][key_number(reservation_key, 8)] += files
+            self.counts["promised_bytes"][key_number(reservation_key, 8)] += size
         known: dict[int, tuple[Quota, bytes]] = {}
         for quota_key, value in self.tables.scan(names.QUOTAS):
             yield 1

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
-from master.check.findings import Discard, Found, Kind, Settle
+from master.check.findings import Discard, Found, Kind, ResyncChunk
 from master.state.records import Chunk
 
 _SERVES = (ReplicaState.SETTLED,)
@@ -81,7 +81,7 @@ def _about(chunk: Chunk, kind: Kind, text: str, server: int = 0, *, mend: bool =
         length_bytes=CHUNK_BYTES,
         handle=chunk.handle,
         server=server,
-        mend=Settle(chunk.handle, chunk.version, server) if mend else None,
+        mend=ResyncChunk(chunk.handle, chunk.version, server) if mend else None,
     )
 
 

@@ -26,7 +26,7 @@ from dfs.messages.checking import (
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Pool, Request
 from master.check.audit import Audit
-from master.check.mending import Mending
+from master.check.repair import FindingRepair
 from master.chunks.servers import Chunkservers
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -140,7 +140,7 @@ class Checking:
         def tell(report: object) -> object:
             return self._ask(Request(report, memoryview(b""), request.connection))
 
-        mending = Mending(self._leases, check.audit, tell)
+        mending = FindingRepair(self._leases, check.audit, tell)
         self._nursery.start_soon(self._run_mending, mending, message.numbers)
         log.info("%s: fsck mends %d findings", self._env.name, len(message.numbers))
         return Done()
@@ -172,7 +172,7 @@ class Checking:
             self._check = None
         check.scope.cancel()
 
-    async def _run_mending(self, mending: Mending, numbers: tuple[int, ...]) -> None:
+    async def _run_mending(self, mending: FindingRepair, numbers: tuple[int, ...]) -> None:
         await mending.run(numbers)
         log.info("%s: fsck has mended what it could", self._env.name)
 

@@ -17,7 +17,7 @@ from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.rows import Rows
 from master.state import trash
 from master.state.commands import MendRecords, RecordChange
-from master.state.records import Orphan, OrphanKind, Session
+from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.tables import Tables
 
 
@@ -87,12 +87,12 @@ def _stray(session: int, sequence: int, value: bytes) -> Found:
     return Found(Kind.STRAY_ANSWER, text, mend=mend, saved=saved)
 
 
-def _session(tables: Tables, number: int) -> Session | None:
+def _session(tables: Tables, number: int) -> SessionRecord | None:
     stored = tables.get(names.SESSIONS, key(number))
     if stored is None:
         return None
     try:
-        return decoded(lambda value: Session.decode(number, value), stored)
+        return decoded(lambda value: SessionRecord.decode(number, value), stored)
     except Unreadable:
         return None  # reported by `check_sessions`
 
@@ -102,6 +102,6 @@ def check_sessions(tables: Tables) -> Iterator[Event]:
     for session_key, value in tables.scan(names.SESSIONS):
         yield 1
         try:
-            decoded(lambda raw: Session.decode(0, raw), value)
+            decoded(lambda raw: SessionRecord.decode(0, raw), value)
         except Unreadable as why:
             yield findings.unreadable(names.SESSIONS, session_key, why)

@@ -49,8 +49,8 @@ from dfs.messages.recovery import GetRecovery, RecoveryStatus
 from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
 from master.chunks.servers import Chunkservers
+from master.history.snapshots import damage
 from master.shared import Shared
-from master.snapshots import damage
 from master.state import queries
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.records import Chunk

@@ -27,7 +27,6 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.namespace import queries as namespace
 from master.chunks.fleet import Fleet, FleetWatch, ServerView
-from master.chunks.pace import Pace
 from master.chunks.repair_plan import (
     Copy,
     Needs,
@@ -44,8 +43,9 @@ from master.chunks.repair_plan import (
 )
 from master.chunks.repair_queue import Assessment, Departures, RepairQueue, Resting, judge, set_key
 from master.chunks.repair_steps import RepairSteps
+from master.chunks.repair_throttle import Pace
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.chunks.settling import Settling
 from master.shared import Shared
 from master.state import queries
 from master.state.records import Chunk
@@ -74,10 +74,10 @@ class Job:
 class Repair:
     """The leader's repair of the whole cluster."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Settling) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Resync) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._raft = shared.raft
-        self._notes, self._settling = chunkservers.notes, settling
+        self._notes, self._resync = chunkservers.notes, settling
         self._absences = chunkservers.absences
         self._steps = RepairSteps(shared, chunkservers, settling)
         self._fleet = FleetWatch(shared, chunkservers)
@@ -122,7 +122,7 @@ class Repair:
         """No disk of that server is to be emptied any more."""
         self._leaving.let_stay(server)
 
-    def has_room_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
+    def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
         """Whether a server that has no replica of the chunk could take the place of these.
 
         None from which it was taken a moment ago: that may have been full as well.
@@ -169,7 +169,7 @@ class Repair:
             while True:
                 self._wake = trio.Event()
                 pause_s = self._limits.repair_interval_s
-                if self._settling.may_work():
+                if self._resync.may_work():
                     pause_s = await self._round(nursery)
                 await self._env.clock.wait(self._wake, pause_s)
 
@@ -358,7 +358,7 @@ class Repair:
         if found is None or not self._is_free(handle, kind):
             return True
         chunk, size = found
-        if not self._settling.is_settled(handle, chunk.version):
+        if not self._resync.is_resynced(handle, chunk.version):
             self._resting.until_settled(handle, kind, now, limits.repair_interval_s / 4)
             return True
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
@@ -496,7 +496,7 @@ class Repair:
             return False
         chunk, size = chosen
         step = Copy(shift.target, tuple(s for s in chunk.servers if fleet[s].ready))
-        if not step.sources or not self._settling.is_settled(chunk.handle, chunk.version):
+        if not step.sources or not self._resync.is_resynced(chunk.handle, chunk.version):
             return False
         self._begin(nursery, Job(RepairClass.REBALANCING, step, size), chunk)
         return True

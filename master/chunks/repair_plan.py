@@ -15,8 +15,8 @@ import enum
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from dfs.chunk.redundancy import Redundancy
 from master.chunks.fleet import Fleet, ServerView
-from master.chunks.redundancy import Redundancy
 
 
 class RepairClass(enum.IntEnum):

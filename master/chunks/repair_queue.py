@@ -13,11 +13,11 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.config import MasterLimits
 from dfs.layout import CHUNK_BYTES
-from master.chunks.absences import Holders
 from master.chunks.fleet import Fleet
-from master.chunks.redundancy import Redundancy
+from master.chunks.missing_replicas import Holders
 from master.chunks.repair_plan import Needs, RepairClass, classify, is_unreadable, plan
 from master.state import queries
 from master.state.records import Chunk

@@ -21,8 +21,8 @@ from dfs.messages.cluster import FetchReplica
 from dfs.messages.common import Refused
 from master.chunks.repair_plan import Copy, Remove
 from master.chunks.replica_notes import MISSING, Note
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.chunks.settling import Settling
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
@@ -38,10 +38,10 @@ JOIN_ATTEMPTS = 4  # a client may change the set at the same moment, more than o
 class RepairSteps:
     """Does what `repair_plan` decided."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Settling) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Resync) -> None:
         self._raft, self._tables, self._limits = shared.raft, shared.tables, shared.limits
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
-        self._settling = settling
+        self._resync = settling
 
     async def copy(self, chunk: Chunk, step: Copy, size_bytes: int, bytes_per_s: int) -> bool:
         """Whether the target has a settled replica now. Raises Failure."""
@@ -110,12 +110,12 @@ class RepairSteps:
         version = next_version(self._tables, chunk.version)
         if now is None or (now.version, now.servers) != (version, servers):
             return None
-        self._settling.changed(now.handle, now.version)
+        self._resync.changed(now.handle, now.version)
         return now
 
     async def _settled(self, chunk: Chunk) -> bool:
         timeout_s = 2 * self._limits.settle_timeout_s
-        if not await self._settling.until_settled((chunk.handle,), timeout_s):
+        if not await self._resync.until_settled((chunk.handle,), timeout_s):
             text = f"chunk {chunk.handle:x}: version {chunk.version} is not settled in time"
             raise Failure(Code.TIMEOUT, text)
         return True

@@ -32,8 +32,8 @@ from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
 from master.chunks.recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
-from master.chunks.settling import Settling
 from master.shared import Shared
 from master.state import queries
 from master.state.records import Chunk
@@ -49,11 +49,11 @@ class Reports:
     """The handlers of the chunkservers' reports."""
 
     def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, settling: Settling, recovery: Recovery
+        self, shared: Shared, chunkservers: Chunkservers, settling: Resync, recovery: Recovery
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
-        self._settling, self._recovery = settling, recovery
+        self._resync, self._recovery = settling, recovery
         self.on_reported: Callable[[int, array[int]], None] = _ignore
         self._held: dict[int, int] = {}  # server -> number of chunks, counted a moment ago
         self._held_at, self._held_until = -1, 0.0  # applied index; monotonic
@@ -111,7 +111,7 @@ class Reports:
         about = replica.state, replica.damaged, replica.length_bytes, replica.old
         note = Note(replica.version, *about)
         self._notes.put(replica.handle, server, note)
-        self._settling.need(replica.handle)
+        self._resync.need(replica.handle)
         return True
 
     def _log_ahead(self, server: int, replica: ReplicaReport, chunk: Chunk) -> None:
@@ -145,7 +145,7 @@ class Reports:
             return
         if suspicion.damaged and not suspicion.version:
             self._notes.put(suspicion.handle, server, MISSING)
-            self._settling.need(suspicion.handle)
+            self._resync.need(suspicion.handle)
         if suspicion.version != chunk.version:
             return
         if suspicion.damaged:
@@ -159,9 +159,9 @@ class Reports:
             )
             note = Note(suspicion.version, ReplicaState.SETTLED, damaged=True)
             self._notes.put(suspicion.handle, server, note)
-            self._settling.need(suspicion.handle)
+            self._resync.need(suspicion.handle)
         else:
-            self._settling.suspect(suspicion.handle, suspicion.version)
+            self._resync.suspect(suspicion.handle, suspicion.version)
 
 
 def _ignore(server: int, handles: array[int]) -> None:

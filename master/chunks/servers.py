@@ -20,7 +20,6 @@ from typing import Any
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.levels import Release
 from dfs.messages.chunks import FenceSession
 from dfs.messages.cluster import (
     AcceptDisk,
@@ -43,8 +42,9 @@ from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
 from dfs.rpc.keys import GetKeys
+from dfs.upgrade.levels import Release
 from master.chunks import disks, placement
-from master.chunks.absences import Absences
+from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
 from master.refusals import Refusals
 from master.shared import Shared
@@ -87,7 +87,7 @@ class LiveServer:
     # Chunks in the report, until it is complete.
     seen: array[int] = field(default_factory=lambda: array("Q"))
     expected: int = 0  # number of chunks that should be in it, at most: some may leave meanwhile
-    # Whether this leader can connect to it: see `master.chunks.reach`.
+    # Whether this leader can connect to it: see `master.chunks.reachability`.
     found: bool = False  # by the last test
     failures: int = 0  # of tests in a row
     test_at: float = 0.0  # monotonic
@@ -133,9 +133,9 @@ class Chunkservers:
         self._awaited_since = self._now()  # boottime
         self.refusals = Refusals(shared.env.clock, REFUSED_S)
         self.notes = ReplicaNotes()
-        self.absences = Absences()  # the notes, counted by replica set
+        self.absences = MissingReplicas()  # the notes, counted by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
-        self.makes_room: Callable[[], bool] = lambda: False  # whether the trash can free any
+        self.frees_space: Callable[[], bool] = lambda: False  # whether the trash can free any
         self.on_heartbeat: Callable[[int, int], None] = _ignore_bytes  # server, client bytes
         # Called when a server that was silent sends heartbeats again without registering.
         self.on_returned: Callable[[int], None] = _ignore
@@ -498,7 +498,7 @@ class Chunkservers:
             chosen += tuple(rest[: self._limits.min_replicas - len(chosen)])
         if len(chosen) < self._limits.min_replicas:
             failure = _too_few(len(alive), len(roomy), len(chosen), self._limits.min_replicas)
-            if failure.errno == errno.ENOSPC and self.makes_room():
+            if failure.errno == errno.ENOSPC and self.frees_space():
                 raise Failure(Code.OVERLOADED, f"{failure.message}; the trash makes room")
             raise failure
         return chosen

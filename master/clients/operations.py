@@ -33,11 +33,11 @@ from dfs.messages.operations import GROWING, AllocateChunks, Create, DropReplica
 from dfs.namespace import read_only
 from dfs.rpc import Handlers, Request
 from master.chunks.repair import Repair
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.chunks.settling import Settling
-from master.clients.room import Room
+from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
-from master.clients.trash_limits import FREE_LEAST
+from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -55,7 +55,7 @@ class Operations:
         sessions: LiveSessions,
         leases: Leases,
         chunkservers: Chunkservers,
-        settling: Settling,
+        settling: Resync,
         repair: Repair,
     ) -> None:
         self._raft, self._tables, self._clock = shared.raft, shared.tables, shared.env.clock
@@ -63,9 +63,9 @@ class Operations:
         self._gate = Gate(shared, leases)
         self._gate.on_over = self._settle_changed
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
-        self._chunkservers, self._settling, self._repair = chunkservers, settling, repair
-        self._room = Room(shared)
-        self.makes_room: Callable[[], bool] = lambda: False  # whether full masters get any soon
+        self._chunkservers, self._resync, self._repair = chunkservers, settling, repair
+        self._room = DiskSpace(shared)
+        self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get any soon
 
     def handlers(self) -> Handlers:
         return {
@@ -81,7 +81,7 @@ class Operations:
         if len(message.operations) > self._limits.max_operations_per_submit:
             limit = self._limits.max_operations_per_submit
             raise Failure(Code.BAD_MESSAGE, f"more than {limit} operations in one request")
-        self._sessions.touch(message.session, self._leases.attendance.now())
+        self._sessions.touch(message.session, self._leases.lease_clock.now())
         sender = Sender(message.session, request.connection, message.answered_below)
         return self._apply(sender, message)
 
@@ -91,7 +91,7 @@ class Operations:
         No recall is needed.
         """
         message: SubmitDone = request.message
-        self._sessions.touch(message.session, self._leases.attendance.now())
+        self._sessions.touch(message.session, self._leases.lease_clock.now())
         answers = await self._gate.apply_owned(
             message.session, message.answered_below, message.operations
         )
@@ -101,7 +101,7 @@ class Operations:
 
     async def _take_inodes(self, request: Request) -> InodesTaken:
         message: TakeInodes = request.message
-        self._sessions.touch(message.session, self._leases.attendance.now())
+        self._sessions.touch(message.session, self._leases.lease_clock.now())
         taken = await self._raft.propose(TakeNumbers(message.count))
         if not isinstance(taken, NumbersTaken):
             raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be had")
@@ -110,7 +110,7 @@ class Operations:
 
     async def _take_chunks(self, request: Request) -> ChunksTaken:
         message: TakeChunks = request.message
-        self._sessions.touch(message.session, self._leases.attendance.now())
+        self._sessions.touch(message.session, self._leases.lease_clock.now())
         count = max(1, min(message.count, CHUNKS_MAX))
         placed = self._chunkservers.place(count, message.avoid)
         taken = await self._raft.propose(TakeNumbers(count, handles=True))
@@ -122,13 +122,13 @@ class Operations:
     async def _move_away(self, request: Request) -> Done:
         message: MoveAway = request.message
         if message.handle:
-            has_room = self._repair.has_room_elsewhere(message.handle, message.servers)
+            has_space = self._repair.has_space_elsewhere(message.handle, message.servers)
         else:
-            has_room = self._chunkservers.can_place_without(message.servers)
-        if not has_room:
+            has_space = self._chunkservers.can_place_without(message.servers)
+        if not has_space:
             await self._until_reported(message.servers)
             text = f"no other chunkserver has room for chunk {message.handle:x}"
-            if self._chunkservers.makes_room():
+            if self._chunkservers.frees_space():
                 raise Failure(Code.OVERLOADED, f"{text}; the trash makes room")
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)
         if message.handle:
@@ -152,7 +152,7 @@ class Operations:
         for numbered in message.operations:
             try:
                 read_only.check(numbered.operation)
-                self._check_room(sender.session, numbered)
+                self._check_space(sender.session, numbered)
                 operations.append(self._filled_in(numbered))
             except Failure as error:
                 refused[numbered.sequence] = _refusal(error)
@@ -160,7 +160,7 @@ class Operations:
         answers |= refused
         return Submitted(tuple(answers[n.sequence] for n in message.operations))
 
-    def _check_room(self, session: int, numbered: Numbered) -> None:
+    def _check_space(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
 
         While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has
@@ -168,7 +168,7 @@ class Operations:
         """
         lacks = isinstance(numbered.operation, GROWING) and not self._room.has_for_names()
         if lacks and not self._gate.is_repeated(session, numbered.sequence):
-            if self.makes_room():
+            if self.frees_space():
                 raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash makes room")
             raise os_failure(errno.ENOSPC, "the masters' disks are full")
 
@@ -180,7 +180,7 @@ class Operations:
             self._meter.answered(numbered.operation, answer)
             changed += self._follow_up(sender.session, numbered, answer)
         if changed:
-            await self._settling.until_settled(changed, self._limits.raise_timeout_s)
+            await self._resync.until_settled(changed, self._limits.raise_timeout_s)
         return answers
 
     def _filled_in(self, numbered: Numbered) -> Numbered:
@@ -214,7 +214,7 @@ class Operations:
             chunk = queries.readable_chunk(self._tables, operation.handle)
             after = next_version(self._tables, operation.version)
             if chunk is not None and chunk.version == after:
-                self._settling.changed(chunk.handle, after, urgent=True)
+                self._resync.changed(chunk.handle, after, urgent=True)
 
     def _dropped(self, operation: DropReplicas, answer: ChunkMap) -> list[int]:
         """Settle the chunk.
@@ -228,7 +228,7 @@ class Operations:
             if chunk.version == next_version(self._tables, operation.version):
                 changed.append(chunk.handle)  # `_settle_changed` has begun it
             elif chunk.version == operation.version and not operation.failed:
-                self._settling.doubt(chunk.handle, chunk.version)
+                self._resync.doubt(chunk.handle, chunk.version)
                 changed.append(chunk.handle)
             elif chunk.version == operation.version:
                 self._repair.move_away(chunk.handle, operation.failed, hurried=True)

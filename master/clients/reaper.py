@@ -19,8 +19,8 @@ import trio
 
 from dfs.errors import Code, Failure
 from master.clients.sessions import LiveSessions
+from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
-from master.leases.rehearsal import rehearse
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ReapOrphans
@@ -117,7 +117,7 @@ class Reaper:
         for number in due:
             command = ReapOrphans((number,), self._limits.reap_batch)
             try:
-                rehearse(self._tables, command, self._raft.clock.now_ns())
+                dry_run(self._tables, command, self._raft.clock.now_ns())
             except Failure as failure:
                 text = "%s: inode %d cannot be removed, for the state cannot be read: %s"
                 log.error(text, self._env.name, number, failure.message)
@@ -136,4 +136,4 @@ class Reaper:
         return found[:limit]
 
     def _now(self) -> float:
-        return self._leases.attendance.now()
+        return self._leases.lease_clock.now()

@@ -29,14 +29,14 @@ from dfs.messages.metadata import (
 from dfs.namespace import queries as namespace
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
+from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
-from master.clients.room import Room
 from master.clients.sessions import LiveSessions
+from master.history.snapshots.taking import admit_old_client
+from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
-from master.snapshots.taking import admit_old_client
-from master.snapshots.view import showing
 from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
@@ -61,7 +61,7 @@ class Clients:
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._sessions, self._leases = sessions, leases
         self._reaper, self._chunkservers = reaper, chunkservers
-        self._room = Room(shared)
+        self._room = DiskSpace(shared)
         self._sizes = SizeRelay(shared, sessions, leases)
 
     def handlers(self) -> Handlers:
@@ -163,4 +163,4 @@ class Clients:
         return whole if inode is None else quota_use.within(self._tables, inode.quota, whole)
 
     def _now(self) -> float:
-        return self._leases.attendance.now()
+        return self._leases.lease_clock.now()

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.levels import UNTOLD, Release
+from dfs.upgrade.levels import UNTOLD, Release
 
 
 @dataclass(slots=True)

@@ -31,12 +31,12 @@ from dfs.namespace.rows import Changes
 from dfs.namespace.tables import INODES
 from dfs.rpc import Connection
 from master.leases.claims import overstepped
-from master.leases.forecast import Forecast, Touched, touched
-from master.leases.giver import UNTOLD, Wants
+from master.leases.dry_run import dry_run
+from master.leases.grants import UNTOLD, Wants
+from master.leases.inode_numbers import Numbers
 from master.leases.leases import Leases
-from master.leases.numbers import Numbers
-from master.leases.put_off import Asking
-from master.leases.rehearsal import rehearse
+from master.leases.postponed import Asking
+from master.leases.speculative_state import SpeculativeState, Touched, touched
 from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries
@@ -85,7 +85,7 @@ class Gate:
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._leases = shared.limits, leases
-        self._forecast = Forecast(shared.tables)
+        self._speculative_state = SpeculativeState(shared.tables)
         self._numbers = Numbers(shared.raft)
         # (session, sequence) of the operations in the log that are not applied yet.
         self._on_way: set[tuple[int, int]] = set()
@@ -116,7 +116,7 @@ class Gate:
                     if waiting:
                         asking = asking or self._begin_asking(sender, waiting[0])
                         await self._have_forgotten(sender, waiting, asking)
-            answers: dict[int, Answer] = {c.numbered.sequence: _put_off(c) for c in waiting}
+            answers: dict[int, Answer] = {c.numbered.sequence: _postponed(c) for c in waiting}
             answers |= {c.numbered.sequence: c.refused for c in asked if c.refused is not None}
         except Failure as failure:
             if not sent:
@@ -174,7 +174,7 @@ class Gate:
         least = self._limits.min_replicas
         command = ApplyOperations(session, answered_below, operations, least)
         try:
-            rehearse(self._tables, command, self._raft.clock.now_ns())
+            dry_run(self._tables, command, self._raft.clock.now_ns())
         except Failure as failure:
             return (self._refusal(failure),) * len(operations)
         created = [n.number for n in operations if self._is_new(n)]
@@ -212,11 +212,11 @@ class Gate:
             for change in waiting:
                 self._foresee(sender, change)
                 if change.refused is None and not self._in_the_way(sender, change):
-                    expected.append(self._forecast.expect(change.changes))
+                    expected.append(self._speculative_state.expect(change.changes))
                     free.append(change)
         except BaseException:  # none of them gets into the log
             for number, change in zip(expected, free, strict=False):
-                self._forecast.over(number, change.changes)
+                self._speculative_state.over(number, change.changes)
             raise
         waiting[:] = [c for c in waiting if c.refused is None and c not in free]
         if not free:
@@ -245,7 +245,7 @@ class Gate:
     def _over(self, session: int, changes: list[_Change], expected: list[int]) -> None:
         """Clean up after changes that are applied, or whose outcome another leader will decide."""
         for change, number in zip(changes, expected, strict=True):
-            self._forecast.over(number, change.changes)
+            self._speculative_state.over(number, change.changes)
             self._leases.release(change.busy)
             self._on_way.discard((session, change.numbered.sequence))
             self.on_over(change.numbered.operation)
@@ -259,14 +259,16 @@ class Gate:
             return
         if is_from_snapshot(operation) and any(self._leases.closed_slots.values()):
             # The forecast does not know whether the snapshot will be there.
-            self._refuse(change, _put_off(change))
+            self._refuse(change, _postponed(change))
             return
         if change.creates and not change.number:
             change.number = self._numbers.take()
         now_ns = self._raft.clock.now_ns()
         try:
-            change.changes, change.looked_at = self._forecast.run(operation, now_ns, change.number)
-            rehearse(self._tables, self._command(sender, [change]), now_ns)
+            change.changes, change.looked_at = self._speculative_state.run(
+                operation, now_ns, change.number
+            )
+            dry_run(self._tables, self._command(sender, [change]), now_ns)
         except Failure as failure:
             self._refuse(change, self._refusal(failure))
             return
@@ -396,7 +398,7 @@ def _in_doubt(failure: Failure) -> Failure:
     return Failure(Code.OUTCOME_UNKNOWN, failure.message)
 
 
-def _put_off(change: _Change) -> Refused:
+def _postponed(change: _Change) -> Refused:
     """The answer for now. The client sends the operation again under the same number."""
     text = f"operation {change.numbered.sequence} waits for clients that hold what it changes"
     return as_answer(Failure(Code.OVERLOADED, text))

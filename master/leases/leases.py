@@ -34,22 +34,22 @@ from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
-from master.leases import telling
-from master.leases.attendance import Attendance
-from master.leases.book import LeaseBook
+from master.history.snapshots.scans import Scans, Unfinished
+from master.history.snapshots.view import showing
+from master.leases import row_replies
 from master.leases.contention import Contention
-from master.leases.giver import UNTOLD, Giver, Wants
+from master.leases.grants import UNTOLD, LeaseGranter, Wants
 from master.leases.holders import LeaseHolders
-from master.leases.keeper import KEEPER, Keeper
+from master.leases.lease_clock import LeaseClock
 from master.leases.overdue import OverdueRecalls
-from master.leases.put_off import Asking, PutOff
+from master.leases.postponed import Asking, Postponed
+from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
+from master.leases.table import LeaseTable
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.snapshots.scans import Scans, Unfinished
-from master.snapshots.view import showing
 from master.state import queries
 from master.state.commands import EndSession, NoteSilence
-from master.state.mending import LOST_NAME
+from master.state.repair import LOST_NAME
 
 log = logging.getLogger(__name__)
 
@@ -72,7 +72,7 @@ class Leases:
         self._chunkservers = chunkservers
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
-        self.attendance = Attendance(shared.env)
+        self.lease_clock = LeaseClock(shared.env)
         known = queries.sessions(self._tables)
         # Sessions that are silent, or may be, in the replicated state. Each note has its own
         # object.
@@ -80,14 +80,14 @@ class Leases:
         self._noted_silent: dict[int, object] = dict.fromkeys(silent)
         heard = [session for session in known if session not in self._noted_silent]
         self.holders = LeaseHolders(self._limits.lease_ttl_s, heard, self._now())
-        self.book = LeaseBook()
-        self.keeper = Keeper(shared, self.book)
+        self.book = LeaseTable()
+        self.keeper = SizeRecovery(shared, self.book)
         self._taken: deque[tuple[int, int, int]] = deque(maxlen=RANGES_REMEMBERED)
         self._busy: dict[int, int] = {}  # inode -> number of changes on their way; no new leases
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
-        self._put_off = PutOff()
+        self._postponed = Postponed()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
         # Set, and replaced, whenever a session begins or ends to hold leases.
@@ -116,11 +116,13 @@ class Leases:
             return self._tell_in_steps(request, scans)
         return self._tell_in_steps(request, scans) if giver.in_the_way else rows
 
-    def _tell(self, request: Request, missed: dict[int, None], scans: Scans) -> tuple[Rows, Giver]:
+    def _tell(
+        self, request: Request, missed: dict[int, None], scans: Scans
+    ) -> tuple[Rows, LeaseGranter]:
         message: GetRows = request.message
-        giver = Giver(self, message.session, request.connection, missed)
+        giver = LeaseGranter(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
-        rows = telling.tell(tables, message.wanted, self._limits, giver)
+        rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, giver)
         return Rows(rows.inodes, self._used_only_by(message)), giver
 
     def _used_only_by(self, message: GetRows) -> tuple[int, ...]:
@@ -170,7 +172,7 @@ class Leases:
         holders = self.holders
         return holders.connection(session) is connection and holders.all_told()
 
-    def has_room(self) -> bool:
+    def has_space(self) -> bool:
         """Whether more read leases may be given. Leases for writers are not limited."""
         return self.book.count < self._limits.max_leases
 
@@ -199,7 +201,7 @@ class Leases:
         """
         if history.is_history(inode):
             return not history.is_leased(inode) or self.closed_slots[history.slot_of(inode)] > 0
-        return inode in self._busy or self._put_off.is_busy(inode, session, self._now())
+        return inode in self._busy or self._postponed.is_busy(inode, session, self._now())
 
     @property
     def busy_count(self) -> int:
@@ -411,7 +413,7 @@ class Leases:
                 self._wake()
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.attendance.run)
+            nursery.start_soon(self.lease_clock.run)
             while True:
                 await self._begun.wait()
                 self._begun = trio.Event()
@@ -522,7 +524,7 @@ class Leases:
 
     def begin_asking(self, session: int, request: Hashable) -> Asking:
         """Begin the recalls for a request. If it was put off before, it continues where it was."""
-        return self._put_off.begin(session, request, self._now())
+        return self._postponed.begin(session, request, self._now())
 
     async def recall_busy(
         self, wants: Wants, asking: Asking, spare: Callable[[Collection[int]], None] | None = None
@@ -549,7 +551,7 @@ class Leases:
         try:
             await self.recall_all(wants, keep, asking.moment_s)
         except BaseException:
-            self._put_off.note(asking, busy, self._now())
+            self._postponed.note(asking, busy, self._now())
             raise
         finally:
             self.release(busy)
@@ -604,7 +606,7 @@ class Leases:
     async def _recall(self, session: int, changing: tuple[Changing, ...]) -> None:
         began = self._env.clock.monotonic()
         inodes = [rows.inode for rows in changing]
-        if session == KEEPER:
+        if session == RECOVERY_SESSION:
             await self.keeper.until_free(inodes, self.check_leading)
             return
 
@@ -689,4 +691,4 @@ class Leases:
         return Done()
 
     def _now(self) -> float:
-        return self.attendance.now()
+        return self.lease_clock.now()

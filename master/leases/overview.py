@@ -139,7 +139,7 @@ class Overview:
         )
 
     def _now(self) -> float:
-        return self._leases.attendance.now()
+        return self._leases.lease_clock.now()
 
 
 def paths_found_soon(tables: Tables, inodes: Iterable[int]) -> Paths:

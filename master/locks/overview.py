@@ -8,8 +8,8 @@ from itertools import islice
 from dfs.messages.locks import GetLocks, Lock, LockedFile, LockOverview, SessionLock
 from dfs.rpc import Handlers, Request
 from master.leases.overview import paths_found_soon
-from master.locks.book import LockBook
 from master.locks.service import LockService
+from master.locks.table import LockTable
 from master.shared import Shared
 
 FILES_MAX = 1000
@@ -19,7 +19,7 @@ ASKING_S = 0.5  # seconds to ask the sessions that keep locks
 class LocksOverview:
     """The handler of `dfs lease locks`."""
 
-    def __init__(self, shared: Shared, service: LockService, book: LockBook) -> None:
+    def __init__(self, shared: Shared, service: LockService, book: LockTable) -> None:
         self._env, self._tables = shared.env, shared.tables
         self._service, self._book = service, book
 

@@ -31,7 +31,7 @@ from dfs.rpc import Connection, Handlers, Request
 from master.clients.sessions import LiveSessions
 from master.leases.contention import Contention
 from master.leases.leases import Leases
-from master.locks.book import LockBook, LockedFile
+from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
 
 log = logging.getLogger(__name__)
@@ -44,7 +44,7 @@ class LockService:
     """The handler of `ChangeLocks`."""
 
     def __init__(
-        self, shared: Shared, sessions: LiveSessions, leases: Leases, book: LockBook
+        self, shared: Shared, sessions: LiveSessions, leases: Leases, book: LockTable
     ) -> None:
         self._env, self._raft, self._limits = shared.env, shared.raft, shared.limits
         self._sessions, self._leases, self._book = sessions, leases, book
@@ -237,7 +237,7 @@ class LockService:
                 self._tell_next(inode, self._book.files[inode])
 
     def _now(self) -> float:
-        return self._leases.attendance.now()
+        return self._leases.lease_clock.now()
 
 
 def _in_line(message: ChangeLocks) -> Locks:

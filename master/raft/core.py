@@ -30,13 +30,13 @@ from dfs.config import Raft, Rpc
 from dfs.runtime import Env
 from master.raft import formats
 from master.raft.election import Lease, PreVote, Stickiness
-from master.raft.formats import Entry, Member, Message
+from master.raft.follower_batching import FollowerBatching
+from master.raft.formats import LogEntry, Member, Message
 from master.raft.journal import StoreJournal
-from master.raft.library import NumberedNode, SnapshotStub
 from master.raft.membership import Membership, applied_index
 from master.raft.meter import RaftMeter
+from master.raft.pysyncobj_adapter import NumberedNode, SnapshotStub
 from master.raft.transport import PeerTransport
-from master.raft.turns import Turns
 from master.store import META, Store
 
 log = logging.getLogger(__name__)
@@ -104,7 +104,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self.meter = meter or RaftMeter()
         self.journal = StoreJournal(store)
         self.stickiness, self.lease = Stickiness(env, limits), Lease(env, limits)
-        self.prevote, self.turns = PreVote(env, limits), Turns(limits)
+        self.prevote, self.turns = PreVote(env, limits), FollowerBatching(limits)
         self.defers = False  # as a follower, apply entries in `apply_deferred` and not in `tick`
         self._apply_at = 0.0  # monotonic: when a follower that defers applies entries again
         self.installing = False  # a snapshot is being installed: acknowledge no entries
@@ -309,7 +309,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
     def _could_take_more(self, node: NumberedNode) -> bool:
         following = self.next_index(node)
         kept = self.journal.first_index < following <= self.journal.last_index
-        return kept and self.transport.has_room(node.id)
+        return kept and self.transport.has_space(node.id)
 
     def backlog(self) -> bool:
         """Whether there are committed entries to apply."""
@@ -382,7 +382,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
                 self.env.fatal(f"entry {self.raftLastApplied + 1} is committed but not in the log")
             self._apply(entry)
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply(self, entry: LogEntry) -> None:
         command, index, term = entry
         change = formats.unpack_change(command)
         if change is not None:

@@ -5,7 +5,7 @@ Tables (format version: see "format"; all integers big-endian, all else msgpack)
     journal   u64 index -> u64 term, then the entry: one byte of kind (0 commands, 1 no-op,
               2 change of membership) and its body: an encoded `master.state.commands.CommandBatch`,
               nothing, or [verb, id, address, nonce] with the verb "add", "remove" or "move".
-              "move" gives a member a new address, from level 1 on (`dfs.levels`). The
+              "move" gives a member a new address, from level 1 on (`dfs.upgrade.levels`). The
               entry ["level", CommandBatch] has kind 2, too; it raises the state's level
     members   u64 id -> [address, nonce, present]; replicated. A removed master's record stays,
               with present False, so that its id is never given out again
@@ -17,7 +17,7 @@ Tables (format version: see "format"; all integers big-endian, all else msgpack)
               "term"      [current term, id voted for in it or None]
               "commit"    u64, a lower bound of the commit index
               "applied"   u64, the index of the last log entry applied to the state tables
-              "ahead"     u64, see `dfs.runtime.ahead`
+              "ahead"     u64, see `dfs.runtime.write_ahead_log`
               "founding"  [[id, address, nonce], ...]: the members the cluster began with
               "cluster"   the name of the cluster, UTF-8; absent in old states
               "lineage"   u64, absent for 0: identifies the group of masters. The first group of a
@@ -38,8 +38,8 @@ from typing import Any, cast
 import msgpack
 
 from dfs.errors import Code, Failure
-from dfs.levels import UNTOLD
 from dfs.runtime.network import Buffer
+from dfs.upgrade.levels import UNTOLD
 
 MAGIC = b"DFSM"
 VERSION = 1
@@ -54,7 +54,7 @@ ADD, REMOVE, MOVE = "add", "remove", "move"
 # it has stored the entry.
 RAISE = "level"
 
-Entry = tuple[bytes, int, int]  # kind and body, index, term, in pysyncobj's order
+LogEntry = tuple[bytes, int, int]  # kind and body, index, term, in pysyncobj's order
 Message = dict[str, Any]
 
 _U64 = struct.Struct(">Q")
@@ -83,13 +83,13 @@ def format_at(level: int) -> bytes:
     return MAGIC + struct.pack(">H", VERSION + level)
 
 
-def pack_entry(entry: Entry) -> tuple[bytes, bytes]:
+def pack_entry(entry: LogEntry) -> tuple[bytes, bytes]:
     """Return key and value of an entry in the journal table."""
     command, index, term = entry
     return _U64.pack(index), _U64.pack(term) + command
 
 
-def unpack_entry(key: bytes, value: bytes) -> Entry:
+def unpack_entry(key: bytes, value: bytes) -> LogEntry:
     return value[8:], unpack_u64(key), unpack_u64(value[:8])
 
 
@@ -247,7 +247,7 @@ def _is_place(item: object) -> bool:
     return isinstance(item, list) and [type(part) for part in item] == [int, str]
 
 
-def _checked_entries(raw: list[Any], previous: int) -> list[Entry]:
+def _checked_entries(raw: list[Any], previous: int) -> list[LogEntry]:
     """Check the entries, which must follow the index `previous` without a gap, and return them."""
     entries = []
     for item in raw:

@@ -20,7 +20,7 @@ from typing import Any, overload
 from pysyncobj.journal import Journal
 
 from master.raft import formats
-from master.raft.formats import Entry
+from master.raft.formats import LogEntry
 from master.store import JOURNAL, META, Store
 
 _TRIM_SLICE = 512  # entries deleted at a time, so that no single flush gets too large
@@ -60,7 +60,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
         """The store is about to write all changes of the log, the term and the vote."""
         self.dirty, self.has_only_grown = False, True
 
-    def entry(self, index: int) -> Entry | None:
+    def entry(self, index: int) -> LogEntry | None:
         """Return the entry with that index, or None if it is not in the log (any more)."""
         position = index - self._entries[0][1]
         return self._entries[position] if 0 <= position < len(self._entries) else None
@@ -70,7 +70,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
         entry = self.entry(index)
         return entry is not None and entry[2] == term
 
-    def after(self, index: int) -> list[Entry]:
+    def after(self, index: int) -> list[LogEntry]:
         """Return the entries after that index."""
         return self._entries[max(0, index + 1 - self._entries[0][1]) :]
 
@@ -99,7 +99,7 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
             self._forget(self._entries[:excess])
             del self._entries[:excess]
 
-    def _forget(self, entries: Iterable[Entry]) -> None:
+    def _forget(self, entries: Iterable[LogEntry]) -> None:
         self.has_only_grown = False
         for command, index, _ in entries:
             self._store.delete(JOURNAL, formats.pack_u64(index))
@@ -131,10 +131,10 @@ class StoreJournal(Journal):  # type: ignore[misc]  # pysyncobj has no annotatio
         raise NotImplementedError("the log is trimmed by `trim`")
 
     @overload
-    def __getitem__(self, item: int) -> Entry: ...
+    def __getitem__(self, item: int) -> LogEntry: ...
 
     @overload
-    def __getitem__(self, item: slice) -> list[Entry]: ...
+    def __getitem__(self, item: slice) -> list[LogEntry]: ...
 
     def __getitem__(self, item: Any) -> Any:
         return self._entries[item]

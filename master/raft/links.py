@@ -24,13 +24,13 @@ import trio
 
 from dfs.config import Master, Raft
 from dfs.errors import Code, Failure
-from dfs.levels import Release
 from dfs.messages.cluster import RaftMessage
 from dfs.rpc import Connection, Endpoint, Handlers, connect
 from dfs.runtime import Env
+from dfs.upgrade.levels import Release
 from master.raft import formats
 from master.raft.formats import Message
-from master.raft.greeting import release_in
+from master.raft.hello import release_in
 
 log = logging.getLogger(__name__)
 

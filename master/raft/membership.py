@@ -20,10 +20,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from dfs import unknown_format
-from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
+from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime import Env
+from dfs.upgrade.levels import HIGHEST
 from master.raft import formats
 from master.raft.formats import Member
 from master.raft.journal import StoreJournal
@@ -132,7 +131,7 @@ def check_format(store: Store, about: str = "the state file") -> None:
     known = [formats.format_at(level) for level in range(HIGHEST + 1)]
     if found is not None and found not in known:
         text = f"it has format {found!r}, this version knows {known[-1]!r}"
-        raise unknown_format.refusal(about, text)
+        raise unknown_format(about, text)
 
 
 def claim(store: Store, env: Env, name: str) -> None:

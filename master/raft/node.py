@@ -33,25 +33,26 @@ from typing import Any
 import trio
 
 from dfs.config import Master
+from dfs.daemon.setup_report import loopback_address
 from dfs.errors import Code, Failure
-from dfs.levels import OURS, Release
 from dfs.messages.cluster import FetchSnapshot, RaftMessage, Refusal
 from dfs.messages.common import Done
-from dfs.own_setup import loopback_address
 from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
-from master.raft import clones, formats, greeting, membership
-from master.raft.changes import Changes
+from dfs.upgrade.levels import OURS, Release
+from master.raft import clones, formats, membership
+from master.raft import hello as greeting
+from master.raft.bootstrap import Founding
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
 from master.raft.formats import Member, Message
-from master.raft.founding import Founding
-from master.raft.guests import Guests
+from master.raft.learners import Learners
 from master.raft.links import Link, Links
+from master.raft.membership_changes import Changes
 from master.raft.meter import RaftMeter
 from master.raft.proposals import Proposals, Waiter
-from master.raft.reach import Reach
+from master.raft.reachability import Reach
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values
 from master.refusals import Refusals
 from master.state.commands import ApplyOperations
@@ -96,8 +97,8 @@ class RaftNode:
         self._inbox: deque[tuple[Connection, Message]] = deque()
         self._requests: deque[Callable[[], None]] = deque()
         self._founding = Founding(self.id, self.members())
-        self._guests = Guests(env)
-        self._changes = Changes(env, self, store, self._links, self._reach, self._guests)
+        self._learners = Learners(env)
+        self._changes = Changes(env, self, store, self._links, self._reach, self._learners)
         self.refused: dict[int, str] = {}  # masters that were refused: reasons by id
         self.started_ns, self.loopback = env.clock.wall_ns(), ""
         self._clones = clones.Clones(env.clock, config.raft)
@@ -415,8 +416,8 @@ class RaftNode:
             self._wake.set()
 
     def _see_guests_off(self, core: Core) -> None:
-        for id in self._guests.overdue():
-            self._guests.see_off(id)
+        for id in self._learners.overdue():
+            self._learners.see_off(id)
             core.dismiss(id)
 
     def _part_with_impostors(self, core: Core) -> None:
@@ -686,7 +687,7 @@ class RaftNode:
 
     def _wanted(self, core: Core) -> dict[int, str]:
         """The masters to keep links with."""
-        return {} if core.removed else {**self.members(), **self._guests.addresses}
+        return {} if core.removed else {**self.members(), **self._learners.addresses}
 
     # -- calls from Core (this is its Host)
 

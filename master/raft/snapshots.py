@@ -32,7 +32,7 @@ from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import FetchSnapshot, SnapshotPiece
 from dfs.rpc import Connection, Reply
-from dfs.runtime import Env, WriteBatch, ahead
+from dfs.runtime import Env, WriteBatch, write_ahead_log
 from dfs.runtime.disk import Disk, File
 from master.raft import formats
 from master.raft.membership import applied_index
@@ -109,23 +109,23 @@ class SnapshotSource:
             path = f"{self._directory}/{COPYING}"
             await self._env.run_blocking(partial(remove_store, self._env.disk, path), "snapshot")
             length_bytes = self._store.used_bytes() - self._store.spare_bytes()
-            await self._env.run_blocking(partial(self._make_room, length_bytes), "snapshot")
+            await self._env.run_blocking(partial(self._free_up_space, length_bytes), "snapshot")
             await self._store.copy_to(self._env, path)
             return await self._env.run_blocking(partial(self._finish, index), "snapshot")
         finally:
             self.copying = False
 
-    def _make_room(self, length_bytes: int) -> None:
+    def _free_up_space(self, length_bytes: int) -> None:
         """Raise Failure if there is too little room even after deleting the old snapshot."""
         try:
-            check_room(self._env.disk, self._directory, length_bytes, self._reserve_bytes)
+            check_free_space(self._env.disk, self._directory, length_bytes, self._reserve_bytes)
         except Failure:
             if self._file is None:
                 raise
             self._file.close()
             self._file = self.offer = None
             remove_store(self._env.disk, f"{self._directory}/{OFFERED}")
-            check_room(self._env.disk, self._directory, length_bytes, self._reserve_bytes)
+            check_free_space(self._env.disk, self._directory, length_bytes, self._reserve_bytes)
 
     def _finish(self, index: int) -> Offer:
         disk, final = self._env.disk, f"{self._directory}/{OFFERED}"
@@ -235,7 +235,7 @@ class SnapshotFetch:
             if first is None:
                 reserve_bytes = self._config.limits.snapshot_reserve_bytes
                 directory = self._config.data_dir
-                check_room(self._env.disk, directory, piece.total_bytes, reserve_bytes)
+                check_free_space(self._env.disk, directory, piece.total_bytes, reserve_bytes)
             data = bytes(received.payload)
             await self._env.run_blocking(partial(file.pwrite, [data], offset), "snapshot")
             first, offset = piece, offset + len(data)
@@ -290,7 +290,7 @@ def applied_index_on_disk(store: Store) -> int:
     return formats.unpack_u64(stored) if stored else 1
 
 
-def check_room(disk: Disk, directory: str, length_bytes: int, reserve_bytes: int) -> None:
+def check_free_space(disk: Disk, directory: str, length_bytes: int, reserve_bytes: int) -> None:
     """Raise Failure if a file of that length would leave less free space than the reserve."""
     free_bytes, needed_bytes = disk.space(directory).free_bytes, length_bytes + reserve_bytes
     if free_bytes < needed_bytes:
@@ -300,7 +300,7 @@ def check_room(disk: Disk, directory: str, length_bytes: int, reserve_bytes: int
 
 def remove_store(disk: Disk, path: str) -> None:
     """Delete a store's file, its log and its lock file, if they exist. Blocks."""
-    for name in (path + ahead.SUFFIX, path, path + LOCK_SUFFIX):
+    for name in (path + write_ahead_log.SUFFIX, path, path + LOCK_SUFFIX):
         if disk.exists(name):
             disk.unlink(name)
 

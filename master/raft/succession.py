@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from dfs.errors import Code, Failure
 from master.raft.core import Core
 from master.raft.links import Links
-from master.raft.reach import Reach
+from master.raft.reachability import Reach
 
 
 def successors(core: Core, links: Links, reach: Reach) -> list[int]:

@@ -29,8 +29,8 @@ from typing import TYPE_CHECKING
 
 from pysyncobj.transport import Transport
 
-from master.raft.formats import Entry, Message
-from master.raft.library import NumberedNode
+from master.raft.formats import LogEntry, Message
+from master.raft.pysyncobj_adapter import NumberedNode
 
 if TYPE_CHECKING:
     from master.raft.core import Core
@@ -150,7 +150,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         window, entries = self._windows.get(node.id), message["entries"]
         return not entries or (window is not None and window.take(entries))
 
-    def has_room(self, peer: int) -> bool:
+    def has_space(self, peer: int) -> bool:
         """Whether entries may be sent to that follower now."""
         window = self._windows.get(peer)
         return window is not None and not window.full
@@ -423,7 +423,7 @@ class Window:
     def full(self) -> bool:
         return self._bytes >= self._limit_bytes
 
-    def take(self, entries: list[Entry]) -> bool:
+    def take(self, entries: list[LogEntry]) -> bool:
         """Whether these entries may be sent now. If so, they are counted."""
         if self.full:
             return False

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 
+from dfs.chunk.redundancy import PIECES_MAX, Redundancy
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.messages.common import Done
@@ -18,8 +19,7 @@ from dfs.namespace.records import Extent, key, key2
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
 from master import tables as names
-from master.chunks.redundancy import PIECES_MAX, Redundancy
-from master.state import chunkmap, effects, open_ends, replicas, snapshots
+from master.state import chunkmap, deferred_sizes, effects, replicas, snapshots
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 
@@ -126,7 +126,7 @@ def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -
     extents.finish_cuts(rows, inode, operation.cuts)
     extents.note_blocks(rows, inode, operation.blocks)
     effects.carry_out(transaction, rows)
-    open_ends.note(transaction, inode, open_ended=operation.open_ended)
+    deferred_sizes.note(transaction, inode, open_ended=operation.open_ended)
     for index, handle in zip(operation.written[::2], operation.written[1::2], strict=True):
         for _, extent in extents.between(transaction.tables, operation.inode, index, 1):
             if extent.handle == handle:

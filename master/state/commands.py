@@ -198,7 +198,7 @@ class EndRecovery(Message, tag=237):
     """End the recovery: from now on the chunk map is authoritative again. Answers Done."""
 
 
-# -- repairs of `dfs fsck --repair` (see `master.state.mending`)
+# -- repairs of `dfs fsck --repair` (see `master.state.repair`)
 
 
 class RecordChange(Message, tag=240):
@@ -269,7 +269,7 @@ class AdjustCounts(Message, tag=244):
 
 
 class RaiseLevel(Message, tag=211):
-    """Raise the state to that level (`dfs.levels`). Answers Done.
+    """Raise the state to that level (`dfs.upgrade.levels`). Answers Done.
 
     The command has a log entry of its own. Masters that know no levels cannot read that entry
     (`formats.RAISE`).
@@ -281,8 +281,8 @@ class RaiseLevel(Message, tag=211):
 class CloseEnd(Message, tag=212):
     """Make the end that a dead client told to a chunk the end of the file. Answers Done.
 
-    Applies only if the file is open-ended under `note` (`master.state.open_ends`). `end_bytes` and
-    `blocks` are those of the chunk `index`; -1: nothing was told under this note.
+    Applies only if the file is open-ended under `note` (`master.state.deferred_sizes`). `end_bytes`
+    and `blocks` are those of the chunk `index`; -1: nothing was told under this note.
     """
 
     inode: int

@@ -1,17 +1,17 @@
 """The level of the state. It says which release's commands and records the state may hold.
 
-`dfs.levels` describes levels. The level is stored in the number of the state's format, which is 1
-at level 0 and rises with the level. That number is the first byte of the record "format" in
-`settings`. So releases that know no levels refuse a state that they could not read.
+`dfs.upgrade.levels` describes levels. The level is stored in the number of the state's format,
+which is 1 at level 0 and rises with the level. That number is the first byte of the record "format"
+in `settings`. So releases that know no levels refuse a state that they could not read.
 """
 
 from __future__ import annotations
 
 from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT
 from dfs.namespace.tables import Readable
+from dfs.upgrade.levels import HIGHEST
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.records import FORMAT_KEY

@@ -23,22 +23,22 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from master.snapshots import view  # as a module: it imports this package, too
+from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
-    accesses,
+    access_times,
     chunks,
+    clock_jumps,
+    deferred_sizes,
     effects,
     feed,
-    leaps,
     level,
-    mending,
     name_index,
     numbers,
-    open_ends,
     orphans,
     quotas,
     recovery,
     registry,
+    repair,
     replicas,
     restoring,
     sessions,
@@ -108,7 +108,7 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
         if isinstance(operation, ops.DropReplicas):
             return replicas.drop_replicas(transaction, operation, command.least_replicas)
         if isinstance(operation, ops.TakeRoom):
-            return quotas.take_room(transaction, operation)
+            return quotas.reserve_quota(transaction, operation)
         rows = numbers.rows_for(transaction, numbered)
         if is_from_snapshot(operation):
             rows = Rows(view.View(transaction.tables), rows.now_ns)
@@ -149,7 +149,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     ReapOrphans: orphans.reap_orphans,
     SetServer: registry.set_server,
     NoteEpochs: registry.note_epochs,
-    NoteAccesses: accesses.note_accesses,
+    NoteAccesses: access_times.note_accesses,
     ForgetDeletions: registry.forget_deletions,
     ChangeReplicas: replicas.change_replicas,
     RaiseCopies: replicas.raise_copies,
@@ -157,12 +157,12 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     StrikeServer: registry.strike_server,
     AdoptReplicas: recovery.adopt_replicas,
     EndRecovery: recovery.end_recovery,
-    MendRecords: mending.mend_records,
-    AdjustInode: mending.adjust_inode,
-    AttachInode: mending.attach_inode,
-    AdjustCounts: mending.adjust_counts,
+    MendRecords: repair.repair_records,
+    AdjustInode: repair.adjust_inode,
+    AttachInode: repair.attach_inode,
+    AdjustCounts: repair.adjust_counts,
     RaiseLevel: _raise_level,
-    CloseEnd: open_ends.close_end,
+    CloseEnd: deferred_sizes.close_end,
     RestoreName: restoring.restore_name,
     WakeKept: trash.wake_kept,
     ForgetLost: trash.forget_lost,
@@ -177,8 +177,8 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     SweepPast: effects.sweep_past,
     SetSchedule: snapshots.set_schedule,
     SetAccess: snapshots.set_access,
-    NoteTime: leaps.note_time,
-    ResetTime: leaps.reset_time,
+    NoteTime: clock_jumps.note_time,
+    ResetTime: clock_jumps.reset_time,
 }
 
 
@@ -212,7 +212,7 @@ class StateMachine:
         except Failure as failure:
             return [as_answer(failure)]
         transaction = Transaction(self._tables, batch.now_ns)
-        has_leapt = leaps.follow(transaction)
+        has_leapt = clock_jumps.follow(transaction)
         answers = [_apply(transaction, encoded) for encoded in batch.commands]
         if has_leapt or any(type(answer) is not Refused for answer in answers):
             transaction.commit()

@@ -10,7 +10,7 @@ from dfs.messages.common import Done
 from dfs.namespace import removal
 from dfs.namespace.records import NUMBER_END, key
 from master import tables as names
-from master.state import effects, open_ends, sessions, trash
+from master.state import deferred_sizes, effects, sessions, trash
 from master.state.commands import ReapOrphans
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
@@ -64,6 +64,6 @@ def _reap_inode(transaction: Transaction, number: int, budget: int) -> tuple[int
     cost, finished = removal.free(rows, inode, budget)
     effects.carry_out(transaction, rows)
     if finished:
-        open_ends.forget(transaction.tables, number)
+        deferred_sizes.forget(transaction.tables, number)
         trash.forget_days(transaction.tables, number)
     return cost, finished

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TypeVar
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.metadata import ChunkMap
@@ -19,9 +20,8 @@ from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number
 from dfs.namespace.refusals import check_regular
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.chunks.redundancy import Redundancy
 from master.state import chunkmap, digest, records, snapshots
-from master.state.records import Chunk, Counters, Mode, Session
+from master.state.records import Chunk, Counters, Mode, SessionRecord
 from master.tables import STATE_TABLES, Tables
 
 T = TypeVar("T")
@@ -140,18 +140,18 @@ def sessions(tables: Tables) -> tuple[int, ...]:
     return tuple(key_number(k) for k, _ in tables.scan(names.SESSIONS))
 
 
-def sessions_after(tables: Tables, after: int, limit: int) -> tuple[Session, ...]:
+def sessions_after(tables: Tables, after: int, limit: int) -> tuple[SessionRecord, ...]:
     """Return up to `limit` sessions with numbers above `after`, in order."""
     found = islice(tables.scan(names.SESSIONS, key(after + 1)), limit)
-    return tuple(Session.decode(key_number(k), value) for k, value in found)
+    return tuple(SessionRecord.decode(key_number(k), value) for k, value in found)
 
 
-def session(tables: Tables, number: int) -> Session | None:
+def session(tables: Tables, number: int) -> SessionRecord | None:
     """Return one session, or None."""
     if not 0 < number < NUMBER_END:
         return None
     stored = tables.get(names.SESSIONS, key(number))
-    return None if stored is None else Session.decode(number, stored)
+    return None if stored is None else SessionRecord.decode(number, stored)
 
 
 def is_silent(tables: Tables, number: int) -> bool:

@@ -149,10 +149,10 @@ def follow_move(transaction: Transaction, rows: Rows, directory: Inode) -> None:
 def _forget(transaction: Transaction, quota: Quota) -> None:
     """Remove a quota against which nothing counts any more, with the room promised from it."""
     transaction.tables.delete(names.QUOTAS, key(quota.directory))
-    rooms = [room_key for room_key, _ in transaction.tables.scan(names.ROOMS)]
-    for room_key in rooms:
-        if key_number(room_key, 8) == quota.directory:
-            transaction.tables.delete(names.ROOMS, room_key)
+    rooms = [reservation_key for reservation_key, _ in transaction.tables.scan(names.ROOMS)]
+    for reservation_key in rooms:
+        if key_number(reservation_key, 8) == quota.directory:
+            transaction.tables.delete(names.ROOMS, reservation_key)
 
 
 # -- what is promised to sessions
@@ -161,7 +161,7 @@ def _forget(transaction: Transaction, quota: Quota) -> None:
 def end_session(transaction: Transaction, session: int) -> None:
     """Release all room that was promised to the session."""
     rooms = transaction.tables.scan(names.ROOMS, *range_of(session))
-    for quota in [key_number(room_key, 8) for room_key, _ in rooms]:
+    for quota in [key_number(reservation_key, 8) for reservation_key, _ in rooms]:
         give_back(transaction, session, quota)
 
 
@@ -169,9 +169,9 @@ def give_back(
     transaction: Transaction, session: int, quota: int, some: tuple[int, int] | None = None
 ) -> None:
     """Release some or all of the files and bytes that were promised to the session."""
-    had = room_of(transaction, session, quota)
+    had = reservation_of(transaction, session, quota)
     files, size = had if some is None else (min(had[0], some[0]), min(had[1], some[1]))
-    put_room(transaction, session, quota, had[0] - files, had[1] - size)
+    put_reservation(transaction, session, quota, had[0] - files, had[1] - size)
     add(transaction, Use(quota, 0, 0), -files, -size)
 
 
@@ -182,20 +182,22 @@ def _spend(transaction: Transaction, use: Use) -> tuple[int, int]:
     """
     if not transaction.is_answered or (use.files <= 0 and use.bytes <= 0):
         return 0, 0
-    files, size = room_of(transaction, transaction.sender, use.quota)
+    files, size = reservation_of(transaction, transaction.sender, use.quota)
     spent = min(files, max(0, use.files)), min(size, max(0, use.bytes))
     if any(spent):
-        put_room(transaction, transaction.sender, use.quota, files - spent[0], size - spent[1])
+        put_reservation(
+            transaction, transaction.sender, use.quota, files - spent[0], size - spent[1]
+        )
     return spent
 
 
-def room_of(transaction: Transaction, session: int, quota: int) -> tuple[int, int]:
+def reservation_of(transaction: Transaction, session: int, quota: int) -> tuple[int, int]:
     """Return the (files, bytes) of the quota that are promised to the session."""
     stored = transaction.tables.get(names.ROOMS, key2(session, quota))
-    return (0, 0) if stored is None else decode_room(stored)
+    return (0, 0) if stored is None else decode_reservation(stored)
 
 
-def decode_room(value: bytes) -> tuple[int, int]:
+def decode_reservation(value: bytes) -> tuple[int, int]:
     """Decode a record of `rooms` as (files, bytes)."""
     check_format(value, names.ROOMS)
     _, files, size = _ROOM.unpack(value)
@@ -209,10 +211,12 @@ def without_promises(directory: int, value: bytes) -> bytes:
     return quota.encode()
 
 
-def put_room(transaction: Transaction, session: int, quota: int, files: int, size: int) -> None:
+def put_reservation(
+    transaction: Transaction, session: int, quota: int, files: int, size: int
+) -> None:
     """Store how much room is promised to the session."""
-    room_key = key2(session, quota)
+    reservation_key = key2(session, quota)
     if files or size:
-        transaction.tables.put(names.ROOMS, room_key, _ROOM.pack(FORMAT, files, size))
+        transaction.tables.put(names.ROOMS, reservation_key, _ROOM.pack(FORMAT, files, size))
     else:
-        transaction.tables.delete(names.ROOMS, room_key)
+        transaction.tables.delete(names.ROOMS, reservation_key)

@@ -65,7 +65,7 @@ def _left(directory: int, most: int, used: int, promised: int, *, grows: bool) -
     return max(0, most - used - promised)
 
 
-def take_room(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
+def reserve_quota(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
     """Reserve or give back room, see `TakeRoom`. A quota that was removed has unlimited room."""
     files, size = operation.files, operation.bytes
     more_files, more_bytes = operation.more_files, operation.more_bytes
@@ -80,9 +80,9 @@ def take_room(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
     files += min(more_files, left.files // MORE_OF_FREE)
     size += min(more_bytes, left.bytes // MORE_OF_FREE)
     if quota_use.find(transaction.tables, operation.quota) is not None:
-        had = quota_use.room_of(transaction, transaction.sender, operation.quota)
+        had = quota_use.reservation_of(transaction, transaction.sender, operation.quota)
         sums = had[0] + files, had[1] + size
-        quota_use.put_room(transaction, transaction.sender, operation.quota, *sums)
+        quota_use.put_reservation(transaction, transaction.sender, operation.quota, *sums)
         quota_use.add(transaction, Use(operation.quota, 0, 0), files, size)
     return RoomTaken(files, size)
 

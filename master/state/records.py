@@ -6,7 +6,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
     table         key              value after the format byte
     chunks        # handle         the fields of `Chunk`, fixed layout, then its servers
     replica_sets  u8 redundancy, sorted u32 servers    # number of chunks with that replica set
-    sessions      # session        the fields of `Session`, then the client's description
+    sessions      # session        the fields of `SessionRecord`, then the client's description
     answers       # session, # sequence   the answer, encoded as a message
     orphans       # inode          u8 kind, three numbers (see `Orphan`)
     deletions     # server, # handle   i64 time in ns when it was recorded
@@ -23,7 +23,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "names …"      see `master.state.name_index`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
-                  "open end", # inode   two numbers (see `master.state.open_ends`)
+                  "open end", # inode   two numbers (see `master.state.deferred_sizes`)
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
+from dfs.chunk.redundancy import Redundancy, from_code
 from dfs.namespace.records import FORMAT, check_format
-from master.chunks.redundancy import Redundancy, from_code
 
 SERVER_END = 2**32
 
@@ -103,7 +103,7 @@ class Chunk:
 
 
 @dataclass(slots=True)
-class Session:
+class SessionRecord:
     """A client's session. Answers are stored for sequences in [purged_below, top)."""
 
     number: int
@@ -121,11 +121,11 @@ class Session:
         return head + self.client.encode()
 
     @staticmethod
-    def decode(number: int, value: bytes) -> Session:
+    def decode(number: int, value: bytes) -> SessionRecord:
         check_format(value, "sessions")
         _, answered, purged, top, begun_ns, silent = _SESSION.unpack_from(value)
         client = value[_SESSION.size :].decode()
-        return Session(number, answered, purged, top, begun_ns, client, silent)
+        return SessionRecord(number, answered, purged, top, begun_ns, client, silent)
 
 
 class OrphanKind:

@@ -34,6 +34,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, RECOVERY_JUMP
 from dfs.messages.common import Done
@@ -49,8 +50,7 @@ from dfs.namespace.records import (
 )
 from dfs.runtime import WriteBatch
 from master import tables as names
-from master.chunks.redundancy import PIECES_MAX
-from master.state import chunkmap, open_ends, past, records, snapshots
+from master.state import chunkmap, deferred_sizes, past, records, snapshots
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
 from master.state.level import level_at_least
@@ -138,7 +138,7 @@ def end_recovery(transaction: Transaction, command: EndRecovery) -> Done:
 def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     """Yield the changes in batches. The caller writes each batch before it asks for the next."""
     yield from _without_sessions(tables)
-    notes = list(open_ends.after_jump(tables, JUMP))
+    notes = list(deferred_sizes.after_jump(tables, JUMP))
     ends = {key2(inode, index) for inode, index, _, _ in notes}
     yield WriteBatch({names.SETTINGS: {at: value for _, _, at, value in notes}})
     yield from _rewritten(tables, names.INODES, _fresh_inode)

@@ -2,12 +2,13 @@
 
 Every change of a set raises the chunk's version (`next_version`), so a replica that missed the
 change is recognized as old. The replicas are settled before any of them serves the new version
-(`master.chunks.settling`). A replica that leaves the set stays recorded in `deletions` until its
+(`master.chunks.resync`). A replica that leaves the set stays recorded in `deletions` until its
 server has deleted it. A server that joins the set is removed from there.
 """
 
 from __future__ import annotations
 
+from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap
@@ -16,7 +17,6 @@ from dfs.namespace import extents
 from dfs.namespace.records import key, key2
 from dfs.namespace.refusals import check_regular
 from master import tables as names
-from master.chunks.redundancy import PIECES_MAX
 from master.state import chunkmap, records
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
 from master.state.effects import note_deletion

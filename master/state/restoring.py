@@ -14,7 +14,7 @@ from dfs.namespace import flags
 from dfs.namespace.attributes import data_changed
 from dfs.namespace.directories import (
     DOTS,
-    Entry,
+    DirectoryEntry,
     add_entry,
     check_may_add,
     check_may_remove,
@@ -119,7 +119,7 @@ def _give_name(
     rows: Rows,
     command: RestoreName,
     directory: Inode,
-    existing: Entry | None,
+    existing: DirectoryEntry | None,
     inode: Inode,
     *,
     is_free_to_link: bool,
@@ -149,7 +149,7 @@ def _give_name(
 
 
 def _replace(
-    rows: Rows, directory: Inode, existing: Entry, inode: Inode, caller: Credentials
+    rows: Rows, directory: Inode, existing: DirectoryEntry, inode: Inode, caller: Credentials
 ) -> None:
     """Have a name in use lead to the file. What it led to is lost in turn."""
     victim = rows.inode(existing.inode)

@@ -20,7 +20,7 @@ from dfs.rpc.codec import decode, encode
 from master import tables as names
 from master.state import quota_use
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
-from master.state.records import Orphan, OrphanKind, Session
+from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction
 
 WINDOW = 65536
@@ -41,7 +41,7 @@ def begin_session(transaction: Transaction, command: BeginSession) -> Done:
     if left_over is not None or transaction.find_session(number) is not None:
         raise Failure(Code.UNAVAILABLE, f"session {number:#x} is in use")
     client = command.client[:CLIENT_MAX_CHARACTERS]
-    transaction.put_session(Session(number, 1, 1, 1, transaction.now_ns, client))
+    transaction.put_session(SessionRecord(number, 1, 1, 1, transaction.now_ns, client))
     transaction.counters.sessions += 1
     return Done()
 
@@ -105,7 +105,7 @@ def apply_operations(
 
 def _answer_once(
     transaction: Transaction,
-    session: Session,
+    session: SessionRecord,
     numbered: Numbered,
     perform: Perform,
 ) -> Answer:
@@ -126,7 +126,7 @@ def _answer_once(
     return answer
 
 
-def _outside(session: Session, sequence: int) -> Refused:
+def _outside(session: SessionRecord, sequence: int) -> Refused:
     if sequence < session.answered_below:
         text = f"operation {sequence} of session {session.number:#x} was answered long ago"
         return as_answer(Failure(Code.NO_SESSION, text))
@@ -134,7 +134,7 @@ def _outside(session: Session, sequence: int) -> Refused:
     return as_answer(Failure(Code.OVERLOADED, text))
 
 
-def _purge(transaction: Transaction, session: Session, below: int, limit: int) -> None:
+def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: int) -> None:
     """Delete up to `limit` stored answers with sequences below `below`."""
     below = min(below, session.top)
     end = min(below, session.purged_below + limit)

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
 from dfs.namespace.rows import Rows
 from master import tables as names
-from master.chunks.redundancy import Redundancy
 from master.state import records
-from master.state.records import Counters, Orphan, Session
+from master.state.records import Counters, Orphan, SessionRecord
 from master.tables import Tables
 
 
@@ -52,8 +52,8 @@ class Transaction:
         self.empties = 0  # the file that the operation cuts to 0 bytes, perhaps in several steps
         self.keep = 0  # a `Keep`: for how long the trash has what the operation loses
         self.uid = 0  # the user on whose behalf the operation runs
-        self._sessions: dict[int, Session | None] = {}
-        self._changed_sessions: dict[int, Session] = {}
+        self._sessions: dict[int, SessionRecord | None] = {}
+        self._changed_sessions: dict[int, SessionRecord] = {}
         self._replica_sets: dict[bytes, int] = {}
         stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
         if stored is None:
@@ -79,7 +79,7 @@ class Transaction:
 
     # -- sessions
 
-    def find_session(self, number: int) -> Session | None:
+    def find_session(self, number: int) -> SessionRecord | None:
         try:
             return self._sessions[number]
         except KeyError:
@@ -87,11 +87,11 @@ class Transaction:
         session = None
         if 0 < number < NUMBER_END:
             stored = self.tables.get(names.SESSIONS, key(number))
-            session = None if stored is None else Session.decode(number, stored)
+            session = None if stored is None else SessionRecord.decode(number, stored)
         self._sessions[number] = session
         return session
 
-    def put_session(self, session: Session) -> None:
+    def put_session(self, session: SessionRecord) -> None:
         """Store a new or changed session."""
         self._sessions[session.number] = self._changed_sessions[session.number] = session
 

@@ -27,7 +27,7 @@ from pathlib import Path
 
 import trio
 
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.config import Rpc
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import WriteChunk

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
 
 from dfs.errors import Code
-from dfs.instruments import TimingsByName
 from dfs.messages.metadata import StatFs
+from dfs.metrics.instruments import TimingsByName
 from dfs.metrics.rpc import Rpc
 from dfs.rpc.codec import Message
 from dfs.rpc.meter import Meter

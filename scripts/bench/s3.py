@@ -29,8 +29,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from dfs.s3 import signing
-from dfs.s3.http import Request
+from dfs.gateway.s3.auth import sigv4
+from dfs.gateway.s3.http import Request
 
 BUCKET = "bench"
 SMALL_BYTES = 4096
@@ -59,11 +59,11 @@ class Server:
             "x-amz-date": at,
         }
         scope = f"{at[:8]}/us-east-1/s3/aws4_request"
-        claim = signing.Claim(self.access_key, scope, tuple(headers), "", at)
+        claim = sigv4.Claim(self.access_key, scope, tuple(headers), "", at)
         body = _Nothing()
-        signature = signing.signature_of(Request(method, target, headers, body), claim, self.secret)
+        signature = sigv4.signature_of(Request(method, target, headers, body), claim, self.secret)
         headers["authorization"] = (
-            f"{signing.ALGORITHM} Credential={self.access_key}/{scope},"
+            f"{sigv4.ALGORITHM} Credential={self.access_key}/{scope},"
             f" SignedHeaders={';'.join(claim.signed_headers)}, Signature={signature}"
         )
         connection.request(method, target, data or None, headers)
@@ -97,7 +97,7 @@ class Server:
 
 def hashed(data: bytes) -> str:
     """What signs a body; SDKs leave that to TLS where it costs time."""
-    return signing.UNSIGNED if len(data) > SMALL_BYTES else hashlib.sha256(data).hexdigest()
+    return sigv4.UNSIGNED if len(data) > SMALL_BYTES else hashlib.sha256(data).hexdigest()
 
 
 class _Nothing:

@@ -25,11 +25,11 @@ from typing import Any, cast
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.messages.cluster import GetClusterStatus, Heartbeat, ReportReplicas
 from dfs.namespace.records import key
 from dfs.rpc import Request
 from dfs.rpc.codec import Message
-from master.chunks.redundancy import Redundancy
 from master.state import records
 from master.tables import REPLICA_SETS, SERVERS
 from tests.master.chunks.fake_servers import FakeCluster

@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from chunkserver.server import ChunkServer
-from dfs.checksums import piece_checksums, verify
+from dfs.chunk.checksums import piece_checksums, verify
 from dfs.config import Chunkserver, ChunkserverLimits, Rpc
 from dfs.errors import Code, Failure
 from dfs.local.state import HOST

@@ -9,7 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import RUNS_MAX, WriteChunk

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from tests.chunkserver.cluster import Cluster, Site, cluster, simulated_site

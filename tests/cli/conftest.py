@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dfs.cli import main
-from dfs.cli.target import PATIENCE_S, Session, Target
+from dfs.cli.target import PATIENCE_S, CommandSession, Target
 from dfs.config import ENVIRONMENT_VARIABLE
 from tests.conftest import ExpectedLogs
 from tests.local.ports import base_port
@@ -34,7 +34,7 @@ class Dfs:
         """The exit code; a leading `:` of an argument stands for this test's directory."""
         return self._kept(main.run, [self.path(str(argument)) for argument in arguments])
 
-    def inside(self, work: Callable[[Session], Awaitable[int]]) -> int:
+    def inside(self, work: Callable[[CommandSession], Awaitable[int]]) -> int:
         """The same for work on a session: what no verb does, or not for this user."""
         return self._kept(Target(os.environ[ENVIRONMENT_VARIABLE], PATIENCE_S).run, work)
 

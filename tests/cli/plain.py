@@ -6,8 +6,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from dfs.client.masters.asking import Answer
-from dfs.levels import Release
+from dfs.client.masters.direct_queries import Answer
 from dfs.messages.cluster import (
     ClusterStatus,
     DiskReport,
@@ -19,6 +18,7 @@ from dfs.messages.cluster import (
     ServerStatus,
 )
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import Release
 
 M = TypeVar("M", bound=Message)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.target import Session, _in_session
+from dfs.cli.target import CommandSession, _in_session
 from dfs.client import Client
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
@@ -70,12 +70,12 @@ def test_a_command_has_committed_when_it_ends(tmp_path: Path, expected_logs: Exp
         settings = replace(s.cluster.client_config(), limits=ClientLimits(retry_for_s=5.0))
         env = s.world.env("command")
 
-        async def make(session: Session) -> int:
+        async def make(session: CommandSession) -> int:
             client = session.client
             await client.perform(MakeDirectory(client.root_inode, b"made", 0o755, ROOT))
             return 0
 
-        async def make_in_vain(session: Session) -> int:
+        async def make_in_vain(session: CommandSession) -> int:
             client = session.client
             for name in (b"one", b"two", b"three"):
                 await client.perform(MakeDirectory(client.root_inode, name, 0o755, ROOT))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.client.file.history import Unsynced
+from dfs.client.file.data_versions import Unsynced
 from dfs.messages.metadata import ChunkLocation
 
 

@@ -19,11 +19,11 @@ from dfs.files.encrypted import EncryptedError
 from dfs.http.connection import Request, Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
-from tests.files.doors import S3, command, session_of, stat, write
-from tests.web.site import ANN, Body, Site, on_site
-from tests.web.test_files import refusal
-from tests.web.test_jobs import Jobs
-from tests.web.test_trash import read
+from tests.files.access_methods import S3, command, session_of, stat, write
+from tests.gateway.web.site import ANN, Body, Site, on_site
+from tests.gateway.web.test_files import refusal
+from tests.gateway.web.test_jobs import Jobs
+from tests.gateway.web.test_trash import read
 
 MIB = 1 << 20
 OLD, NEW = b"o" * (2 * MIB + 5), b"n" * (2 * MIB + 5)

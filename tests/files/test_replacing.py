@@ -9,21 +9,21 @@ import pytest
 import trio
 
 from dfs.cli.files.cluster_side import ClusterSide
-from dfs.files.acting import HIDDEN
+from dfs.files.user_files import HIDDEN
+from dfs.gateway.s3.auth.keys import Key
+from dfs.gateway.web.gateway import Gateway
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr, Unlink
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES
 from dfs.runtime import Env
-from dfs.s3.keys import Key
-from dfs.web.gateway import Gateway
 from master.state import trash
 from tests.conftest import ExpectedLogs
-from tests.files.doors import S3, command, session_of, stat, write
-from tests.web.site import ANN, BOB, Site, User, on_site
-from tests.web.test_files import names_in
-from tests.web.test_jobs import Jobs
-from tests.web.test_trash import names, read
+from tests.files.access_methods import S3, command, session_of, stat, write
+from tests.gateway.web.site import ANN, BOB, Site, User, on_site
+from tests.gateway.web.test_files import names_in
+from tests.gateway.web.test_jobs import Jobs
+from tests.gateway.web.test_trash import names, read
 
 TEAM = 2000
 

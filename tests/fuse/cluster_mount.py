@@ -25,13 +25,13 @@ import trio
 from chunkserver.disk.format import DATA_OFFSET, HEADER_BYTES, valid_headers
 from dfs.client import Client
 from dfs.config import ClientLimits
+from dfs.daemon.process import log_to_stderr, run_process
 from dfs.errors import Code, Failure
 from dfs.messages import chunks
 from dfs.messages.chunks import ReplicaState
-from dfs.process import log_to_stderr, run_process
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.disk import RealFile
-from fuse.mounting import Mounting, Place, run
+from fuse.mounting import Mounting, MountOptions, run
 from master.state import queries
 from tests.client.doors import Doors
 from tests.client.loopback import LoopbackCluster
@@ -124,7 +124,7 @@ async def serve(directory: Path, mountpoint: str, sync: bool, stop: trio.Event) 
             await cluster.start()
             nursery.start_soon(orders.obey)
             config = replace(cluster.client_config(), limits=LIMITS)
-            place = Place(mountpoint, "test", True, sync)
+            place = MountOptions(mountpoint, "test", True, sync)
             await run(RealEnv("mount"), config, place, stop, lambda: print("ready", flush=True))
             print(json.dumps(disks.sizes(synced=True)), flush=True)
             nursery.cancel_scope.cancel()

@@ -9,8 +9,8 @@ import trio
 
 from dfs.errors import os_failure
 from dfs.messages.locks import ENDLESS, Lock, LockKind
-from dfs.namespace.locks import Locks, first_in_the_way, with_lock, without
-from dfs.runtime.news import News
+from dfs.namespace.locks import Locks, first_conflict, with_lock, without
+from dfs.runtime.broadcast import Broadcast
 
 
 class MemoryLocking:
@@ -18,12 +18,12 @@ class MemoryLocking:
 
     def __init__(self) -> None:
         self._held: dict[int, Locks] = {}
-        self._changed = News()
+        self._changed = Broadcast()
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
     def take_at_once(self, inode: int, lock: Lock) -> bool:
         held = self._held.get(inode, ())
-        if first_in_the_way(lock, held) is not None:
+        if first_conflict(lock, held) is not None:
             return False
         self._held[inode] = with_lock(
             without(held, lock.kind, lock.owner, lock.start, lock.end), lock
@@ -37,7 +37,7 @@ class MemoryLocking:
             await self._changed.wait()
 
     async def find(self, inode: int, lock: Lock) -> Lock | None:
-        return first_in_the_way(lock, self._held.get(inode, ()))
+        return first_conflict(lock, self._held.get(inode, ()))
 
     def drop(
         self, inode: int, kind: LockKind, owner: int, start: int = 0, end: int = ENDLESS

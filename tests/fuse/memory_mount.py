@@ -11,20 +11,20 @@ import sys
 import trio
 
 from dfs.config import Mount
-from dfs.process import log_to_stderr, run_process
+from dfs.daemon.process import log_to_stderr, run_process
 from dfs.runtime.real import RealEnv
-from fuse.mounting import Mounting, Place, make_way
+from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from tests.fuse.memory import MemoryClient
 
 
 def main(mountpoint: str) -> int:
     log_to_stderr("memory-mount", verbose=True)
     env = RealEnv("memory-mount")
-    place = Place(mountpoint, "memory", True)
+    place = MountOptions(mountpoint, "memory", True)
     client = MemoryClient(env.clock)
 
     async def serve(stop: trio.Event) -> None:
-        make_way(mountpoint)
+        prepare_mountpoint(mountpoint)
         mounting = Mounting(env, client, Mount(), place)
         await mounting.serve(stop, lambda: print("ready", flush=True))
         print("closed", sum(what == "close" for what, _ in client.events), flush=True)

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from dfs.namespace import acls
-from dfs.namespace.acls import Entry
+from dfs.namespace.acls import AclEntry
 from fuse import processes
 from fuse.processes import Identity, identity_of, watch
 from tests.fuse.processes import MountProcess, is_mounted, mount_process
@@ -31,11 +31,11 @@ PATIENCE_S = 60
 ANY = 2**32 - 1  # what the kernel has for an id where there is none
 FOR_THE_TEAM = acls.pack(
     (
-        Entry(acls.OWNER, 7, ANY),
-        Entry(acls.GROUP_OWNER, 0, ANY),
-        Entry(acls.GROUP, 7, TEAM),
-        Entry(acls.MASK, 7, ANY),
-        Entry(acls.OTHERS, 0, ANY),
+        AclEntry(acls.OWNER, 7, ANY),
+        AclEntry(acls.GROUP_OWNER, 0, ANY),
+        AclEntry(acls.GROUP, 7, TEAM),
+        AclEntry(acls.MASK, 7, ANY),
+        AclEntry(acls.OTHERS, 0, ANY),
     )
 )
 NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]

@@ -24,8 +24,8 @@ from dfs.runtime import Clock
 from dfs.runtime.network import Buffer
 from dfs.runtime.real import RealEnv
 from fuse import mountpoints
-from fuse.killed import OF_PYFUSE3, Waiting, killable
-from fuse.mounting import Mounting, Place
+from fuse.killed_callers import OF_PYFUSE3, Waiting, killable
+from fuse.mounting import Mounting, MountOptions
 from tests.fuse.memory import MemoryClient, MemoryFile
 from tests.fuse.memory_locks import MemoryLocking
 
@@ -138,7 +138,7 @@ async def mounted(place: Path, body: Callable[[Silent], Awaitable[None]]) -> Non
     client = Silent(env.clock)
     os.mkdir(place)
     config = Mount(stop_timeout_s=0.2, sync_timeout_s=0.2)
-    mounting = Mounting(env, client, config, Place(str(place), "memory", False))
+    mounting = Mounting(env, client, config, MountOptions(str(place), "memory", False))
     ready, stop = trio.Event(), trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mounting.serve, stop, ready.set)

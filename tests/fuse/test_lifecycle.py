@@ -26,7 +26,7 @@ from dfs.runtime.real import RealEnv
 from fuse import mountpoints
 from fuse.command import mount, umount
 from fuse.invalidation import ForgetInode, ForgetName
-from fuse.mounting import Mounting, Place, make_way
+from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from fuse.processes import identity_of
 from fuse.xattrs import MOUNT_NAME
 from tests.conftest import ExpectedLogs
@@ -156,7 +156,7 @@ def test_the_mount_tells_of_its_process(running: MountProcess, place: Path) -> N
 
 def test_a_live_mount_is_not_mounted_over(running: MountProcess, place: Path) -> None:
     with pytest.raises(Failure, match="mounted here already") as caught:
-        make_way(str(place))
+        prepare_mountpoint(str(place))
     assert caught.value.errno == errno.EBUSY
 
 
@@ -164,14 +164,14 @@ def test_what_is_no_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     for name, number in (("file", errno.ENOTDIR), ("missing", errno.ENOENT)):
         with pytest.raises(Failure, match=name) as caught:
-            make_way(str(tmp_path / name))
+            prepare_mountpoint(str(tmp_path / name))
         assert caught.value.errno == number
 
 
 def test_a_directory_with_entries_is_warned_of(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("is not empty")
     (tmp_path / "entry").touch()
-    make_way(str(tmp_path))
+    prepare_mountpoint(str(tmp_path))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="/sys/class/bdi is root's")
@@ -216,7 +216,7 @@ async def mount_here(
     client = Gated(env.clock)
     os.mkdir(place)
     config = Mount(stop_timeout_s=0.2)
-    mounting = Mounting(env, client, config, Place(str(place), "memory", False))
+    mounting = Mounting(env, client, config, MountOptions(str(place), "memory", False))
     ready, stop = trio.Event(), trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mounting.serve, stop, ready.set)

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from dfs.namespace import acls
-from dfs.namespace.acls import Entry
+from dfs.namespace.acls import AclEntry
 from tests.fuse.test_mounted_files import opened, refused
 
 pytestmark = pytest.mark.mount
@@ -37,11 +37,11 @@ MANY, SOME = (600, 250) if ON_A_CLUSTER else (8_000, 1_000)
 # user::rwx user:1000:r-x group::rwx mask::rwx other::r-x
 READ_BY_1000 = acls.pack(
     (
-        Entry(acls.OWNER, 7, ANY),
-        Entry(acls.USER, 5, 1000),
-        Entry(acls.GROUP_OWNER, 7, ANY),
-        Entry(acls.MASK, 7, ANY),
-        Entry(acls.OTHERS, 5, ANY),
+        AclEntry(acls.OWNER, 7, ANY),
+        AclEntry(acls.USER, 5, 1000),
+        AclEntry(acls.GROUP_OWNER, 7, ANY),
+        AclEntry(acls.MASK, 7, ANY),
+        AclEntry(acls.OTHERS, 5, ANY),
     )
 )
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fuse.mounting import Place
+from fuse.mounting import MountOptions
 from fuse.mountpoints import resolved
 
 
@@ -24,11 +24,11 @@ def test_a_path_is_resolved_but_for_its_last_part(
 
 
 def test_a_cluster_name_cannot_smuggle_mount_options() -> None:
-    options = Place("/m", "a,ro,dev b", True).options
+    options = MountOptions("/m", "a,ro,dev b", True).options
     assert options - {"dev", "suid"} == {
         "default_permissions",
         "fsname=dfs#a_ro_dev_b",
         "subtype=dfs",
         "allow_other",
     }
-    assert "allow_other" not in Place("/m", "a", False).options
+    assert "allow_other" not in MountOptions("/m", "a", False).options

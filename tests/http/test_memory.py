@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.daemon.memory_budget import Budget, Claim
 from dfs.files.documents import Documents
-from dfs.http.memory import Budget, Claim
+from dfs.gateway.s3 import server as s3_server
+from dfs.gateway.web import gateway
 from dfs.http.server import Server
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
-from dfs.s3 import server as s3_server
-from dfs.web import gateway
 from tests.conftest import ExpectedLogs
-from tests.files.doors import KEY, S3, stat
-from tests.s3.requests import signed
-from tests.web.site import ANN, BOB, Site, on_site
+from tests.files.access_methods import KEY, S3, stat
+from tests.gateway.s3.requests import signed
+from tests.gateway.web.site import ANN, BOB, Site, on_site
 
 MIB = 1 << 20
 LIMIT = 32 * MIB

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from dfs.rpc.encryption import _make_certificate
+from tests.gateway.web.test_killed import Script
 from tests.http.test_memory import MIB, head
 from tests.local.driver import Local
 from tests.log_lines import following, line_with
 from tests.waiting import pause
-from tests.web.test_killed import Script
 
 pytestmark = [pytest.mark.mount, pytest.mark.long]
 

@@ -25,7 +25,7 @@ from dfs.errors import Failure, os_failure
 from dfs.messages.common import Attributes
 from dfs.messages.operations import CREATING, MakeLink, Operation, RemoveDirectory, Rename, named
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 from fuse.invalidation import ForgetName, Invalidation
 from fuse.kernel_cache import KernelCache
 
@@ -46,7 +46,7 @@ class LockingKernel:
         client.shared.leases.caches = self.kernel_cache
         self._requests: dict[trio.lowlevel.Task, list[int]] = {}
         self._locked: set[int] = set()
-        self._unlocked = News()
+        self._unlocked = Broadcast()
         self._names: dict[Place, tuple[int, float]] = {}  # inode or 0, and until when
         self._attributes: dict[int, float] = {}  # until when
         self.begun_again = 0

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from dfs.client.chunks.writer import ChunkWriter
-from dfs.client.rows.caches import NoCaches
+from dfs.client.rows.dependent_caches import NoCaches
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import Clearing

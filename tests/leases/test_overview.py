@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dfs.client import Client
-from dfs.client.rows.caches import NoCaches
+from dfs.client.rows.dependent_caches import NoCaches
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.rows import Changing

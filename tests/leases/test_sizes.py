@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import Client, OpenFile, open_client
-from dfs.client.rows.caches import NoCaches
+from dfs.client.rows.dependent_caches import NoCaches
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Registered
 from dfs.messages.operations import SetAttributes

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from tests.conftest import ExpectedLogs

@@ -9,7 +9,7 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST, LEVELS, OURS, UNTOLD, Level
+from dfs.upgrade.levels import HIGHEST, LEVELS, OURS, UNTOLD, Level
 from master import upgrade
 from master.state import queries
 from master.state.level import level_of

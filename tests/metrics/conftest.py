@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from prometheus_client import generate_latest
 
-from dfs.http.meter import Meter
-from dfs.s3.meter import GatewayMeter
-from dfs.web.gateway import METRICS
+from dfs.gateway.common.metrics import Meter
+from dfs.gateway.s3.meter import GatewayMeter
+from dfs.gateway.web.gateway import METRICS
 from tests.metrics.cluster import WatchedCluster, watch
 from tests.metrics.scraping import Scrape
 from tests.rpc.stage import Stage, real_stage, simulated_stage

@@ -12,12 +12,12 @@ from typing import Any
 import trio
 
 from chunkserver.server import ChunkServer
-from dfs.cli.operators.health import Health, State, judge
+from dfs.admin.health import Health, State, judge
 from dfs.client import open_client
-from dfs.client.masters.asking import ask_patiently
+from dfs.client.masters.direct_queries import ask_patiently
 from dfs.config import Chunkserver, Client, Master
+from dfs.config.key_file import Keyring
 from dfs.errors import Failure, first_failure
-from dfs.keys import Keyring
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
 from dfs.rpc.codec import Message

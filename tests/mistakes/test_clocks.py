@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from dfs.cli.operators.health import State
+from dfs.admin.health import State
 from dfs.client.restore import Restore
 from dfs.errors import Failure
 from dfs.messages.cluster import ResetTime
 from dfs.messages.common import ROOT
 from dfs.messages.operations import ALL_LISTED, MakeDirectory, RemoveDirectory
 from dfs.messages.snapshots import ListSnapshots, Schedule, SetSchedule
-from master.state import leaps
+from master.state import clock_jumps
 from master.state.level import level_of
 from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
@@ -35,7 +35,7 @@ async def new_directory_is_off_s(site: Site, name: bytes) -> float:
     """A client may date a directory by the leader's clock, so the state's time counts, too."""
     async with site.client() as client:
         made = await client.perform(MakeDirectory(client.root_inode, name, 0o755, ROOT))
-    times = made.mtime_ns, leaps.time_of(site.leading().tables)
+    times = made.mtime_ns, clock_jumps.time_of(site.leading().tables)
     return max(abs(time_ns - clock_ns(site)) for time_ns in times) / NS
 
 
@@ -159,7 +159,7 @@ def test_what_is_kept_does_not_age_by_a_leap_until_it_has_lasted(tmp_path: Path)
         await site.wait(5)
         assert aged_s() < 30
         tables, now_ns = site.leading().tables, clock_ns(site)
-        first, both = (leaps.steady_ns(tables, now_ns, doubt_s) for doubt_s in (10.0, 1.0))
+        first, both = (clock_jumps.steady_ns(tables, now_ns, doubt_s) for doubt_s in (10.0, 1.0))
         assert (round((first - began_ns) / NS / YEAR_S), both) == (1, now_ns)
 
     at_site(tmp_path, scenario, masters=1)
@@ -168,8 +168,8 @@ def test_what_is_kept_does_not_age_by_a_leap_until_it_has_lasted(tmp_path: Path)
 @pytest.mark.long
 def test_an_idle_cluster_makes_no_leap(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
-        await site.wait(1.5 * leaps.LEAP_NS / NS)
-        assert leaps.doubted(site.leading().tables, clock_ns(site), DAY_S) == (0, 0)
+        await site.wait(1.5 * clock_jumps.LEAP_NS / NS)
+        assert clock_jumps.doubted(site.leading().tables, clock_ns(site), DAY_S) == (0, 0)
 
     at_site(tmp_path, scenario, masters=1, chunkservers=0)
 
@@ -180,7 +180,7 @@ def test_a_leap_just_before_the_level_rises_is_undone_too(tmp_path: Path) -> Non
         await site.set_clocks(YEAR_S)
         await new_directory_is_off_s(site, b"ahead")
         tables = site.leading().tables
-        assert (level_of(tables), tables.get(SETTINGS, leaps.KEY)) == (0, None)
+        assert (level_of(tables), tables.get(SETTINGS, clock_jumps.KEY)) == (0, None)
         await site.wait(4)
         await site.set_clocks(-YEAR_S)
         assert await new_directory_is_off_s(site, b"back") < 2

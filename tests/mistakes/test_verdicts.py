@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.operators.health import Health, State
+from dfs.admin.health import Health, State
 from dfs.config import MasterLimits
 from dfs.messages.cluster import AcceptDisk, ResetTime, TransferLeadership
 from dfs.messages.snapshots import Schedule, SetSchedule
-from master.state import leaps
+from master.state import clock_jumps
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
@@ -380,7 +380,7 @@ async def there_are_too_few_sessions(site: Site) -> None:
 @row(DEGRADED, "SNAPSHOT_LATE", "nearly full", writes=None, masters=1)
 async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
     site.leave_free("master-1", 40 * MIB)
-    due_ns = leaps.time_of(site.leading().tables)
+    due_ns = clock_jumps.time_of(site.leading().tables)
     await site.call(SetSchedule(Schedule(3600, 24, due_ns)))
 
 

@@ -413,7 +413,9 @@ class Comparison:
         named = self.choose.sample(NAMED, self.choose.randrange(4))
         if named or self.choose.random() < 0.2:
             tags.append(acls.MASK)
-        entries = [acls.Entry(tag, 0, 0) for tag in tags] + [acls.Entry(t, 0, i) for t, i in named]
+        entries = [acls.AclEntry(tag, 0, 0) for tag in tags] + [
+            acls.AclEntry(t, 0, i) for t, i in named
+        ]
         if self.choose.random() < 0.1:
             entries.remove(self.choose.choice(entries))
         ready = [e._replace(permissions=self.choose.choice((0, 4, 5, 6, 7))) for e in entries]

@@ -15,7 +15,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace import acls, queries
-from dfs.namespace.acls import DEFAULT, GROUP, GROUP_OWNER, MASK, OTHERS, OWNER, USER, Entry
+from dfs.namespace.acls import DEFAULT, GROUP, GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from dfs.namespace.flags import APPEND, IMMUTABLE, check_open
 from dfs.namespace.permissions import READ, WRITE, may
 from tests.master.state.machine_driver import ALICE, BOB, Driver
@@ -24,7 +24,7 @@ ACCESS = acls.ACCESS
 
 
 def acl(*entries: tuple[int, int] | tuple[int, int, int]) -> bytes:
-    return acls.pack(tuple(Entry(*(*entry, 0)[:3]) for entry in entries))
+    return acls.pack(tuple(AclEntry(*(*entry, 0)[:3]) for entry in entries))
 
 
 FOR_BOB = acl((OWNER, 6), (USER, 6, BOB.uid), (GROUP_OWNER, 0), (MASK, 4), (OTHERS, 0))

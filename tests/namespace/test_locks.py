@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.messages.locks import ENDLESS, Lock, LockKind
-from dfs.namespace.locks import Locks, exclude, first_in_the_way, with_lock, without
+from dfs.namespace.locks import Locks, exclude, first_conflict, with_lock, without
 
 BYTES = 8
 OWNERS = 3
@@ -54,7 +54,7 @@ def test_ranges_are_what_a_table_of_bytes_says(
                 is_ex for (o, byte), is_ex in table.items() if o != owner and byte in bytes_of
             }
             is_free = not others if exclusive else True not in others
-            assert (first_in_the_way(wanted, held) is None) == is_free
+            assert (first_conflict(wanted, held) is None) == is_free
             if is_free:
                 held = with_lock(held, wanted)
                 table |= {(owner, byte): exclusive for byte in bytes_of}

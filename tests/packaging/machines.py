@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from dfs.mountinfo import mount_table
+from dfs.daemon.mountinfo import mount_table
 from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]

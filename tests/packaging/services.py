@@ -16,7 +16,7 @@ from tests.packaging.machines import Machine
 from tests.waiting import until
 
 PASSWORD = "a long password"
-HEIC = machines.ROOT / "tests/web/red-blue.heic"
+HEIC = machines.ROOT / "tests/gateway/web/red-blue.heic"
 
 
 def servers_are_confined_and_restarted(machine: Machine) -> None:

@@ -45,7 +45,7 @@ def test_the_wheel_has_the_documentation_and_the_pages(source: Path, tmp_path: P
     with zipfile.ZipFile(built(source, tmp_path, *WHEEL)) as wheel:
         names = wheel.namelist()
     assert {Path(n).name for n in names if "/share/doc/dfs/docs/" in n} == PAGES
-    for folder in ("dfs/web/static", "dfs/web/pages/templates"):
+    for folder in ("dfs/gateway/web/static", "dfs/gateway/web/pages/templates"):
         assert {f"{folder}/{path.name}" for path in (ROOT / folder).iterdir()} <= set(names)
 
 

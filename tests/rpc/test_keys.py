@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.config.key_file import Keyring, fingerprint
 from dfs.errors import Code, Failure
-from dfs.keys import Keyring, fingerprint
 from dfs.rpc import Connection, Endpoint, Identity, Pool, Request, connect, serve
 from dfs.rpc.keys import GetKeys, Keys, key_handlers
 from tests.conftest import ExpectedLogs

@@ -12,7 +12,7 @@ import trio
 
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.server import ChunkServer
-from dfs.cli.operators.checks import Checked, Checks
+from dfs.cli.operators.fsck_client import Checked, Checks
 from dfs.client import Client, open_client
 from dfs.config import Chunkserver, ChunkserverLimits, ClientLimits, Master, MasterLimits, Raft
 from dfs.config import Client as ClientConfig

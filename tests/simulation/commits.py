@@ -21,7 +21,7 @@ from dfs.client import Client
 from dfs.client.masters.sessions import Sessions
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer, Numbered
-from master.leases.forecast import Forecast
+from master.leases.speculative_state import SpeculativeState
 from master.state import machine
 from master.state.commands import ApplyOperations
 from master.state.transaction import Transaction
@@ -71,7 +71,9 @@ class Commits:
         numbered: Numbered,
     ) -> Answer:
         answer = original(transaction, command, numbered)
-        is_tried = isinstance(transaction.tables, Forecast)  # a leader tries it before it logs it
+        is_tried = isinstance(
+            transaction.tables, SpeculativeState
+        )  # a leader tries it before it logs it
         if numbered.at_ns and not is_tried and type(answer) is not Refused:
             number = command.session, numbered.sequence
             self._committed[command.session] += number not in self._seen
@@ -82,7 +84,7 @@ class Commits:
         self, original: Callable[..., None], transaction: Transaction, session: int
     ) -> None:
         original(transaction, session)
-        if not isinstance(transaction.tables, Forecast):
+        if not isinstance(transaction.tables, SpeculativeState):
             self._ended[session] = None
 
     async def _close(self, original: Callable[..., Awaitable[Any]], sessions: Sessions) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NoReturn
 
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 from tests.simulation.cluster import SimCluster
 from tests.simulation.commits import Commits
 from tests.simulation.history import History, Op
@@ -30,7 +30,7 @@ class Stage:
     lost: set[str] = field(default_factory=set)  # nodes whose disks are gone for good
     began_s: float = 0.0  # of the workload, on the world's clock
     # Told when a step in the taking of a snapshot begins: "pause", "sync", "show".
-    taking: defaultdict[str, News] = field(default_factory=lambda: defaultdict(News))
+    taking: defaultdict[str, Broadcast] = field(default_factory=lambda: defaultdict(Broadcast))
 
     def chance(self, name: str) -> random.Random:
         """Return a random source that only the caller uses."""

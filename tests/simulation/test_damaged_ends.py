@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from chunkserver.disk import told_end
+from chunkserver.disk import deferred_size
 from tests.conftest import ExpectedLogs
-from tests.simulation.test_open_ends import Log, kill_writer, run
+from tests.simulation.test_deferred_sizes import Log, kill_writer, run
 
 
 @pytest.mark.parametrize("spared", [1, 2, 3])
@@ -23,10 +23,10 @@ def test_the_end_of_another_replica_counts(
         for n in log.cluster.chunkservers:
             media = world.disk(name := f"chunkserver-{n}")
             (path,) = (path for path in media.files("/") if "/replicas/" in path)
-            slots = media.inode(path).read_all()[told_end.OFFSET :]
-            newest = max((0, told_end.SLOT_BYTES), key=lambda at: slots[at + 16 : at + 24])
+            slots = media.inode(path).read_all()[deferred_size.OFFSET :]
+            newest = max((0, deferred_size.SLOT_BYTES), key=lambda at: slots[at + 16 : at + 24])
             if n != spared:
-                media.flip_bit(path, told_end.OFFSET + newest + 39)
+                media.flip_bit(path, deferred_size.OFFSET + newest + 39)
             world.restart(name)
 
     run(tmp_path, meanwhile)

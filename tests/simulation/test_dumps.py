@@ -18,8 +18,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, RemoveDirectory
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump
 from dfs.rpc import Reply, Request
+from master.backup.actions import listed
 from master.backup.format import Reader
-from master.backup.work import listed
 from master.server import MasterServer
 from master.state import queries
 from tests.conftest import ExpectedLogs

@@ -20,7 +20,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.feed import TurnFeedOff
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename
-from master.clients import feed as service
+from master.history import feed as service
 from master.state import feed
 from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs

@@ -14,7 +14,7 @@ import trio
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from dfs.cli.operators.checks import Checked, Checks
+from dfs.cli.operators.fsck_client import Checked, Checks
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -377,7 +377,7 @@ def test_mending_what_has_changed_meanwhile_is_refused_and_told(tmp_path: Path) 
             server.tables.put(names.XATTRS, key(999) + b"user.a", encode_blob(b"w"))
         checks = Checks(cluster.world.env("fsck"), client)
         (refused,) = await checks.mend(checked, checked.mendable, lambda _: None)
-        assert refused.kind == Kind.NOT_MENDED
+        assert refused.kind == Kind.NOT_REPAIRED
         assert "has changed" in refused.text
 
     with_client(tmp_path, work)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.cli.operators.chunkservers import joined
+from dfs.admin.chunkservers import joined
 from dfs.messages.cluster import ClusterStatus
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster

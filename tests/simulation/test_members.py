@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dfs.client import Client
-from dfs.levels import HIGHEST
 from dfs.messages.cluster import AddMaster, RemoveMaster
+from dfs.upgrade.levels import HIGHEST
 from master.raft import formats
 from master.store import META
 from tests.conftest import ExpectedLogs

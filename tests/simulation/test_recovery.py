@@ -12,18 +12,18 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.operators.checks import Checks
+from dfs.cli.operators.fsck_client import Checks
 from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
 from dfs.messages.cluster import AddMaster, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered, Submit, SubmitDone
 from dfs.messages.operations import DropReplicas, MakeDirectory, Unlink
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump, GetRecovery, RecoveryStatus
 from dfs.rpc import Request
+from dfs.upgrade.levels import HIGHEST
+from master.backup import actions as meta_work
 from master.backup import refounding, survivor
-from master.backup import work as meta_work
 from master.backup.format import Header, frames
 from master.state import queries
 from master.state.recovery import JUMP

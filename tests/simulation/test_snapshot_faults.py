@@ -12,11 +12,11 @@ from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, open_client, snapshots
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.levels import OURS, UNTOLD
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
 from dfs.messages.snapshots import Snapshot
 from dfs.runtime import Env
+from dfs.upgrade.levels import OURS, UNTOLD
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 

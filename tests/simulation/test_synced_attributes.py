@@ -9,10 +9,10 @@ from pathlib import Path
 import trio
 
 from dfs.client import Client, OpenFile
-from dfs.levels import HIGHEST
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, SetAttributes
 from dfs.runtime import Env
+from dfs.upgrade.levels import HIGHEST
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.simulation.test_whole_cluster import simulate

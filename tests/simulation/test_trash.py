@@ -16,8 +16,8 @@ from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, RemoveDirectory, SetAttributes, Unlink
-from master.check.mending import Mending
-from master.clients.restores import Restores
+from master.check.repair import FindingRepair
+from master.history.restores import Restores
 from master.leases.holders import LeaseHolders
 from master.state import trash
 from master.state.commands import AdjustInode, RestoreName
@@ -88,7 +88,7 @@ def same(one: Attributes, other: Attributes) -> bool:
 def test_a_removed_tree_comes_back_as_it_was(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("master.clients.restore_steps.AT_ONCE", 16)  # several for a directory
+    monkeypatch.setattr("master.history.restore_steps.AT_ONCE", 16)  # several for a directory
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
@@ -431,14 +431,14 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
 
             async def change() -> None:
                 if by_fsck:
-                    await Mending(leases, cast(Any, None), print)._commit(AdjustInode(inode))
+                    await FindingRepair(leases, cast(Any, None), print)._commit(AdjustInode(inode))
                 else:
                     command = RestoreName(1, b"f", id, 1, b"f", ROOT)
                     await leadership.trash.restores.commit([(lost, command)])
 
             holders, clock = leases.holders, cluster.world.clock
             await leases.clear([1, inode])
-            leases.holders = LeaseHolders(60.0, [7], leases.attendance.now())  # as at a new leader
+            leases.holders = LeaseHolders(60.0, [7], leases.lease_clock.now())  # as at a new leader
             with clock.move_on_after(0.5):
                 await change()
                 raise AssertionError("session 7 has not reported its leases")

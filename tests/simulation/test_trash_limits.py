@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-import master.clients.trash_limits
+import master.history.trash_limits
 from dfs.client import Client, snapshots
 from dfs.client.restore import Restore
 from dfs.config import ChunkserverLimits, Master, MasterLimits
@@ -17,11 +17,11 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes, Unlink
 from dfs.messages.trash import Eviction
-from master.clients.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
+from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
 from master.state import evictions, trash
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
-from tests.master.snapshots.test_service import SLOW, intervals, overdue, until_possible
+from tests.master.history.test_service import SLOW, intervals, overdue, until_possible
 from tests.simulation.cluster import SimCluster
 from tests.simulation.test_trash import ALICE, BOB
 from tests.simulation.test_whole_cluster import content, write_file
@@ -86,7 +86,7 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
             await s.clock.sleep(SHORT_S)
             assert len(lost(s)) == 3
             assert lost(s)[:2] == [b"empty", b"held"]
-            assert not s.cluster.leadership().trash.lacks_room()
+            assert not s.cluster.leadership().trash.lacks_space()
             [told] = evictions.recent(s.cluster.leading().tables, client.now_ns())
             assert (told.reason, told.names) == (Eviction.CHUNKSERVERS_FULL, 1)
             [gone] = {b"old", b"other"}.difference(lost(s))
@@ -138,7 +138,7 @@ def test_writers_wait_while_the_trash_makes_room_on_the_masters(
             for disk in disks:
                 disk.capacity_bytes += MasterLimits().names_reserve_bytes // 2 - disk.free_bytes()
             await s.clock.sleep(2)  # clients are told once a second
-            assert s.cluster.leadership().trash.lacks_room()
+            assert s.cluster.leadership().trash.lacks_space()
 
             async def free_with_the_trash() -> None:
                 while lost(s):
@@ -181,7 +181,7 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
                 await remove(client, name, caller=BOB)
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", *names, b"s1", b"s2"]
-            monkeypatch.setattr(master.clients.trash_limits, "NAMES_MAX", 7)  # two are notes
+            monkeypatch.setattr(master.history.trash_limits, "NAMES_MAX", 7)  # two are notes
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", b"n8", b"n9", b"s1", b"s2"]
 
@@ -197,7 +197,7 @@ def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) ->
             await make(client, {b"old": MIB})
             await s.clock.sleep(AGE_S)
             await remove(client, b"old")
-            assert not s.cluster.leadership().trash.limits.makes_room()
+            assert not s.cluster.leadership().trash.limits.frees_space()
             await s.clock.sleep(3 * LOOK_S)
             assert lost(s) == [b"old"]
 

@@ -16,8 +16,8 @@ from chunkserver.disk.store import Store
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
+from master.backup import actions, refounding
 from master.backup import format as dump
-from master.backup import refounding, work
 from master.backup.dumps import reading
 from master.backup.opening import open_store
 from tests.chunkserver.cluster import chunkserver_config
@@ -58,7 +58,7 @@ def recovering(root: Path) -> None:
 
 
 def dumping(root: Path) -> None:
-    trio.run(work.dump_offline, RealEnv("one"), config(root), str(root / "new.dump"))
+    trio.run(actions.dump_offline, RealEnv("one"), config(root), str(root / "new.dump"))
 
 
 def reading_a_dump(root: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES

@@ -11,7 +11,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.s3.conftest import Site, refused, start_gateway
+from tests.gateway.s3.conftest import Site, refused, start_gateway
 from tests.whole.earlier import Cluster, source_of
 from tests.whole.test_upgrade import EARLIER, LATER
 

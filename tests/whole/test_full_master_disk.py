@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.runtime.ahead import LOG_BYTES, SUFFIX
+from dfs.runtime.write_ahead_log import LOG_BYTES, SUFFIX
 from tests.local.driver import Local
 
 pytestmark = [

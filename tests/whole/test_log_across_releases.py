@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.runtime import ahead
+from dfs.runtime import write_ahead_log
 from tests.whole.earlier import Cluster, source_of
 
 EARLIER = "07e69c4f"
@@ -27,8 +27,8 @@ def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:
             assert cluster.dfs(*config, "mkdir", f"/{number}").returncode == 0
             os.kill(cluster.pids()["master", 1], signal.SIGKILL)
             cluster.until(lambda: ("master", 1) not in cluster.pids())
-            log = (cluster.root / "master-1" / f"state.mdb{ahead.SUFFIX}").read_bytes()
-            assert (ahead.END_MAGIC if source else ahead.MAGIC) in log
+            log = (cluster.root / "master-1" / f"state.mdb{write_ahead_log.SUFFIX}").read_bytes()
+            assert (write_ahead_log.END_MAGIC if source else write_ahead_log.MAGIC) in log
             cluster.source = source
             cluster.ok("up")
         assert cluster.dfs(*config, "ls", "/").stdout.split() == ["0", "1", "2"]

@@ -9,7 +9,7 @@ import pytest
 
 from dfs import __version__
 from dfs.cli.exits import Exit
-from dfs.levels import HIGHEST
+from dfs.upgrade.levels import HIGHEST
 from tests.whole.earlier import Cluster, source_of
 from tests.whole.writer import Writer
 

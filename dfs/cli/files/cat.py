@@ -13,7 +13,7 @@ from dfs.cli.files.streams import STDOUT, StreamTarget
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, Silent
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Failure, os_failure
 
 
@@ -23,13 +23,13 @@ from dfs.errors import Failure, os_failure
 def command(target: Target, paths: tuple[str, ...]) -> int:
     """Print files one after the other."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         return await cat(session, await all_in_cluster(session, paths))
 
     return target.run(work)
 
 
-async def cat(session: Session, paths: list[bytes]) -> int:
+async def cat(session: CommandSession, paths: list[bytes]) -> int:
     """Print each file and return the exit code."""
     outcome = Outcome()
     await pour_out(session, paths, Silent(), outcome)
@@ -37,7 +37,7 @@ async def cat(session: Session, paths: list[bytes]) -> int:
 
 
 async def pour_out(
-    session: Session, paths: list[bytes], progress: Progress, outcome: Outcome
+    session: CommandSession, paths: list[bytes], progress: Progress, outcome: Outcome
 ) -> None:
     """Write the contents of the files to standard output."""
     sink = StreamTarget(session.env, STDOUT)
@@ -49,7 +49,9 @@ async def pour_out(
             outcome.fail(error)
 
 
-async def _pour_file(session: Session, path: bytes, sink: StreamTarget, progress: Progress) -> None:
+async def _pour_file(
+    session: CommandSession, path: bytes, sink: StreamTarget, progress: Progress
+) -> None:
     side = ClusterSide(session, takes_ciphertext=False)
     node = await side.find(path)
     if node is None:

@@ -12,7 +12,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster, the_root
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.feed import Change, Cursor, Follower
 from dfs.errors import Code, Failure
 from dfs.messages.feed import TurnFeedOff
@@ -40,20 +40,22 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
         raise click.UsageError("--off reads no changes: leave out --since and --follow")
     cursor = None if since is None else Cursor.parse(since)
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         if session.caller.uid:
             raise Failure(Code.CONFIG, "only root may read all changes")
         if off:
             await session.client.cluster_call(TurnFeedOff())
         else:
             follower = Follower(session.client, await in_cluster(session, directory))
-            await tell(follower, cursor, output.line, session.env.clock if follow else None)
+            await print_changes(
+                follower, cursor, output.line, session.env.clock if follow else None
+            )
         return Exit.OK
 
     return target.run(work)
 
 
-async def tell(
+async def print_changes(
     follower: Follower, since: Cursor | None, emit: Callable[[str], None], clock: Clock | None
 ) -> None:
     """Emit the lines up to the present. With a clock, go on until cancelled."""

@@ -17,14 +17,14 @@ from dfs.cli.files.sides import (
     Source,
     Target,
 )
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.client.tree import Place, join, naming, require
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
-from dfs.files.acting import Files
 from dfs.files.content import ChangedError, Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
+from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import (
     MakeNode,
@@ -48,7 +48,7 @@ class ClusterSide:
     Only a copy within the cluster `takes_ciphertext`: it keeps the record that S3 decrypts it by.
     """
 
-    def __init__(self, session: Session, *, takes_ciphertext: bool = True) -> None:
+    def __init__(self, session: CommandSession, *, takes_ciphertext: bool = True) -> None:
         self._session, self._takes_ciphertext = session, takes_ciphertext
         self._client, self._tree = session.client, session.tree
         self._leftovers = Leftovers(session.env, session.client, is_gateway=False)
@@ -213,7 +213,7 @@ class ClusterSource:
 class ClusterTarget:
     """A file of the cluster that is being written, and gets the name of `place` at the end."""
 
-    def __init__(self, session: Session, new: NewFile, place: Place) -> None:
+    def __init__(self, session: CommandSession, new: NewFile, place: Place) -> None:
         self._session, self._new, self._place = session, new, place
         self._offset = 0
         self._hole_bytes = 0  # at the end
@@ -241,7 +241,7 @@ class ClusterTarget:
         new, path = self._new, self._place.path
         inode, caller = new.attributes.inode, self._session.caller
 
-        async def preserve(place: replacing.Place) -> None:
+        async def preserve(place: replacing.FinalName) -> None:
             if like is not None and (place.old is None or owns(place.old, caller)):
                 if place.old is not None:
                     await new.files.perform(SetXattr(inode, ACCESS, b"", 0, ROOT))
@@ -258,7 +258,9 @@ class ClusterTarget:
                 await new.files.perform(longer)
             await new.finish(sync=sync)
             if self._record:
-                from dfs.s3.record import with_bytes_of  # only few copies need this module
+                from dfs.gateway.s3.store.record import (
+                    with_bytes_of,  # only few copies need this module
+                )
 
                 record = with_bytes_of(b"", self._record)
                 await new.files.perform(SetXattr(inode, encrypted.RECORD, record, 0, ROOT))
@@ -266,12 +268,12 @@ class ClusterTarget:
             if sync:
                 await new.files.commit()
 
-    async def _choose(self) -> replacing.Place:
+    async def _choose(self) -> replacing.FinalName:
         place = self._place
         old = await self._new.files.child(place.parent, place.name)
         if old is not None:
             _must_be_replaceable(old, self._session, place.path)
-        return replacing.Place(place.name, old)
+        return replacing.FinalName(place.name, old)
 
     async def discard(self) -> None:
         await self._new.discard()
@@ -297,7 +299,7 @@ def _reading(path: bytes, source: bytes = b"") -> Iterator[None]:
         raise refused
 
 
-async def take_over(session: Session, inode: int, like: Node, path: bytes) -> None:
+async def take_over(session: CommandSession, inode: int, like: Node, path: bytes) -> None:
     """Set owner (if allowed), permissions and times to those of `like`."""
     times = SetAttributes(inode, session.caller, atime_ns=like.atime_ns, mtime_ns=like.mtime_ns)
     mode = None if stat.S_ISLNK(like.mode) else like.permissions
@@ -313,7 +315,7 @@ async def take_over(session: Session, inode: int, like: Node, path: bytes) -> No
             await session.client.set_attributes(msgspec.structs.replace(times, mode=mode))
 
 
-def _must_be_replaceable(old: Attributes, session: Session, path: bytes) -> None:
+def _must_be_replaceable(old: Attributes, session: CommandSession, path: bytes) -> None:
     _must_be_regular(old.mode, path)
     require(old, session.caller, WRITE, path)
 

@@ -7,32 +7,36 @@ from functools import partial
 import click
 
 from dfs.cli.files.cluster_side import ClusterSide, clone
-from dfs.cli.files.manner import Manner, copy_options
+from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 
 @click.command("cp")
 @cluster_options
 @click.option("--clone/--no-clone", default=True, help="Share data until one side changes it.")
 @copy_options
-def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+def command(
+    target: Target, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy SOURCES to DESTINATION within the cluster, or into it if it is a directory.
 
     A file or a new directory appears under its name once it is whole. An existing file is replaced
     and keeps owner, permissions and attributes; its other hard links keep the old contents.
     """
-    return target.run(lambda session: copy(session, sources, destination, manner))
+    return target.run(lambda session: copy(session, sources, destination, options))
 
 
-async def copy(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+async def copy(
+    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy the sources and return the exit code."""
     outcome, side = Outcome(), ClusterSide(session)
-    with shown_progress(quiet=manner.quiet) as progress:
-        bounded, how = manner.bounded(session.settings), partial(clone, shares=manner.clone)
+    with shown_progress(quiet=options.quiet) as progress:
+        bounded, how = options.bounded(session.settings), partial(clone, shares=options.clone)
         transfer = Transfer(side, side, bounded, progress, outcome, how)
         paths = await all_in_cluster(session, sources, "source")
         await transfer.copy_all(paths, await in_cluster(session, destination, "target"))

@@ -13,7 +13,7 @@ from dfs.cli.files.ls import Row, as_dict
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.tree import base_name
 
 _KINDS = {
@@ -45,7 +45,7 @@ def command(
 
 
 async def find(
-    session: Session,
+    session: CommandSession,
     paths: tuple[str, ...],
     pattern: str | None,
     kind: str | None,

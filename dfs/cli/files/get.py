@@ -9,13 +9,13 @@ import click
 
 from dfs.cli.files.cat import pour_out
 from dfs.cli.files.cluster_side import ClusterSide
+from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.local_side import LocalSide
-from dfs.cli.files.manner import Manner, copy_options
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 STANDARD = "-"
 
@@ -23,7 +23,9 @@ STANDARD = "-"
 @click.command("get")
 @cluster_options
 @copy_options
-def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+def command(
+    target: Target, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy SOURCES from the cluster to the local DESTINATION, or into it if it is a directory.
 
     DESTINATION `-` is standard output. A file or a new directory appears under its name once it
@@ -32,21 +34,23 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
     An existing one is replaced and keeps owner, permissions and attributes; its other hard links
     keep the old contents. Another user's file is overwritten in place, once all has arrived.
     """
-    return target.run(lambda session: get(session, sources, destination, manner))
+    return target.run(lambda session: get(session, sources, destination, options))
 
 
-async def get(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+async def get(
+    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy the sources and return the exit code."""
     outcome, paths = Outcome(), await all_in_cluster(session, sources, "source")
     cluster = ClusterSide(session, takes_ciphertext=False)
     local = LocalSide(session.env, session.settings.cluster, cluster)
     with shown_progress(
-        quiet=manner.quiet or (destination == STANDARD and sys.stdout.isatty())
+        quiet=options.quiet or (destination == STANDARD and sys.stdout.isatty())
     ) as progress:
         if destination == STANDARD:
             await pour_out(session, paths, progress, outcome)
         else:
-            manner = manner.bounded(session.settings)
-            transfer = Transfer(cluster, local, manner, progress, outcome)
+            options = options.bounded(session.settings)
+            transfer = Transfer(cluster, local, options, progress, outcome)
             await transfer.copy_all(paths, os.fsencode(destination))
     return outcome.exit_code()

@@ -14,7 +14,7 @@ import click
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.tree import join
 from dfs.errors import Failure
 from dfs.messages.common import Attributes
@@ -60,7 +60,7 @@ def command(
     return target.run(lambda session: list_paths(session, paths or (the_root(),), options))
 
 
-async def list_paths(session: Session, paths: tuple[str, ...], options: Options) -> int:
+async def list_paths(session: CommandSession, paths: tuple[str, ...], options: Options) -> int:
     """List each path. With JSON there is one array of all entries, each with its whole path."""
     outcome = Outcome()
     listing = Listing(session, options, outcome, headed=len(paths) > 1)
@@ -78,7 +78,7 @@ class Listing:
     """Prints directories one after another, or collects them for JSON."""
 
     def __init__(
-        self, session: Session, options: Options, outcome: Outcome, *, headed: bool
+        self, session: CommandSession, options: Options, outcome: Outcome, *, headed: bool
     ) -> None:
         self._session, self._options, self._outcome = session, options, outcome
         self._headed = headed or options.recursive

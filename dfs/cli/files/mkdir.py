@@ -10,7 +10,7 @@ import click
 
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.tree import naming
 from dfs.errors import Failure, os_failure
 from dfs.messages.operations import MakeDirectory
@@ -38,7 +38,7 @@ def command(target: Target, paths: tuple[str, ...], parents: bool, mode: int | N
 
 
 async def make_all(
-    session: Session, paths: tuple[str, ...], parents: bool, mode: int | None
+    session: CommandSession, paths: tuple[str, ...], parents: bool, mode: int | None
 ) -> int:
     """Create each of the directories."""
     outcome = Outcome()
@@ -54,7 +54,7 @@ async def make_all(
     return outcome.exit_code()
 
 
-async def make(session: Session, path: bytes, mode: int | None = None) -> None:
+async def make(session: CommandSession, path: bytes, mode: int | None = None) -> None:
     """Create one directory. Raises Failure EEXIST, ENOENT, EACCES with the path."""
     place = await session.tree.place(path)
     permissions, umask = (0o777, session.umask) if mode is None else (mode, 0)
@@ -63,7 +63,7 @@ async def make(session: Session, path: bytes, mode: int | None = None) -> None:
         await session.client.perform(operation)
 
 
-async def make_with_parents(session: Session, path: bytes, mode: int | None = None) -> None:
+async def make_with_parents(session: CommandSession, path: bytes, mode: int | None = None) -> None:
     """Create the directory and the missing ones above it. `mode` is only for the last one."""
     parts = [part for part in path.split(b"/") if part]
     for depth in range(1, len(parts) + 1):
@@ -71,7 +71,7 @@ async def make_with_parents(session: Session, path: bytes, mode: int | None = No
         await _make_unless_there(session, b"/" + b"/".join(parts[:depth]), mode if last else None)
 
 
-async def _make_unless_there(session: Session, path: bytes, mode: int | None) -> None:
+async def _make_unless_there(session: CommandSession, path: bytes, mode: int | None) -> None:
     found = await session.tree.find_or_none(path)
     if found is None:
         try:

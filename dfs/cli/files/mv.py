@@ -10,7 +10,7 @@ import click
 from dfs.cli.files.transfer import must_not_replace
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.messages.operations import Rename, RenameFlags
@@ -27,7 +27,7 @@ def command(target: Target, sources: tuple[str, ...], destination: str, no_repla
 
 
 async def move_all(
-    session: Session, sources: tuple[str, ...], destination: str, no_replace: bool
+    session: CommandSession, sources: tuple[str, ...], destination: str, no_replace: bool
 ) -> int:
     """Move each source."""
     outcome, into = Outcome(), await in_cluster(session, destination, "target")
@@ -48,7 +48,9 @@ async def move_all(
     return outcome.exit_code()
 
 
-async def move(session: Session, source: bytes, destination: bytes, no_replace: bool) -> None:
+async def move(
+    session: CommandSession, source: bytes, destination: bytes, no_replace: bool
+) -> None:
     """Do one rename(2)."""
     old = await session.tree.place(source)
     new = await session.tree.place(destination)
@@ -61,7 +63,7 @@ async def move(session: Session, source: bytes, destination: bytes, no_replace: 
         await session.client.perform(operation)
 
 
-async def _must_be_movable(session: Session, old: Place, new: Place) -> None:
+async def _must_be_movable(session: CommandSession, old: Place, new: Place) -> None:
     """Refuse to rename a file to another name of itself, for which rename(2) silently does nothing.
 
     Also refuse a path with a slash at its end if it is no directory. A `Place` has no such slash.

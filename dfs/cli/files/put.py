@@ -8,14 +8,14 @@ import stat
 import click
 
 from dfs.cli.files.cluster_side import ClusterSide
+from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.local_side import LocalSide
-from dfs.cli.files.manner import Manner, copy_options
 from dfs.cli.files.streams import STDIN, StreamSource
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 STANDARD = "-"
 
@@ -23,7 +23,9 @@ STANDARD = "-"
 @click.command("put")
 @cluster_options
 @copy_options
-def command(target: Target, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+def command(
+    target: Target, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy local SOURCES to DESTINATION in the cluster, or into it if it is a directory.
 
     A single source `-` is standard input. A file or a new directory appears under its name once it
@@ -34,16 +36,18 @@ def command(target: Target, sources: tuple[str, ...], destination: str, manner: 
     """
     if STANDARD in sources and len(sources) > 1:
         raise click.UsageError("`-` stands for standard input and must be the only source.")
-    return target.run(lambda session: put(session, sources, destination, manner))
+    return target.run(lambda session: put(session, sources, destination, options))
 
 
-async def put(session: Session, sources: tuple[str, ...], destination: str, manner: Manner) -> int:
+async def put(
+    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+) -> int:
     """Copy the sources and return the exit code."""
     outcome, into = Outcome(), await in_cluster(session, destination, "target")
     cluster = ClusterSide(session)
     local = LocalSide(session.env, session.settings.cluster, cluster)
-    with shown_progress(quiet=manner.quiet) as progress:
-        transfer = Transfer(local, cluster, manner.bounded(session.settings), progress, outcome)
+    with shown_progress(quiet=options.quiet) as progress:
+        transfer = Transfer(local, cluster, options.bounded(session.settings), progress, outcome)
         if sources == (STANDARD,):
             progress.begin(b"standard input", 0)
             source = StreamSource(session.env, STDIN)

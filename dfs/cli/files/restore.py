@@ -12,15 +12,15 @@ from dataclasses import dataclass
 
 import click
 
-from dfs import units
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.restore import Report, Restore
 from dfs.client.tree import base_name, join
+from dfs.config import units
 from dfs.errors import Code, Failure, quoted
 from dfs.messages.trash import Missing, Why
 
@@ -110,13 +110,13 @@ def restore_command(
 
 
 async def restore_all(
-    session: Session, paths: tuple[str, ...], id: int | None, into: str | None
+    session: CommandSession, paths: tuple[str, ...], id: int | None, into: str | None
 ) -> int:
     """Bring back each path."""
     return await restore_paths(session, paths, Options(id, into))
 
 
-async def restore_paths(session: Session, paths: tuple[str, ...], options: Options) -> int:
+async def restore_paths(session: CommandSession, paths: tuple[str, ...], options: Options) -> int:
     """Bring back each path. Returns the exit code."""
     outcome, is_partial = Outcome(), False
     for path in await all_in_cluster(session, paths, "setting"):
@@ -131,7 +131,7 @@ async def restore_paths(session: Session, paths: tuple[str, ...], options: Optio
     return Exit.PARTIAL if is_partial else outcome.exit_code()
 
 
-async def _restore(session: Session, path: bytes, options: Options) -> Report:
+async def _restore(session: CommandSession, path: bytes, options: Options) -> Report:
     restore = Restore(session.client, session.caller, _show_progress)
     try:
         if options.since_ns is not None:

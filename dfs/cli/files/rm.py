@@ -12,7 +12,7 @@ import trio
 
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.tree import Place, join, naming
 from dfs.errors import Failure, os_failure, printable, quoted
 from dfs.messages.common import Attributes
@@ -33,7 +33,9 @@ def command(target: Target, paths: tuple[str, ...], recursive: bool, force: bool
     return target.run(lambda session: remove_all(session, paths, recursive, force))
 
 
-async def remove_all(session: Session, paths: tuple[str, ...], recursive: bool, force: bool) -> int:
+async def remove_all(
+    session: CommandSession, paths: tuple[str, ...], recursive: bool, force: bool
+) -> int:
     """Remove each path."""
     outcome = Outcome()
     for path in await all_in_cluster(session, paths, "any" if force else "source"):
@@ -45,7 +47,7 @@ async def remove_all(session: Session, paths: tuple[str, ...], recursive: bool, 
 
 
 async def _remove(
-    session: Session, path: bytes, recursive: bool, force: bool, outcome: Outcome
+    session: CommandSession, path: bytes, recursive: bool, force: bool, outcome: Outcome
 ) -> None:
     try:
         place = await session.tree.place(path)
@@ -71,7 +73,9 @@ class _Directory:
     attributes: Attributes
 
 
-async def remove_tree(session: Session, place: Place, found: Attributes, outcome: Outcome) -> None:
+async def remove_tree(
+    session: CommandSession, place: Place, found: Attributes, outcome: Outcome
+) -> None:
     """Remove a directory and everything below it: first all files, then the directories.
 
     The deepest directories are removed first.
@@ -98,7 +102,7 @@ async def remove_tree(session: Session, place: Place, found: Attributes, outcome
 
 
 async def _unlink_counted(
-    session: Session, place: Place, outcome: Outcome, slots: trio.Semaphore
+    session: CommandSession, place: Place, outcome: Outcome, slots: trio.Semaphore
 ) -> None:
     try:
         await _unlink(session, place)
@@ -111,13 +115,13 @@ async def _unlink_counted(
         slots.release()
 
 
-async def _unlink(session: Session, place: Place) -> None:
+async def _unlink(session: CommandSession, place: Place) -> None:
     with naming(place.path):
         await session.client.perform(Unlink(place.parent, place.name, session.caller))
 
 
 async def _remove_directory(
-    session: Session, place: Place, began_ns: int, outcome: Outcome
+    session: CommandSession, place: Place, began_ns: int, outcome: Outcome
 ) -> None:
     operation = RemoveDirectory(place.parent, place.name, session.caller, began_ns=began_ns)
     try:

@@ -10,7 +10,7 @@ from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict, group_name, user_name
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Failure
 
 
@@ -24,7 +24,7 @@ def command(target: Target, paths: tuple[str, ...], follow: bool, as_json: bool)
     return target.run(lambda session: show(session, paths, follow, as_json))
 
 
-async def show(session: Session, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
+async def show(session: CommandSession, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
     for path in await all_in_cluster(session, paths):
@@ -42,7 +42,7 @@ async def show(session: Session, paths: tuple[str, ...], follow: bool, as_json: 
     return outcome.exit_code()
 
 
-async def _row(session: Session, path: bytes, follow: bool) -> Row:
+async def _row(session: CommandSession, path: bytes, follow: bool) -> Row:
     attributes = await session.tree.find(path, follow=follow)
     if stat.S_ISLNK(attributes.mode):
         return Row(path, attributes, await session.client.read_link(attributes.inode))

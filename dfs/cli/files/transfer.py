@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from dfs.cli.files.manner import Manner
+from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.sides import Node, Side, Source, Target
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
@@ -36,13 +36,13 @@ class Transfer:
         self,
         origin: Side,
         goal: Side,
-        manner: Manner,
+        options: CopyOptions,
         progress: Progress,
         outcome: Outcome,
         clone: Clone | None = None,
     ) -> None:
         self._origin, self._goal, self._clone = origin, goal, clone
-        self._manner, self._progress, self._outcome = manner, progress, outcome
+        self._options, self._progress, self._outcome = options, progress, outcome
 
     async def copy_all(self, sources: list[bytes], destination: bytes) -> None:
         """Copy each source to the destination, or into it if it is a directory."""
@@ -62,7 +62,7 @@ class Transfer:
 
     async def _copy_argument(self, source: bytes, path: bytes, written: set[bytes]) -> None:
         # As in cp, symlinks in a tree are copied as such, and a single symlink is followed.
-        node = await self._origin.find(source, follow=not self._manner.recursive)
+        node = await self._origin.find(source, follow=not self._options.recursive)
         if node is not None and node.is_in_cluster and is_link(node.identity[1]):
             node = await self._origin.find(source)  # `DIR/.snapshots/NAME` means the directory
         if node is None:
@@ -70,7 +70,7 @@ class Transfer:
         if not node.is_directory:
             must_not_replace(path, written, source)
             await self._copy_node(node, path)
-        elif self._manner.recursive:
+        elif self._options.recursive:
             await self.copy_tree(node, path)
         else:
             raise OSError(errno.EISDIR, "is a directory (-r copies it)", source)
@@ -87,7 +87,7 @@ class Transfer:
 
     async def _fill(self, top: Node, destination: bytes) -> None:
         pending, made = [(top, destination)], []
-        slots = trio.Semaphore(self._manner.parallel_files)
+        slots = trio.Semaphore(self._options.parallel_files)
         async with trio.open_nursery() as nursery:
             while pending:
                 directory, path = pending.pop()
@@ -122,7 +122,7 @@ class Transfer:
             raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
 
     async def _finish_directories(self, made: list[tuple[Node, bytes]]) -> None:
-        if not self._manner.preserve:
+        if not self._options.preserve:
             return
         for directory, path in made:
             try:
@@ -140,7 +140,7 @@ class Transfer:
 
     async def _copy_node(self, node: Node, path: bytes) -> None:
         # As in cp, a named pipe is read. A pipe within a tree is created in the copy.
-        if stat.S_ISREG(node.mode) or not self._manner.recursive:
+        if stat.S_ISREG(node.mode) or not self._options.recursive:
             await self._copy_file(node, path)
         elif stat.S_ISLNK(node.mode):
             await self._goal.make_symlink(path, await self._origin.read_link(node))
@@ -151,7 +151,7 @@ class Transfer:
         self._outcome.succeed()
 
     async def _take_over(self, path: bytes, node: Node) -> None:
-        if self._manner.preserve:
+        if self._options.preserve:
             await self._goal.take_over(path, node)
 
     async def _copy_file(self, node: Node, path: bytes) -> None:
@@ -160,7 +160,7 @@ class Transfer:
             if found is not None and found.identity == node.identity:
                 text = f"{quoted(path)} is the file itself"
                 raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
-        if self._manner.preserve:
+        if self._options.preserve:
             warn_of_set_id_bits(node)
         self._progress.begin(node.path, node.size_bytes)
         try:
@@ -182,7 +182,7 @@ class Transfer:
         whole = False
         try:
             await self._pump(source, target)
-            await target.commit(like if self._manner.preserve else None, sync=self._manner.sync)
+            await target.commit(like if self._options.preserve else None, sync=self._options.sync)
             whole = True
         except ChangedError as error:
             if isinstance(target, StreamTarget):  # it cannot begin again
@@ -200,7 +200,7 @@ class Transfer:
             if hole := await source.skip_hole():
                 await target.skip(hole)
                 self._progress.advance(hole)
-            data = await source.read(self._manner.block_bytes)
+            data = await source.read(self._options.block_bytes)
             if not data:
                 return
             await target.write(data)

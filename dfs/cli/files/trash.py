@@ -17,7 +17,7 @@ from dfs.cli.files.restore import restore_command as restore_command
 from dfs.cli.files.restore import time_ns
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster, the_root
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.trash import LostPath, TrashCan
 
 HOW = ("removed", "replaced", "emptied")
@@ -47,7 +47,7 @@ def list_command(
 ) -> int:
     """List what a directory has lost. PATH may lead through removed directories."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         can = TrashCan(session.client, session.caller)
         lost = can.below(await in_cluster(session, path), recursive=recursive)
         found = [one async for one in lost if one.lost.lost_ns >= (since_ns or 0)]
@@ -72,7 +72,7 @@ def empty_command(target: Target, path: str | None, yes: bool) -> int:
             f"Empty {where}? Nothing of it can be brought back then.", abort=True, err=True
         )
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         can = TrashCan(session.client, session.caller)
         done = await can.empty(None if path is None else await in_cluster(session, path, "setting"))
         output.remark(f"{output.counted(done.names, 'name')} forgotten")
@@ -91,7 +91,7 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
     if as_above and days is not None:
         raise click.UsageError("Say --days or --as-above, not both.")
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         can = TrashCan(session.client, session.caller)
         path = await in_cluster(session, directory, "setting")
         kept = await can.keep(path, -1 if as_above else days)

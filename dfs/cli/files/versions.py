@@ -15,7 +15,7 @@ from dfs.cli.files.cluster_side import node_of, take_over
 from dfs.cli.files.transfer import warn_of_set_id_bits
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client import versions
 from dfs.client.restore import Restore
 from dfs.client.trash import LostPath, TrashCan
@@ -23,7 +23,7 @@ from dfs.client.tree import Tree, naming
 from dfs.client.versions import Frozen
 from dfs.errors import Failure, os_failure, quoted
 from dfs.files import encrypted, from_snapshot
-from dfs.files.acting import Files
+from dfs.files.user_files import Files
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace import acls
 
@@ -54,7 +54,7 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
     file goes to the trash when another version is brought back.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         name = await in_cluster(session, path)
         if id is None:
             _show(name, await all_versions(session, name), as_json=as_json)
@@ -67,7 +67,7 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
     return target.run(work)
 
 
-async def all_versions(session: Session, path: bytes) -> list[Version]:
+async def all_versions(session: CommandSession, path: bytes) -> list[Version]:
     """Return the versions that the user may see, the newest first."""
     found = list[Version](await versions.in_snapshots(session.client, session.caller, path))
     try:
@@ -78,7 +78,7 @@ async def all_versions(session: Session, path: bytes) -> list[Version]:
     return sorted(found, key=lambda one: -_as_dict(path, one)["lost_ns"])
 
 
-async def _restore_lost(session: Session, path: bytes, id: int) -> None:
+async def _restore_lost(session: CommandSession, path: bytes, id: int) -> None:
     can = TrashCan(session.client, session.caller)
     for one in await can.versions(path):
         if one.lost.id == id:
@@ -88,9 +88,9 @@ async def _restore_lost(session: Session, path: bytes, id: int) -> None:
     raise os_failure(errno.ENOENT, f"{quoted(path)}: version {id}")
 
 
-async def restore_frozen(session: Session, path: bytes, snapshot: bytes) -> None:
+async def restore_frozen(session: CommandSession, path: bytes, snapshot: bytes) -> None:
     """Clone the file from that snapshot. If there is a file now, its owner and permissions stay."""
-    from dfs.s3.record import of_restored
+    from dfs.gateway.s3.store.record import of_restored
 
     frozen = await _frozen(session, path, snapshot)
     files = Files(session.env, session.client, session.caller, session.umask)
@@ -107,7 +107,9 @@ async def restore_frozen(session: Session, path: bytes, snapshot: bytes) -> None
         await from_snapshot.restore(files, frozen.attributes, *where, of_restored, as_new)
 
 
-async def _make_parents(session: Session, files: Files, snapshot: Snapshot, path: bytes) -> None:
+async def _make_parents(
+    session: CommandSession, files: Files, snapshot: Snapshot, path: bytes
+) -> None:
     """Make the directories above a path that are gone, as the snapshot has them."""
     above = path.rstrip(b"/").rpartition(b"/")[0]
     if not above or await session.tree.find_or_none(above) is not None:
@@ -121,7 +123,7 @@ async def _make_parents(session: Session, files: Files, snapshot: Snapshot, path
         await from_snapshot.copy_attributes(files, then.inode, made.inode, _OF_DIRECTORIES)
 
 
-async def _frozen(session: Session, path: bytes, name: bytes) -> Frozen:
+async def _frozen(session: CommandSession, path: bytes, name: bytes) -> Frozen:
     client, caller = session.client, session.caller
     trails = await versions.trails_of(client, caller, path)
     for snapshot in await versions.open_to(client, caller):

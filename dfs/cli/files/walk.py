@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 from dfs.cli.outcome import Outcome
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.client.tree import join
 from dfs.errors import Failure
 from dfs.messages.common import Attributes
@@ -26,7 +26,7 @@ class Visited:
         return stat.S_ISDIR(self.attributes.mode)
 
 
-async def walk(session: Session, start: bytes, outcome: Outcome) -> AsyncIterator[Visited]:
+async def walk(session: CommandSession, start: bytes, outcome: Outcome) -> AsyncIterator[Visited]:
     """Yield everything at and below `start`, depth first, by name. Symlinks are not followed.
 
     Entries that cannot be found or read are reported to `outcome` and skipped.

@@ -6,7 +6,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Code, Failure
 
 AGREE_S = 60.0  # this machine's clock is a second opinion on the masters' clocks
@@ -27,7 +27,7 @@ def reset_command(target: Target, force: bool) -> int:
     that were changed meanwhile keep their times.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators.overview import ask, look
         from dfs.messages.cluster import ResetTime
 

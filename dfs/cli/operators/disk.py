@@ -7,7 +7,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 _server = click.argument("server", type=ID)
 _path = click.argument("path")
@@ -29,8 +29,8 @@ def list_command(target: Target, server: int | None, as_json: bool) -> int:
     known.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import disk_as_dict, disk_table, find
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import disk_as_dict, disk_table, find
         from dfs.cli.operators.overview import look
 
         servers = (await look(session)).servers
@@ -58,8 +58,8 @@ def drain_command(target: Target, server: int, path: str, wait: bool) -> int:
     PATH as `dfs disk list` shows it. With --wait, Ctrl-C ends the waiting and not the drain.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import find, find_disk
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import find, find_disk
         from dfs.cli.operators.drain import Drained, drain
         from dfs.cli.operators.overview import look
 
@@ -76,8 +76,8 @@ def drain_command(target: Target, server: int, path: str, wait: bool) -> int:
 def back_command(target: Target, server: int, path: str) -> int:
     """Put the disk PATH of chunkserver SERVER in service again."""
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import find, find_disk
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import find, find_disk
         from dfs.cli.operators.overview import change, look
         from dfs.messages.cluster import ServerMode, SetServerMode
 
@@ -100,8 +100,8 @@ def accept_command(target: Target, server: int, path: str) -> int:
     Check first that the new disk is mounted there. Otherwise the disk below is filled.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import find, find_disk
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import find, find_disk
         from dfs.cli.operators.overview import ask, look
         from dfs.messages.cluster import AcceptDisk
 

@@ -20,7 +20,7 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators.overview import Overview, change, look
 from dfs.cli.output import counted, duration
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.errors import Code, Failure, printable
 from dfs.messages.cluster import ServerMode, ServerRepair, SetServerMode
 
@@ -87,7 +87,7 @@ class Pace:
 Show = Callable[[int, int, str, str], None]  # chunks left, total, rate, and why none can leave
 
 
-async def drain(session: Session, what: Drained, holds: int | None, *, wait: bool) -> int:
+async def drain(session: CommandSession, what: Drained, holds: int | None, *, wait: bool) -> int:
     """Start the drain. With `wait`, return when it is empty. `holds`: None if unknown."""
     await change(session, SetServerMode(what.server, ServerMode.DRAINING, what.disk))
     if not wait:
@@ -107,7 +107,7 @@ def _to_go(chunks: int) -> str:
     return f"{counted(chunks, 'chunk')} to go"
 
 
-async def until_empty(session: Session, what: Drained, show: Show) -> bool:
+async def until_empty(session: CommandSession, what: Drained, show: Show) -> bool:
     """Return when no chunk is left there, or False when it is not being drained any more.
 
     If no server reports the disk, because its server is away or the leader is new, this keeps

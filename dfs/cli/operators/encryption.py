@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs.cli.operators.chunkservers import Chunkserver
-from dfs.client.masters.asking import Answer
+from dfs.admin.chunkservers import Chunkserver
+from dfs.client.masters.direct_queries import Answer
 from dfs.errors import printable
 
 PLACES_MAX = 3  # disks named of each kind

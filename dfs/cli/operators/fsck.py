@@ -1,8 +1,8 @@
 """`dfs fsck`: checks the whole cluster, and repairs what can be repaired without loss.
 
-The leader does the check (`dfs.cli.operators.checks` requests it). This module shows the findings.
-The exit code is 0 only if everything is sound and fully redundant. Otherwise it shows the severity
-of the worst finding.
+The leader does the check (`dfs.cli.operators.fsck_client` requests it). This module shows the
+findings. The exit code is 0 only if everything is sound and fully redundant. Otherwise it shows the
+severity of the worst finding.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import printable
 from dfs.messages.checking import CheckProgress, Finding, Severity
 
 if TYPE_CHECKING:
-    from dfs.cli.operators.checks import Checked, Checks, Watch
+    from dfs.cli.operators.fsck_client import Checked, Checks, Watch
 
 ROUNDS_MAX = 4  # of check and repair: a repair may reveal further problems
 LISTED_FOR_PEOPLE = 100  # findings of a kind; `--json` has all
@@ -82,10 +82,10 @@ def command(target: Target, path: str, repair: bool, yes: bool, deep: bool, as_j
 
 
 async def check(
-    session: Session, path: str, *, repair: bool, yes: bool, deep: bool, json: bool
+    session: CommandSession, path: str, *, repair: bool, yes: bool, deep: bool, json: bool
 ) -> int:
     """Check, show the findings, and repair in several rounds. Returns the exit code."""
-    from dfs.cli.operators.checks import Checks
+    from dfs.cli.operators.fsck_client import Checks
 
     inode = await _inode_of(session, path)
     checks, done = Checks(session.env, session.client), Repair()
@@ -108,7 +108,7 @@ def exit_code(checked: Checked) -> Exit:
     return _STATES[severity][1]
 
 
-async def _inode_of(session: Session, path: str) -> int:
+async def _inode_of(session: CommandSession, path: str) -> int:
     found = await in_cluster(session, path)
     return (await session.tree.find(found, follow=False)).inode if found.strip(b"/") else 0
 
@@ -124,7 +124,7 @@ async def _repair(
     quiet: bool,
 ) -> Checked:
     """Repair and check again until nothing new can be repaired. Returns the last check."""
-    from dfs.cli.operators.checks import while_kept
+    from dfs.cli.operators.fsck_client import while_kept
 
     # A finding that was repaired once is not tried again.
     ordered: Counter[tuple[str, str]] = Counter()

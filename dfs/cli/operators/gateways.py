@@ -12,9 +12,9 @@ import click
 from dfs.cli.target import Target
 
 if TYPE_CHECKING:
-    from dfs.http.process import Listening
+    from dfs.gateway.common.process import Listening
+    from dfs.gateway.s3.process import Wanted
     from dfs.http.proxies import Network
-    from dfs.s3.process import Wanted
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -68,11 +68,11 @@ def run_gateway(
     verbose: bool,
 ) -> NoReturn:
     """Be the process of a gateway until SIGTERM. `run` is that of its module `process`."""
+    from dfs.daemon.process import log_as, run_process
+    from dfs.daemon.reloading import Reloading
     from dfs.http.tls import Certificate
-    from dfs.process import log_as, run_process
-    from dfs.reloading import Reloading
     from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.manager import Ready
+    from dfs.runtime.real.sd_notify import Ready
 
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
     log_as(name, reloading.config)

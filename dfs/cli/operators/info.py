@@ -17,7 +17,7 @@ import click
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import ReplicaInfo
@@ -69,7 +69,7 @@ def command(target: Target, paths: tuple[str, ...], as_json: bool) -> int:
     return target.run(lambda session: show(session, paths, as_json))
 
 
-async def show(session: Session, paths: tuple[str, ...], as_json: bool) -> int:
+async def show(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
     """Show each file. A file with differing replicas counts as failed."""
     outcome, made = Outcome(), []
     for path in await all_in_cluster(session, paths):
@@ -89,7 +89,7 @@ async def show(session: Session, paths: tuple[str, ...], as_json: bool) -> int:
     return outcome.exit_code()
 
 
-async def chunks_of(session: Session, attributes: Attributes) -> AsyncIterator[Chunk]:
+async def chunks_of(session: CommandSession, attributes: Attributes) -> AsyncIterator[Chunk]:
     """Yield the file's chunks by index, with the answers of all their servers."""
     if not stat.S_ISREG(attributes.mode):
         return
@@ -102,7 +102,7 @@ async def chunks_of(session: Session, attributes: Attributes) -> AsyncIterator[C
             yield Chunk(location, tuple(inspected))
 
 
-async def _inspect(session: Session, location: ChunkLocation, replica: Replica) -> Inspected:
+async def _inspect(session: CommandSession, location: ChunkLocation, replica: Replica) -> Inspected:
     if not replica.address:
         return Inspected(replica, None, "the server is not known or gone")
     try:

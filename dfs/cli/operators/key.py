@@ -30,7 +30,7 @@ SERVERS = ("master", "chunkserver")
 
 
 @dataclass(frozen=True)
-class Told:
+class ServerKeys:
     """The keys that a server reported. None if it could not be asked; `problem` says why.
 
     With keys, `problem` says why the server has not taken its changed key file.
@@ -72,21 +72,21 @@ def list_command(target: Target, as_json: bool) -> int:
     return Exit.UNREACHABLE if missing == len(told) else Exit.PARTIAL
 
 
-async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> list[Told]:
+async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> list[ServerKeys]:
     """Ask all known masters and chunkservers at the same time. Raises Failure."""
     import trio
 
-    from dfs.client.masters.asking import ask_all, best_view, endpoint_of, no_master_answers
+    from dfs.client.masters.direct_queries import ask_all, best_view, endpoint_of, no_master_answers
 
     answers = await ask_all(env, settings, timeout_s)
     view = best_view(answers)
     if view is None:
         raise no_master_answers(answers)
     endpoint = endpoint_of(env, settings)
-    told: dict[tuple[str, int], Told] = {}
+    told: dict[tuple[str, int], ServerKeys] = {}
 
     async def ask(role: str, id: int, address: str) -> None:
-        told[role, id] = await _ask(endpoint, timeout_s, Told(role, id, address, None))
+        told[role, id] = await _ask(endpoint, timeout_s, ServerKeys(role, id, address, None))
 
     servers = _servers(view)
     async with trio.open_nursery() as nursery:
@@ -102,7 +102,7 @@ def _servers(view: ClusterStatus) -> list[tuple[str, int, str]]:
     return [(role, id, address) for role, found in both for id, address in found]
 
 
-async def _ask(endpoint: Endpoint, timeout_s: float, asked: Told) -> Told:
+async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> ServerKeys:
     import trio
 
     from dfs.rpc import connect
@@ -121,7 +121,7 @@ async def _ask(endpoint: Endpoint, timeout_s: float, asked: Told) -> Told:
     return replace(asked, problem=problem)
 
 
-def _as_dict(told: Told) -> dict[str, object]:
+def _as_dict(told: ServerKeys) -> dict[str, object]:
     keys = told.keys
     return {
         "role": told.role,
@@ -134,7 +134,7 @@ def _as_dict(told: Told) -> dict[str, object]:
     }
 
 
-def report(told: Sequence[Told]) -> list[str]:
+def report(told: Sequence[ServerKeys]) -> list[str]:
     """Return a line for each server, and one for all clients of a machine with the same key."""
     rows = [["process", "address", "proves", "accepts"]]
     clients: set[tuple[str, str]] = set()

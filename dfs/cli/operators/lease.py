@@ -6,7 +6,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 
 @click.group("lease")
@@ -31,8 +31,8 @@ def list_command(target: Target, limit: int, as_json: bool) -> int:
     Where a path would take long to find there is only the inode: `find MOUNT -inum INODE` finds it.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.leases import lease_report, leases_as_dict
+    async def work(session: CommandSession) -> int:
+        from dfs.cli.operators.lease_tables import lease_report, leases_as_dict
         from dfs.cli.operators.overview import ask
         from dfs.messages.sessions import GetLeases
 
@@ -60,9 +60,9 @@ def list_command(target: Target, limit: int, as_json: bool) -> int:
 def locks_command(target: Target, limit: int, as_json: bool) -> int:
     """Show which files programs have locked, who holds the locks and who waits for them."""
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.leases import sessions
-        from dfs.cli.operators.locks import lock_report, locks_as_dict
+    async def work(session: CommandSession) -> int:
+        from dfs.cli.operators.lease_tables import sessions
+        from dfs.cli.operators.lock_tables import lock_report, locks_as_dict
         from dfs.cli.operators.overview import ask
         from dfs.messages.locks import GetLocks
 

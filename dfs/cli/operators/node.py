@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs import units
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
 from dfs.cli.output import counted, duration
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.config import units
 
 if TYPE_CHECKING:
-    from dfs.cli.operators.chunkservers import Chunkserver
+    from dfs.admin.chunkservers import Chunkserver
     from dfs.cli.operators.overview import Overview
 
 AWAY_END_S = 1e9  # end of the times that masters accept
@@ -51,8 +51,8 @@ def list_command(target: Target, as_json: bool) -> int:
     A `?` under chunks: it is dead and the leader does not tell.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import as_dict, server_table
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import as_dict, server_table
         from dfs.cli.operators.overview import look
 
         servers = (await look(session)).servers
@@ -76,8 +76,8 @@ def drain_command(target: Target, id: int, wait: bool) -> int:
     is stopped and removed. With --wait, Ctrl-C ends the waiting and not the drain.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.chunkservers import find
+    async def work(session: CommandSession) -> int:
+        from dfs.admin.chunkservers import find
         from dfs.cli.operators.drain import Drained, drain
         from dfs.cli.operators.overview import look
 
@@ -108,7 +108,7 @@ def maintenance_command(target: Target, id: int, seconds: float) -> int:
     service again or, if it is not back, dead like any other.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators.overview import change
         from dfs.messages.cluster import ServerMode, SetServerMode
 
@@ -127,7 +127,7 @@ def maintenance_command(target: Target, id: int, seconds: float) -> int:
 def back_command(target: Target, id: int) -> int:
     """Put chunkserver ID in service again, after a drain or maintenance."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators.overview import change
         from dfs.messages.cluster import ServerMode, SetServerMode
 
@@ -152,7 +152,7 @@ def remove_command(target: Target, id: int, yes: bool) -> int:
     if not yes:
         _confirm(target, id)
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators.overview import change
         from dfs.messages.cluster import RemoveServer
 
@@ -170,7 +170,7 @@ def _confirm(target: Target, id: int) -> None:
         raise click.UsageError("this strikes a chunkserver from the registry: add --yes.")
     names = []
 
-    async def look(session: Session) -> int:
+    async def look(session: CommandSession) -> int:
         names.append((await _known(session, id, must_be_removable)).name)
         return Exit.OK
 
@@ -179,10 +179,10 @@ def _confirm(target: Target, id: int) -> None:
 
 
 async def _known(
-    session: Session, id: int, check: Callable[[Overview, Chunkserver], None] | None = None
+    session: CommandSession, id: int, check: Callable[[Overview, Chunkserver], None] | None = None
 ) -> Chunkserver:
     """Return the server with that id after a check. Raises Failure(CONFIG)."""
-    from dfs.cli.operators.chunkservers import find
+    from dfs.admin.chunkservers import find
     from dfs.cli.operators.overview import look
 
     view = await look(session)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from dfs.cli.operators import chunkservers
-from dfs.cli.operators.chunkservers import Chunkserver
-from dfs.cli.target import Session
+from dfs.admin import chunkservers
+from dfs.admin.chunkservers import Chunkserver
+from dfs.cli.target import CommandSession
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import (
     ClusterStatus,
@@ -39,7 +39,7 @@ class Overview:
         return chunkservers.joined(self.status, self.repair)
 
 
-async def look(session: Session) -> Overview:
+async def look(session: CommandSession) -> Overview:
     """Return the leader's view. Raises Failure when there is no leader for too long."""
     for _ in range(_ELECTIONS):
         repair = await _repair(session)
@@ -51,7 +51,7 @@ async def look(session: Session) -> Overview:
     raise Failure(Code.UNAVAILABLE, "the leader changes too often to be asked; try again")
 
 
-async def _repair(session: Session) -> RepairStatus | None:
+async def _repair(session: CommandSession) -> RepairStatus | None:
     try:
         repair: RepairStatus = await session.client.cluster_call(GetRepairStatus())
     except Failure as failure:
@@ -61,12 +61,14 @@ async def _repair(session: Session) -> RepairStatus | None:
     return repair
 
 
-async def change(session: Session, message: SetServerMode | RemoveServer | DropSession) -> None:
+async def change(
+    session: CommandSession, message: SetServerMode | RemoveServer | DropSession
+) -> None:
     """Request a change from the leader. Raises its Failure."""
     await ask(session, message)
 
 
-async def ask(session: Session, message: Message) -> Any:
+async def ask(session: CommandSession, message: Message) -> Any:
     """Return the leader's answer.
 
     Raises its Failure, with a hint if it does not know the message.

@@ -12,7 +12,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.messages.quotas import QuotaStatus
@@ -43,7 +43,7 @@ def set_command(target: Target, path: str, size_bytes: int | None, files: int | 
     if size_bytes is None and files is None:
         raise click.UsageError("Say --bytes, --files or both.")
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators import quota_trees
 
         await quota_trees.set_quota(
@@ -60,7 +60,7 @@ def set_command(target: Target, path: str, size_bytes: int | None, files: int | 
 def remove_command(target: Target, path: str) -> int:
     """Take a directory's quota away; those above it go on."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators import quota_trees
 
         await quota_trees.remove_quota(session, await in_cluster(session, path, "setting"))
@@ -75,7 +75,7 @@ def remove_command(target: Target, path: str) -> int:
 def list_command(target: Target, as_json: bool) -> int:
     """Show all quotas and what is used of them."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.cli.operators import quota_trees
 
         found = await quota_trees.all_quotas(session)

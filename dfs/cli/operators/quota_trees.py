@@ -17,11 +17,13 @@ from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus
 
 if TYPE_CHECKING:
-    from dfs.cli.target import Session
+    from dfs.cli.target import CommandSession
     from dfs.client import Client
 
 
-async def set_quota(session: Session, path: bytes, size: int | None, files: int | None) -> None:
+async def set_quota(
+    session: CommandSession, path: bytes, size: int | None, files: int | None
+) -> None:
     """Set limits for the directory. None keeps the present value. Raises Failure."""
     inode = await _directory(session, path)
     old = await _quota_of(session, inode)
@@ -35,7 +37,7 @@ async def set_quota(session: Session, path: bytes, size: int | None, files: int 
         await _set(session, inode, files_max, bytes_max, QuotaState.IN_FORCE)
 
 
-async def remove_quota(session: Session, path: bytes) -> None:
+async def remove_quota(session: CommandSession, path: bytes) -> None:
     """Remove the directory's quota. Raises ENODATA if it has none."""
     inode = await _directory(session, path)
     if await _quota_of(session, inode) is None:
@@ -45,7 +47,7 @@ async def remove_quota(session: Session, path: bytes) -> None:
         await _pass_on(session.client, inode)
 
 
-async def all_quotas(session: Session) -> list[QuotaStatus]:
+async def all_quotas(session: CommandSession) -> list[QuotaStatus]:
     """Return the quotas of all directories, by path."""
     found: list[QuotaStatus] = []
     ends = False
@@ -56,19 +58,21 @@ async def all_quotas(session: Session) -> list[QuotaStatus]:
     return sorted(found, key=lambda quota: quota.path)
 
 
-async def _quota_of(session: Session, inode: int) -> QuotaStatus | None:
+async def _quota_of(session: CommandSession, inode: int) -> QuotaStatus | None:
     page: Quotas = await session.client.cluster_call(GetQuotas(inode - 1))
     return next((quota for quota in page.quotas if quota.inode == inode), None)
 
 
-async def _directory(session: Session, path: bytes) -> int:
+async def _directory(session: CommandSession, path: bytes) -> int:
     found = await session.tree.find(path)
     if not stat.S_ISDIR(found.mode):
         raise os_failure(errno.ENOTDIR, quoted(path))
     return found.inode
 
 
-async def _set(session: Session, inode: int, files: int, size: int, state: QuotaState) -> None:
+async def _set(
+    session: CommandSession, inode: int, files: int, size: int, state: QuotaState
+) -> None:
     await session.client.perform(SetQuota(inode, files, size, int(state), session.caller))
 
 

@@ -15,20 +15,20 @@ from dfs.cli.numbers import Seconds
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.operators.user import registry_of
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
+    from dfs.gateway.accounts.accounts import Account
+    from dfs.gateway.s3.auth.keys import Key
     from dfs.http.proxies import Network
-    from dfs.people.accounts import Account
-    from dfs.s3.keys import Key
 
 LISTEN = "127.0.0.1:9000"
 
 
 def preload() -> None:
     """Import the modules that `run` needs."""
+    from dfs.gateway.s3 import process  # noqa: F401
     from dfs.runtime import real  # noqa: F401
-    from dfs.s3 import process  # noqa: F401
 
 
 @click.group("s3")
@@ -70,8 +70,8 @@ def run_command(
 
     SIGHUP has it read its configuration and its certificate again.
     """
+    from dfs.gateway.s3 import process
     from dfs.http.proxies import Proxies
-    from dfs.s3 import process
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(
@@ -121,8 +121,8 @@ def create_command(
     a Deny.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.s3.keys import Key, Keys, User, is_key_name
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.auth.keys import Key, Keys, User, is_key_name
 
         _must_be_root(session)
         if access_key and not is_key_name(access_key):
@@ -149,9 +149,9 @@ def create_command(
     return target.run(work)
 
 
-async def _enabled_account(session: Session, uid: int) -> Account | None:
+async def _enabled_account(session: CommandSession, uid: int) -> Account | None:
     """Return the uid's account, if there is one. One that is disabled is refused."""
-    from dfs.people.registry import refusal
+    from dfs.gateway.accounts.registry import refusal
 
     account = await registry_of(session).accounts.find(uid)
     if account is not None and not account.enabled:
@@ -159,20 +159,25 @@ async def _enabled_account(session: Session, uid: int) -> Account | None:
     return account
 
 
-async def _must_be_no_accounts(session: Session, name: str | None) -> None:
+async def _must_be_no_accounts(session: CommandSession, name: str | None) -> None:
     """Policies that name an account must not reach another uid."""
-    from dfs.people.registry import refusal
+    from dfs.gateway.accounts.registry import refusal
 
     if name and (account := await registry_of(session).accounts.by_name(name)):
         raise refusal(f"{name} is the account of uid {account.uid}: choose another --name")
 
 
 async def _create_for(
-    session: Session, account: Account, key: Key, access_key: str, name: str | None, email: str
+    session: CommandSession,
+    account: Account,
+    key: Key,
+    access_key: str,
+    name: str | None,
+    email: str,
 ) -> str | None:
     """Like `Keys.create`. The name stays the account's, and an address goes to the account."""
-    from dfs.s3.accounts import follow
-    from dfs.s3.keys import Keys
+    from dfs.gateway.s3.auth.accounts import follow
+    from dfs.gateway.s3.auth.keys import Keys
 
     keys, accounts = Keys(session.env, session.client), registry_of(session).accounts
     made = await keys.create(key, None, access_key)
@@ -190,8 +195,8 @@ async def _create_for(
 def list_command(target: Target, as_json: bool) -> int:
     """Show all keys, without their secrets."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.keys import Keys
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.auth.keys import Keys
 
         _must_be_root(session)
         keys = Keys(session.env, session.client)
@@ -224,11 +229,11 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
     @cluster_options
     @click.argument("access_key")
     def switch(target: Target, access_key: str) -> int:
-        async def work(session: Session) -> int:
+        async def work(session: CommandSession) -> int:
             from msgspec.structs import replace
 
-            from dfs.s3.accounts import follow
-            from dfs.s3.keys import Keys
+            from dfs.gateway.s3.auth.accounts import follow
+            from dfs.gateway.s3.auth.keys import Keys
 
             _must_be_root(session)
             keys = Keys(session.env, session.client)
@@ -254,8 +259,8 @@ _switch("enable", "Have it work again.", enabled=True)
 def delete_command(target: Target, access_key: str) -> int:
     """Forget a key. Its user's buckets and files stay."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.keys import Keys
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.auth.keys import Keys
 
         _must_be_root(session)
         keys = Keys(session.env, session.client)
@@ -270,7 +275,7 @@ def _known(is_there: bool, access_key: str) -> int:
     return Exit.OK if is_there else Exit.FAILURE
 
 
-def _must_be_root(session: Session) -> None:
+def _must_be_root(session: CommandSession) -> None:
     if session.caller.uid != 0:
         raise click.UsageError("Keys and buckets are root's to manage.")
 
@@ -295,8 +300,8 @@ def webhook_group() -> None:
 def add_webhook_command(target: Target, name: str, url: str, secret: str) -> int:
     """Have events sent to URL, http or https. The secret is not shown again."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.notices import Notices, Webhook
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.store.notifications import Notices, Webhook
 
         _must_be_root(session)
         if not url.startswith(("http://", "https://")):
@@ -320,8 +325,8 @@ def add_webhook_command(target: Target, name: str, url: str, secret: str) -> int
 def webhooks_command(target: Target, as_json: bool) -> int:
     """Show all webhooks, and how many events wait to be sent."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.notices import Notices
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.store.notifications import Notices
 
         _must_be_root(session)
         notices = Notices(session.env, session.client)
@@ -348,8 +353,8 @@ def webhooks_command(target: Target, as_json: bool) -> int:
 def remove_webhook_command(target: Target, name: str) -> int:
     """Forget a webhook. What was still to be sent there is dropped."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.notices import Notices
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.store.notifications import Notices
 
         _must_be_root(session)
         if not await Notices(session.env, session.client).webhooks.remove(name):
@@ -378,10 +383,10 @@ def add_command(target: Target, directory: str, name: str | None) -> int:
     Who may do what there is what the permissions of files say, as on a mount.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.errors import Code, Failure
-        from dfs.s3.buckets import Buckets
-        from dfs.s3.errors import S3Error
+        from dfs.gateway.s3.errors import S3Error
+        from dfs.gateway.s3.store.buckets import Buckets
 
         _must_be_root(session)
         path = await in_cluster(session, directory, "setting")
@@ -406,9 +411,9 @@ def add_command(target: Target, directory: str, name: str | None) -> int:
 def buckets_command(target: Target, as_json: bool) -> int:
     """Show all buckets."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.buckets import Buckets
-        from dfs.s3.keys import Identity
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.auth.keys import Identity
+        from dfs.gateway.s3.store.buckets import Buckets
 
         _must_be_root(session)
         found = await Buckets(session.env, session.client).owned_by(
@@ -440,8 +445,8 @@ def buckets_command(target: Target, as_json: bool) -> int:
 def remove_command(target: Target, name: str) -> int:
     """Have S3 forget a bucket. Its directory stays as it is."""
 
-    async def work(session: Session) -> int:
-        from dfs.s3.buckets import Buckets
+    async def work(session: CommandSession) -> int:
+        from dfs.gateway.s3.store.buckets import Buckets
 
         _must_be_root(session)
         if not await Buckets(session.env, session.client).documents.remove(name):

@@ -28,7 +28,7 @@ from dfs.messages.scrubbing import (
 )
 
 if TYPE_CHECKING:
-    from dfs.cli.operators.asking import Told
+    from dfs.cli.operators.chunkserver_queries import ServerReply
     from dfs.rpc import Connection
     from dfs.rpc.codec import Message
 
@@ -115,10 +115,10 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
 
 def _run(
     target: Target, server: int | None, ask: Callable[[Connection], Awaitable[T]]
-) -> list[Told[T]]:
+) -> list[ServerReply[T]]:
     import trio
 
-    from dfs.cli.operators.asking import ask_servers
+    from dfs.cli.operators.chunkserver_queries import ask_servers
     from dfs.runtime.real import RealEnv
 
     settings = target.settings()
@@ -126,7 +126,9 @@ def _run(
     return trio.run(ask_servers, RealEnv("cli"), settings, timeout_s, server, ask)
 
 
-def _ask_all(target: Target, server: int | None, message: Message) -> list[Told[ScrubStatus]]:
+def _ask_all(
+    target: Target, server: int | None, message: Message
+) -> list[ServerReply[ScrubStatus]]:
     async def ask(connection: Connection) -> ScrubStatus:
         answer: ScrubStatus = (await connection.call(message, timeout_s=ASK_TIMEOUT_S)).message
         return answer
@@ -189,7 +191,7 @@ def _clear(target: Target, server: int | None, as_json: bool) -> int:
 # -- output
 
 
-def _show(told: Sequence[Told[ScrubStatus]], as_json: bool) -> int:
+def _show(told: Sequence[ServerReply[ScrubStatus]], as_json: bool) -> int:
     if as_json:
         output.emit_json([_as_dict(each, _status_as_dict) for each in told])
     else:
@@ -197,7 +199,7 @@ def _show(told: Sequence[Told[ScrubStatus]], as_json: bool) -> int:
     return _exit_code(told)
 
 
-def _exit_code(told: Sequence[Told[Any]]) -> int:
+def _exit_code(told: Sequence[ServerReply[Any]]) -> int:
     for each in told:
         if each.answer is None:
             output.complain(f"chunkserver {each.server} at {each.address}: {each.problem}")
@@ -207,7 +209,7 @@ def _exit_code(told: Sequence[Told[Any]]) -> int:
     return Exit.UNREACHABLE if missing == len(told) else Exit.PARTIAL
 
 
-def _as_dict(told: Told[T], shown: Callable[[T], Any]) -> dict[str, Any]:
+def _as_dict(told: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
     answer = None if told.answer is None else shown(told.answer)
     return {
         "server": told.server,
@@ -225,7 +227,7 @@ def _files_as_list(found: list[tuple[str, QuarantinedFile]]) -> Any:
     return [{"disk": disk, **msgspec.structs.asdict(file)} for disk, file in found]
 
 
-def status_report(told: Sequence[Told[ScrubStatus]]) -> list[str]:
+def status_report(told: Sequence[ServerReply[ScrubStatus]]) -> list[str]:
     """Return a line for each disk, with the results of its passes."""
     heads = ["server", "disk", "scrub", "done", "rate", "left", "last pass", "damaged", "set aside"]
     rows = [heads]
@@ -277,7 +279,7 @@ def duration(seconds: float) -> str:
     return " ".join(parts[:2]) if parts else "0s"
 
 
-def quarantine_report(told: Sequence[Told[list[tuple[str, QuarantinedFile]]]]) -> list[str]:
+def quarantine_report(told: Sequence[ServerReply[list[tuple[str, QuarantinedFile]]]]) -> list[str]:
     """Return a line for each quarantined file."""
     rows = [["server", "chunk", "block", "bytes", "when", "file", "why"]]
     for each in told:

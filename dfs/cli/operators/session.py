@@ -10,7 +10,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
     from dfs.messages.sessions import SessionStatus
@@ -45,8 +45,8 @@ def list_command(target: Target, as_json: bool) -> int:
     inodes that it owns it may have changes that it has not handed over yet.
     """
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.leases import session_as_dict, session_table, sessions
+    async def work(session: CommandSession) -> int:
+        from dfs.cli.operators.lease_tables import session_as_dict, session_table, sessions
 
         found = await sessions(session)
         if as_json:
@@ -72,8 +72,8 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
     if not yes:
         _confirm(target, id)
 
-    async def work(session: Session) -> int:
-        from dfs.cli.operators.leases import drop, find
+    async def work(session: CommandSession) -> int:
+        from dfs.cli.operators.lease_tables import drop, find
         from dfs.errors import printable
 
         name = find(await _all(session), id).client
@@ -86,13 +86,13 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
 
 def _confirm(target: Target, id: int) -> None:
     """Show what is lost and ask the user. This is outside the event loop, so that Ctrl-C works."""
-    from dfs.cli.operators.leases import find, what_is_lost
+    from dfs.cli.operators.lease_tables import find, what_is_lost
 
     if not sys.stdin.isatty():
         raise click.UsageError("this ends a client's session: add --yes.")
     losses = []
 
-    async def look(session: Session) -> int:
+    async def look(session: CommandSession) -> int:
         losses.append(what_is_lost(find(await _all(session), id)))
         return Exit.OK
 
@@ -101,7 +101,7 @@ def _confirm(target: Target, id: int) -> None:
     click.confirm("End it?", abort=True, err=True)
 
 
-async def _all(session: Session) -> list[SessionStatus]:
-    from dfs.cli.operators.leases import sessions
+async def _all(session: CommandSession) -> list[SessionStatus]:
+    from dfs.cli.operators.lease_tables import sessions
 
     return await sessions(session)

@@ -13,7 +13,7 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 
@@ -54,7 +54,7 @@ def create_command(target: Target, name: bytes, as_json: bool) -> int:
     moment. A client that does not answer loses its session, and is named.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.client import snapshots
 
         made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
@@ -79,7 +79,7 @@ def create_command(target: Target, name: bytes, as_json: bool) -> int:
 def list_command(target: Target, as_json: bool) -> int:
     """List the snapshots, the oldest first."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         found = await _listed(session)
         if as_json:
             output.emit_json([_as_dict(one) for one in reversed(found.snapshots)])
@@ -115,7 +115,7 @@ def _as_dict(one: Snapshot) -> dict[str, Any]:
 def remove_command(target: Target, names: tuple[str, ...]) -> int:
     """Remove snapshots for good. What only they have is freed in the background."""
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.client import snapshots
 
         outcome, found = Outcome(), await _listed(session)
@@ -152,7 +152,7 @@ def schedule_command(
     if (keep is not None) + off != (every is not None):
         raise click.UsageError("Say --every TIME with either --keep N or --off.")
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         if every is not None:
             await _set_schedule(session, round(every), keep or 0)
         _show_schedules((await _listed(session)).schedules, as_json=as_json)
@@ -161,7 +161,7 @@ def schedule_command(
     return target.run(work)
 
 
-async def _set_schedule(session: Session, every_s: int, keep: int) -> None:
+async def _set_schedule(session: CommandSession, every_s: int, keep: int) -> None:
     from dfs.client import snapshots
 
     if not keep and all(one.every_s != every_s for one in (await _listed(session)).schedules):
@@ -196,7 +196,7 @@ def access_command(target: Target, who: str | None, as_json: bool) -> int:
     With `all`, users read there what they were allowed to read when the snapshot was taken.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.client import snapshots
 
         if who is not None:
@@ -223,7 +223,7 @@ def diff_command(target: Target, start: str, end: str | None, as_json: bool) -> 
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
     """
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         from dfs.client import diff, snapshots
 
         _must_be_root(session, "compares snapshots")
@@ -248,12 +248,12 @@ def _difference_as_line(path: bytes, how: str, mode: int) -> str:
     return f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
 
 
-async def _listed(session: Session) -> Snapshots:
+async def _listed(session: CommandSession) -> Snapshots:
     from dfs.client import snapshots
 
     return await snapshots.listed(session.client)
 
 
-def _must_be_root(session: Session, does: str) -> None:
+def _must_be_root(session: CommandSession, does: str) -> None:
     if session.caller.uid != 0:
         raise Failure(Code.ERRNO, f"only root {does}: try it with sudo", errno=errno.EPERM)

@@ -9,13 +9,14 @@ from typing import Any
 
 import click
 
+from dfs.admin import chunkservers
+from dfs.admin.health import Health, State, judge
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators import chunkservers, screen
-from dfs.cli.operators.health import Health, State, judge
+from dfs.cli.operators import status_screen
 from dfs.cli.target import Target, cluster_options
-from dfs.client.masters.asking import Answer, ask_patiently, leader_among
-from dfs.other_cluster import difference
+from dfs.client.masters.direct_queries import Answer, ask_patiently, leader_among
+from dfs.rpc.wrong_cluster import difference
 
 ASK_TIMEOUT_S = 3.0
 
@@ -81,7 +82,7 @@ def command(
     else:
         colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
         now_ns = env.clock.wall_ns()
-        output.lines(screen.report(settings.cluster, answers, health, now_ns, colour=colour))
+        output.lines(status_screen.report(settings.cluster, answers, health, now_ns, colour=colour))
     return exit_code(health, check=check)
 
 
@@ -131,6 +132,6 @@ def as_dict(cluster: str, answers: Sequence[Answer], health: Health) -> dict[str
                 "version": answer.status.release.version if answer.status else None,
                 "status": answer.status,
             }
-            for answer, role in zip(answers, screen.roles(answers), strict=True)
+            for answer, role in zip(answers, status_screen.roles(answers), strict=True)
         ],
     }

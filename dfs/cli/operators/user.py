@@ -14,11 +14,11 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
-    from dfs.people.accounts import Account, Role
-    from dfs.people.registry import Registry
+    from dfs.gateway.accounts.accounts import Account, Role
+    from dfs.gateway.accounts.registry import Registry
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -34,10 +34,10 @@ def command() -> None:
     """Accounts for the web gateway, each for a user of the file system."""
 
 
-def run_managed(target: Target, work: Callable[[Session, Registry], Awaitable[None]]) -> int:
+def run_managed(target: Target, work: Callable[[CommandSession, Registry], Awaitable[None]]) -> int:
     """Run an administrator's work."""
 
-    async def managed(session: Session) -> int:
+    async def managed(session: CommandSession) -> int:
         if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
             raise click.UsageError("Only root and the owner of / manage accounts: use sudo.")
         await work(session, registry_of(session))
@@ -46,19 +46,19 @@ def run_managed(target: Target, work: Callable[[Session, Registry], Awaitable[No
     return target.run(managed)
 
 
-def registry_of(session: Session) -> Registry:
+def registry_of(session: CommandSession) -> Registry:
     """Return the accounts as the session's configuration has them."""
-    from dfs.people.machine import Machine
-    from dfs.people.registry import Registry
+    from dfs.gateway.accounts.registry import Registry
+    from dfs.gateway.accounts.system_users import Machine
 
     machine = Machine(session.env, rules=session.settings.people == "system")
     return Registry(session.env, session.client, machine)
 
 
-async def _tell_s3(session: Session, registry: Registry, uid: int) -> None:
+async def _tell_s3(session: CommandSession, registry: Registry, uid: int) -> None:
     """Have the uid's access keys follow its account."""
-    from dfs.s3.accounts import follow
-    from dfs.s3.keys import Keys
+    from dfs.gateway.s3.auth.accounts import follow
+    from dfs.gateway.s3.auth.keys import Keys
 
     keys = Keys(session.env, session.client)
     old = await keys.name_of(uid)
@@ -67,10 +67,10 @@ async def _tell_s3(session: Session, registry: Registry, uid: int) -> None:
         output.remark(f"S3 calls him {new} now: change the bucket policies that name {old}")
 
 
-async def _must_be_free_in_s3(session: Session, uid: int, name: str, email: str) -> None:
+async def _must_be_free_in_s3(session: CommandSession, uid: int, name: str, email: str) -> None:
     """Policies and grants find users by name and address, so these must mean nobody else."""
-    from dfs.people.registry import refusal
-    from dfs.s3.keys import Keys
+    from dfs.gateway.accounts.registry import refusal
+    from dfs.gateway.s3.auth.keys import Keys
 
     keys = Keys(session.env, session.client)
     holders = await keys.uids_of(name) if name else []
@@ -83,7 +83,7 @@ async def _must_be_free_in_s3(session: Session, uid: int, name: str, email: str)
         raise refusal(f"in S3 {email} is the address of uid {other}: choose another one")
 
 
-async def _disable(session: Session, registry: Registry, uid: int) -> None:
+async def _disable(session: CommandSession, registry: Registry, uid: int) -> None:
     await registry.accounts.set(uid, enabled=False, invitation="")
     await _tell_s3(session, registry, uid)
     await registry.sessions.end_all(uid)
@@ -102,7 +102,7 @@ def _details(function: F) -> F:
 
 
 def _read_password() -> str:
-    from dfs.people import passwords
+    from dfs.gateway.accounts import passwords
 
     if sys.stdin.isatty():
         typed = str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
@@ -114,18 +114,18 @@ def _read_password() -> str:
     return password
 
 
-async def _folder(session: Session, text: str) -> str:
+async def _folder(session: CommandSession, text: str) -> str:
     """Return the cluster's path of a home or a team folder."""
     path = os.fsdecode(await in_cluster(session, text, "any"))
     return path if path == text else str(PurePosixPath(path))
 
 
 async def _values(
-    session: Session, registry: Registry, groups: str | None, password: str, **told: Any
+    session: CommandSession, registry: Registry, groups: str | None, password: str, **told: Any
 ) -> dict[str, Any]:
     """Check the options, and return the fields of an account that they set."""
-    from dfs.people.passwords import Passwords
-    from dfs.people.registry import home_names, refusal
+    from dfs.gateway.accounts.passwords import Passwords
+    from dfs.gateway.accounts.registry import home_names, refusal
 
     values = {name: value for name, value in told.items() if value is not None}
     if session.settings.people == "system" and (groups is not None or "name" in values):
@@ -159,8 +159,10 @@ async def _told(registry: Registry, account: Account) -> dict[str, Any]:
     }
 
 
-async def _invite(session: Session, registry: Registry, uid: int, url: str) -> dict[str, str]:
-    from dfs.people.invitations import Invitations
+async def _invite(
+    session: CommandSession, registry: Registry, uid: int, url: str
+) -> dict[str, str]:
+    from dfs.gateway.accounts.invitations import Invitations
 
     secret, ends_ns = await Invitations(session.env, registry.accounts).make(uid)
     link = f"{url.rstrip('/')}/invite/{secret}"
@@ -197,10 +199,10 @@ def create_command(
     """Make an account and its home. Without a password, print a link to choose one."""
     password = _read_password() if password_stdin else ""
 
-    async def work(session: Session, registry: Registry) -> None:
+    async def work(session: CommandSession, registry: Registry) -> None:
         from msgspec.structs import replace
 
-        from dfs.s3.keys import Keys
+        from dfs.gateway.s3.auth.keys import Keys
 
         await registry.check_name(name)
         values = await _values(session, registry, password=password, **details)
@@ -228,7 +230,7 @@ def create_command(
 def list_command(target: Target, as_json: bool) -> int:
     """Show all accounts."""
 
-    async def work(_session: Session, registry: Registry) -> None:
+    async def work(_session: CommandSession, registry: Registry) -> None:
         accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
         told = [await _told(registry, account) for account in accounts]
         if as_json:
@@ -273,7 +275,7 @@ def set_command(
     if no_second_factor:
         details |= {"factor": "", "factor_offered": "", "recovery": ()}
 
-    async def work(session: Session, registry: Registry) -> None:
+    async def work(session: CommandSession, registry: Registry) -> None:
         from msgspec.structs import replace
 
         old = await registry.named(who)
@@ -302,7 +304,7 @@ def set_command(
 def disable_command(target: Target, name: str, as_json: bool) -> int:
     """Log him out, and have his password, tokens and S3 keys open nothing for now."""
 
-    async def work(session: Session, registry: Registry) -> None:
+    async def work(session: CommandSession, registry: Registry) -> None:
         account = await registry.named(name)
         await _disable(session, registry, account.uid)
         if as_json:
@@ -318,9 +320,9 @@ def disable_command(target: Target, name: str, as_json: bool) -> int:
 def delete_command(target: Target, name: str, as_json: bool) -> int:
     """Forget an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
 
-    async def work(session: Session, registry: Registry) -> None:
-        from dfs.s3.accounts import release
-        from dfs.s3.keys import Keys
+    async def work(session: CommandSession, registry: Registry) -> None:
+        from dfs.gateway.s3.auth.accounts import release
+        from dfs.gateway.s3.auth.keys import Keys
 
         account = await registry.named(name)
         await _disable(session, registry, account.uid)
@@ -340,8 +342,8 @@ def delete_command(target: Target, name: str, as_json: bool) -> int:
 def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
     """Print a link with which he chooses a password; also for one that is forgotten."""
 
-    async def work(session: Session, registry: Registry) -> None:
-        from dfs.people.registry import refusal
+    async def work(session: CommandSession, registry: Registry) -> None:
+        from dfs.gateway.accounts.registry import refusal
 
         account = await registry.named(name)
         if not account.enabled:
@@ -368,9 +370,9 @@ def folder_command(target: Target, path: str, group: str, recursive: bool, as_js
     exists keeps its owner, and what others may do.
     """
 
-    async def work(session: Session, registry: Registry) -> None:
-        from dfs.people.registry import home_names, refusal
-        from dfs.people.team_folders import make_team_folder
+    async def work(session: CommandSession, registry: Registry) -> None:
+        from dfs.gateway.accounts.registry import home_names, refusal
+        from dfs.gateway.accounts.team_folders import make_team_folder
 
         gid = await registry.accounts.groups.gid_of(group)
         if gid is None:
@@ -407,7 +409,7 @@ def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
             "A line of passwd cannot hold that --mount: give a path without ':'."
         )
 
-    async def work(_session: Session, registry: Registry) -> None:
+    async def work(_session: CommandSession, registry: Registry) -> None:
         accounts = sorted(await registry.accounts.all(), key=lambda account: account.uid)
         if what == "passwd":
             rows = [_passwd(account, mount) for account in accounts]

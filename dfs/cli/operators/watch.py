@@ -20,14 +20,15 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from dfs import config, hangups
+from dfs import config
+from dfs.admin.health import Health, State, judge
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators import screen
-from dfs.cli.operators.health import Health, State, judge
+from dfs.cli.operators import status_screen
 from dfs.cli.operators.notices import Notice, Steady, iso
 from dfs.cli.operators.webhook import Webhook, parse
-from dfs.client.masters.asking import Answer, ask_patiently
+from dfs.client.masters.direct_queries import Answer, ask_patiently
+from dfs.daemon import hangups
 from dfs.errors import Code, Failure, printable
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -178,7 +179,7 @@ def _picture(env: Env, notifier: Notifier | None) -> Show:
     def show(cluster: str, answers: Sequence[Answer], health: Health) -> None:
         now_ns = env.clock.wall_ns()
         colour = not os.environ.get("NO_COLOR")
-        lines = screen.report(cluster, answers, health, now_ns, colour=colour)
+        lines = status_screen.report(cluster, answers, health, now_ns, colour=colour)
         problem = notifier.problem if notifier is not None else ""
         last = f"{output.timestamp(now_ns)}; Ctrl-C ends"
         last = f"notice not taken yet: {printable(problem)}; {last}" if problem else last

@@ -12,12 +12,12 @@ import click
 from dfs.cli import output
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.operators.user import run_managed
-from dfs.cli.target import Session, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options
 
 if TYPE_CHECKING:
+    from dfs.gateway.accounts.registry import Registry
+    from dfs.gateway.accounts.shares import Share
     from dfs.http.proxies import Network
-    from dfs.people.registry import Registry
-    from dfs.people.shares import Share
 
 LISTEN = "127.0.0.1:8080"
 _ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
@@ -69,10 +69,10 @@ def run_command(
     Off localhost it needs a certificate or a proxy. SIGHUP has it read its configuration and its
     certificate again.
     """
-    from dfs.http.process import Listening
+    from dfs.gateway.common.process import Listening
+    from dfs.gateway.web import process
+    from dfs.gateway.web.authentication import is_loopback
     from dfs.http.proxies import Proxies
-    from dfs.web import process
-    from dfs.web.admission import is_loopback
 
     certificate = certificate_of(tls_cert, tls_key)
     if not (certificate or proxies or is_loopback(listen)):
@@ -93,7 +93,7 @@ def share_group() -> None:
 def list_command(target: Target, as_json: bool) -> int:
     """Show who shares what with whom."""
 
-    async def work(session: Session, registry: Registry) -> None:
+    async def work(session: CommandSession, registry: Registry) -> None:
         told = [await _told(session, registry, share) async for share in registry.shares.each()]
         told.sort(key=lambda one: (one["maker"], one["path"] or ""))
         if as_json:
@@ -105,14 +105,16 @@ def list_command(target: Target, as_json: bool) -> int:
     return run_managed(target, work)
 
 
-async def _told(session: Session, registry: Registry, share: Share) -> dict[str, Any]:
+async def _told(session: CommandSession, registry: Registry, share: Share) -> dict[str, Any]:
     from contextlib import aclosing
 
-    from dfs.files.names import Ways
-    from dfs.web.loans import Loans
+    from dfs.gateway.common.ancestors import AncestryFinder
+    from dfs.gateway.web.share_rights import ShareRights
 
-    accounts, ways = registry.accounts, Ways(session.client)
-    top = await Loans(session.env, session.client, ways, accounts, registry.shares).top_of(share)
+    accounts, ways = registry.accounts, AncestryFinder(session.client)
+    top = await ShareRights(session.env, session.client, ways, accounts, registry.shares).top_of(
+        share
+    )
     async with aclosing(ways.to(top)) as found:
         way = await anext(found, None)
     return {
@@ -141,8 +143,8 @@ def _row(one: dict[str, Any]) -> list[str]:
 def end_command(target: Target, ids: tuple[str, ...]) -> int:
     """End shares, on all gateways at once. If one of them does not exist, none is ended."""
 
-    async def work(_session: Session, registry: Registry) -> None:
-        from dfs.people.registry import refusal
+    async def work(_session: CommandSession, registry: Registry) -> None:
+        from dfs.gateway.accounts.registry import refusal
 
         found = []
         for id in ids:
@@ -165,9 +167,9 @@ def links_command(target: Target, wanted: str | None, as_json: bool) -> int:
     While they are forbidden none can be made, and those that exist open nothing.
     """
 
-    async def work(session: Session, registry: Registry) -> None:
-        from dfs.people.registry import refusal
-        from dfs.people.shares import LEVEL
+    async def work(session: CommandSession, registry: Registry) -> None:
+        from dfs.gateway.accounts.registry import refusal
+        from dfs.gateway.accounts.shares import LEVEL
 
         if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
             raise refusal("links can be forbidden once all nodes run 0.4.0 (docs/upgrading.md)")

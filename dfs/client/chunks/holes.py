@@ -29,7 +29,7 @@ Range = tuple[int, int]
 
 async def data_map(shared: Shared, chunk: ChunkLocation) -> int:
     """Return a bitmap of the chunk's blocks that have data."""
-    told = await told_data_map(shared, chunk)
+    told = await reported_data_map(shared, chunk)
     return _before_cut(chunk) if told is None else told
 
 
@@ -37,7 +37,7 @@ def _before_cut(chunk: ChunkLocation) -> int:
     return ALL_DATA if chunk.cut_bytes is None else (1 << -(-chunk.cut_bytes // BLOCK_BYTES)) - 1
 
 
-async def told_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
+async def reported_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
     """As `data_map`, but None if no replica answers."""
     if chunk.fresh:
         return 0

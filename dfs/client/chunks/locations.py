@@ -17,7 +17,7 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from dfs.client.masters.session import Session
+from dfs.client.masters.session import ClientSession
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -221,7 +221,7 @@ class ChunkLocations:
         await self._shared.sessions.commits.drained()  # or they may not know the chunk yet
         await self._shared.leader.call(MoveAway(old.handle, full), Done)
 
-    async def change(self, operation: ReplaceChunk, session: Session) -> None:
+    async def change(self, operation: ReplaceChunk, session: ClientSession) -> None:
         """Have the masters replace a chunk of the file by another one."""
         async with self._asking:
             answer = await self._shared.sessions.perform(operation, session=session)

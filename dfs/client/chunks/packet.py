@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.layout import CHUNK_BYTES
 from dfs.runtime.network import Buffer
 
@@ -26,7 +26,7 @@ class Packet:
     charge_bytes: int
     sync: bool = False
     sync_covers: int = 0
-    note: int = 0  # not 0: it tells the file's end (`dfs.client.file.open_end`)
+    note: int = 0  # not 0: it tells the file's end (`dfs.client.file.deferred_size`)
     end_bytes: int = 0
     newest: int = 0  # number of the newest write in it
 
@@ -39,7 +39,7 @@ class Packet:
         return self.start % CHUNK_BYTES
 
     def checksums(self) -> bytes:
-        """Return the packed checksums of its data (`dfs.checksums`)."""
+        """Return the packed checksums of its data (`dfs.chunk.checksums`)."""
         found, at = b"", self.chunk_offset
         for buffer in self.buffers:
             found += piece_checksums(buffer, at)

@@ -11,9 +11,9 @@ import errno
 import logging
 from contextlib import suppress
 
-from dfs.checksums import verify
+from dfs.chunk.checksums import verify
+from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
-from dfs.client.chunks.neighbours import Neighbours
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import CheckBlocks, ChunkData, ReadChunk
@@ -31,8 +31,8 @@ class ChunkReader:
     def __init__(self, shared: Shared, locations: ChunkLocations) -> None:
         self._shared = shared
         self._locations = locations
-        self._neighbours = Neighbours(shared.local_replicas, locations)
-        self.is_at_hand = False  # the last read needed no server: reading ahead would not help
+        self._neighbours = LocalChunks(shared.local_replicas, locations)
+        self.is_cached = False  # the last read needed no server: reading ahead would not help
 
     async def read(self, index: int, offset: int, length_bytes: int) -> Buffer:
         """Return exactly that range of a chunk, which must lie within the file. Raises EIO."""
@@ -48,7 +48,7 @@ class ChunkReader:
                 return bytes(length_bytes)
             if readable == length_bytes:
                 found = await self._neighbours.read(location, offset, length_bytes)
-                self.is_at_hand = found is not None
+                self.is_cached = found is not None
                 if found is not None:
                     return found
             backoff = backoff or self._shared.backoff()

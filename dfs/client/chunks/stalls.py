@@ -14,8 +14,8 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-TOLD_AFTER_S = 10.0  # then after twice as long, and so on, but:
-TOLD_EVERY_S = 600.0  # at least so often
+LOG_AFTER_S = 10.0  # then after twice as long, and so on, but:
+LOG_EVERY_S = 600.0  # at least so often
 
 
 class Stalls:
@@ -25,7 +25,7 @@ class Stalls:
         self._env, self._waiting_bytes = env, waiting_bytes
         self._waiting: dict[Hashable, float] = {}  # requests and since when they fail, oldest first
         # Of the outage, which lasts until nothing waits any more:
-        self._since, self._told_next_s = 0.0, TOLD_AFTER_S
+        self._since, self._told_next_s = 0.0, LOG_AFTER_S
         self._servers: dict[str, None] = {}  # that have failed since the last message
 
     @property
@@ -37,7 +37,7 @@ class Stalls:
     @property
     def is_long(self) -> bool:
         """Whether it has taken longer than a failover."""
-        return self.seconds >= TOLD_AFTER_S
+        return self.seconds >= LOG_AFTER_S
 
     def failed(self, request: Hashable, failure: Failure, servers: Iterable[str]) -> None:
         """An attempt at the request has failed, at these servers or for want of a master."""
@@ -53,10 +53,10 @@ class Stalls:
         """The request has ended, whether it succeeded or not."""
         if self._waiting.pop(request, None) is None or self._waiting:
             return
-        if self._told_next_s > TOLD_AFTER_S:
+        if self._told_next_s > LOG_AFTER_S:
             text = "%s: what was written goes out again, after %.0f s"
             log.warning(text, self._env.name, self._env.clock.monotonic() - self._since)
-        self._told_next_s, self._servers = TOLD_AFTER_S, {}
+        self._told_next_s, self._servers = LOG_AFTER_S, {}
 
     def _tell(self, failure: Failure) -> None:
         log.warning(
@@ -68,5 +68,5 @@ class Stalls:
             ", ".join(sorted(self._servers)) or "masters",
             failure.message,
         )
-        self._told_next_s = self.seconds + min(self.seconds, TOLD_EVERY_S)
+        self._told_next_s = self.seconds + min(self.seconds, LOG_EVERY_S)
         self._servers.clear()

@@ -31,7 +31,7 @@ from typing import Any
 
 import trio
 
-from dfs.client.chunks.copying import FULL_FOR_S, Copies
+from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.probes import SILENT, find_silent, probe

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import errno
 
+from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
-from dfs.client.file.small import Fallocate
 from dfs.client.file.state import FileState
 from dfs.client.file.write_errors import ErrorCursor
 from dfs.errors import os_failure

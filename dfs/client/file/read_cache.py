@@ -31,7 +31,7 @@ class ReadCache:
         if self._reserved_bytes + size_bytes > self._limit_bytes:
             return False
         self._reserved_bytes += size_bytes
-        self._make_room()
+        self._free_up_space()
         return True
 
     def unreserve(self, size_bytes: int) -> None:
@@ -63,7 +63,7 @@ class ReadCache:
         pieces.append((start, memoryview(data)))
         self._held[inode, slot] += len(data)
         self.used_bytes += len(data)
-        self._make_room()
+        self._free_up_space()
 
     def cut_out(self, inode: int, slot: int, start: int, stop: int) -> None:
         """Forget bytes [start, stop), which have been overwritten."""
@@ -85,7 +85,7 @@ class ReadCache:
         for slot in list(self._by_inode.get(inode, ())):
             self._remove((inode, slot))
 
-    def _make_room(self) -> None:
+    def _free_up_space(self) -> None:
         while self._slots and self.used_bytes > self._limit_bytes - self._reserved_bytes:
             self._remove(next(iter(self._slots)))
 

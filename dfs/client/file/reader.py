@@ -93,7 +93,7 @@ class FileReader:
     ) -> Buffer | None:
         """Like `read`, if a replica on this machine has the bytes. Nothing may be unsent."""
         index, within = divmod(start, CHUNK_BYTES)
-        if not self._chunks.is_at_hand or within + stop - start > CHUNK_BYTES:
+        if not self._chunks.is_cached or within + stop - start > CHUNK_BYTES:
             return None
         data = self._chunks.read_at_once(index, within, stop - start)
         if data is not None:
@@ -139,10 +139,10 @@ class FileReader:
         self._shared.cache.drop(self._inode)
 
     async def _piece(self, slot: int, start: int, stop: int) -> Buffer:
-        at_hand = await self._at_hand(slot, start, stop)
-        if at_hand is not None:
+        cached = await self._at_hand(slot, start, stop)
+        if cached is not None:
             self._shared.meter.cache_hits += 1
-            return at_hand
+            return cached
         self._shared.meter.cache_misses += 1
         return await self._fetched(start, stop)
 
@@ -176,7 +176,7 @@ class FileReader:
         window = ahead.note(start, stop)
         if not window:
             return
-        if not self._chunks.is_at_hand:
+        if not self._chunks.is_cached:
             self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
         elif stop + window > ahead.loaded < size_bytes:
             first = max(stop, ahead.loaded)

@@ -1,8 +1,8 @@
 """One inode that is open on this client, for all its handles: reading, syncing, and its end.
 
-`dfs.client.file.known` has what the file is, `dfs.client.file.changing` how it changes. This module
-adds the file's life: it lasts until the last handle is closed and everything is written, or until
-the session ends and takes along what was not written.
+`dfs.client.file.data_cache` has what the file is, `dfs.client.file.modification` how it changes.
+This module adds the file's life: it lasts until the last handle is closed and everything is
+written, or until the session ends and takes along what was not written.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from functools import partial
 import trio
 
 from dfs.client.chunks.holes import chunks_with_data, seek, seek_in_chunks
-from dfs.client.file.changing import ChangingFile
-from dfs.client.file.history import History
+from dfs.client.file.data_versions import History
+from dfs.client.file.inline_data import Fallocate
+from dfs.client.file.modification import ChangingFile
 from dfs.client.file.reader import ReadAhead
-from dfs.client.file.small import Fallocate
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
@@ -29,7 +29,7 @@ from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
 from dfs.namespace.history import is_history
 from dfs.runtime.network import Buffer
-from dfs.runtime.through import see_through
+from dfs.runtime.shielding import see_through
 
 AGAIN_S = 1.0  # until a closed file is tried again that could not be committed
 READ_ROUNDS = 6  # of a file that is cut again and again

@@ -25,9 +25,9 @@ import trio
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.writer import ChunkWriter
+from dfs.client.file.data_versions import History
+from dfs.client.file.deferred_size import DeferredSize
 from dfs.client.file.dirty import PIECE_OVERHEAD_BYTES, DirtyBuffer, Piece, Uncommitted
-from dfs.client.file.history import History
-from dfs.client.file.open_end import OpenEnd
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCKS_PER_CHUNK, CHUNK_BYTES
@@ -35,9 +35,9 @@ from dfs.messages.chunks import RUNS_MAX, Clearing
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import CommitWrite, SetContents
+from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
-from dfs.runtime.news import News
 
 log = logging.getLogger(__name__)
 
@@ -69,11 +69,11 @@ class WriteBack:
         self._uncommitted = Uncommitted(self._dirty.oldest)
         self.committing = Lock()  # by a commit, or by who changes what one would change
         self._committing_end: int | None = None  # of the file with the commit under way, if any
-        self._open_end = OpenEnd(shared, inode, locations, history)
+        self._open_end = DeferredSize(shared, inode, locations, history)
         self._tells = False  # whether the next packet tells the file's end
-        self._progress = News()  # told whenever a packet is finished
+        self._progress = Broadcast()  # told whenever a packet is finished
         self._pausing = Lock()  # held while writers wait
-        self._resumed = News()  # told whenever it is released
+        self._resumed = Broadcast()  # told whenever it is released
         self._told = 0  # number of the newest write of which the masters know the time
         self._is_aging = False  # a task waits to flush what nobody else does
         self.caller: Credentials = ROOT  # of what is not committed; root only if all writers are
@@ -95,7 +95,7 @@ class WriteBack:
         return not (self._dirty or self._uncommitted) and self._committing_end is None
 
     @property
-    def is_open_ended(self) -> bool:
+    def has_deferred_size(self) -> bool:
         """Whether the masters would ask a chunk for the file's end if this client died."""
         return self._open_end.is_noted
 

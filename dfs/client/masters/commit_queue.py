@@ -27,7 +27,7 @@ from dfs.messages.metadata import Numbered
 from dfs.rpc.calls import copy_of
 from dfs.rpc.codec import encode
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 
 log = logging.getLogger(__name__)
 
@@ -74,7 +74,7 @@ class CommitQueue:
         self._needed = 0  # up to which of them reading data back depends on
         self._work = trio.Event()
         self._hurry = trio.Event()
-        self._progress = News()  # whenever a batch is committed, or all is lost
+        self._progress = Broadcast()  # whenever a batch is committed, or all is lost
         self._lost: Failure | None = None  # what has lost changes of this session
 
     def add(self, numbered: Numbered, inodes: Collection[int], *, only_times: bool = False) -> None:

@@ -24,14 +24,14 @@ import trio
 from dfs.client.meter import ClientMeter
 from dfs.config import Client
 from dfs.errors import LEADS, Code, Failure
-from dfs.known_masters import KnownMasters
 from dfs.messages.cluster import GetMasters, Masters
-from dfs.other_cluster import check_master
 from dfs.rpc import Connection, Pool
 from dfs.rpc.codec import Message
+from dfs.rpc.master_addresses import KnownMasters
 from dfs.rpc.retry import Backoff, retry
+from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ A = TypeVar("A")
 # After these failures a master may have carried out the request.
 AMBIGUOUS = frozenset({Code.OUTCOME_UNKNOWN, Code.CONNECTION_LOST, Code.TIMEOUT})
 
-TOLD_AFTER_S = 10.0  # without any answer, until the log says so: longer than an election takes
+LOG_AFTER_S = 10.0  # without any answer, until the log says so: longer than an election takes
 
 
 @dataclass(slots=True)
@@ -71,7 +71,7 @@ class Leader:
         self._address = env.random.shuffled(list(self._masters.all))[0]
         self._introduced_on: Connection | None = None
         self._introducing = trio.Lock()
-        self._answered = News()
+        self._answered = Broadcast()
         self._has_met_one = False  # a master of ours, so our key is right
         self._last_told = ""  # in the log: which master leads; "" for none
         self.waits_for_first = False  # without end: no master has answered this client yet
@@ -192,10 +192,10 @@ class Leader:
         now = self._env.clock.monotonic()
         if self._meter.unanswered_since is None:
             self._meter.unanswered_since = now
-        elif self._last_told and now - self._meter.unanswered_since >= TOLD_AFTER_S:
+        elif self._last_told and now - self._meter.unanswered_since >= LOG_AFTER_S:
             self._last_told = ""
             text = "%s: no master has led for %.0f s, programs wait; see `dfs status`: %s"
-            log.info(text, self._env.name, TOLD_AFTER_S, failure.message)
+            log.info(text, self._env.name, LOG_AFTER_S, failure.message)
 
     def _tell(self, address: str) -> None:
         """Log each new leader once. In trouble clients introduce themselves many times a second."""

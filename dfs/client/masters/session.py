@@ -101,7 +101,7 @@ class Opens:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class PreallocatedChunk:
     """A chunk that may be made, and its servers."""
 
     handle: int
@@ -111,7 +111,7 @@ class Place:
 
 
 @dataclass(slots=True)
-class Room:
+class QuotaReservation:
     """The room in one quota that this client may still use, without what is reserved.
 
     Commits may use more bytes than were reserved for them. Then `bytes` can be negative.
@@ -122,7 +122,7 @@ class Room:
 
 
 @dataclass(slots=True, eq=False)
-class Session:
+class ClientSession:
     """All that belongs to one session. Only `Sessions` begins and ends it."""
 
     commits: CommitQueue  # changes that the masters do not know yet
@@ -134,8 +134,10 @@ class Session:
 
     # Taken from the masters ahead, by `Numbers`, `Places` and `QuotaRoom`:
     inode_numbers: deque[int] = field(default_factory=deque)  # replaced for each leader
-    places: deque[Place] = field(default_factory=deque)
-    rooms: defaultdict[int, Room] = field(default_factory=lambda: defaultdict(Room))  # by quota
+    places: deque[PreallocatedChunk] = field(default_factory=deque)
+    rooms: defaultdict[int, QuotaReservation] = field(
+        default_factory=lambda: defaultdict(QuotaReservation)
+    )  # by quota
     # By inode: a quota, and how many of its bytes are reserved for data that is not committed.
     reserved: dict[int, tuple[int, int]] = field(default_factory=dict)
 

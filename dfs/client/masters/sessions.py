@@ -27,15 +27,14 @@ from msgspec.structs import replace
 from dfs.client.locks import FileLocking
 from dfs.client.masters.commit_queue import CommitQueue, Loss
 from dfs.client.masters.leader import Attempts, Leader
-from dfs.client.masters.session import Session, expired
+from dfs.client.masters.session import ClientSession, expired
 from dfs.client.meter import ClientMeter
-from dfs.client.pause import Pause
-from dfs.client.rows.caches import Attempt
+from dfs.client.rows.dependent_caches import Attempt
 from dfs.client.rows.leases import Leases
+from dfs.client.snapshot_pause import Pause
 from dfs.config import ClientLimits, Rpc
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
-from dfs.levels import OURS
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import (
@@ -63,11 +62,12 @@ from dfs.messages.operations import (
     SetContents,
     TakeRoom,
 )
-from dfs.other_cluster import difference
 from dfs.rpc import Connection
 from dfs.rpc.codec import encode
 from dfs.rpc.retry import Backoff
+from dfs.rpc.wrong_cluster import difference
 from dfs.runtime import Env
+from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 
@@ -87,12 +87,12 @@ class _Pending:
     operation: Operation
     beside: tuple[int, ...]  # inodes that it may change beside those it names
     attempt: Attempt | None  # set if it keeps something locked in caches, and can be begun again
-    session: Session | None  # the only one in which it may be carried out; None: any
+    session: ClientSession | None  # the only one in which it may be carried out; None: any
     keep_open: bool  # the caller takes the handle of the created file
     give_up_at: float  # monotonic
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Answer | Failure | None = None
-    sent_in: Session | None = None  # where it has the number `sequence`
+    sent_in: ClientSession | None = None  # where it has the number `sequence`
     sequence: int = 0
 
 
@@ -217,7 +217,7 @@ class Sessions:
     # -- changes
 
     async def perform(
-        self, operation: Operation, *, keep_open: bool = False, session: Session | None = None
+        self, operation: Operation, *, keep_open: bool = False, session: ClientSession | None = None
     ) -> Answer:
         """Carry out one change. Raises Failure when it is refused.
 
@@ -227,7 +227,7 @@ class Sessions:
         await trio.lowlevel.checkpoint_if_cancelled()
         began = self._env.clock.monotonic()
         attempt = self._leases.caches.attempt(operation)
-        if attempt is not None and attempt.is_in_the_way():
+        if attempt is not None and attempt.conflicts():
             raise attempt.begin_again()
         beside = await self._leases.begin_request(operation)
         give_up_at = self._env.clock.monotonic() + self._limits.retry_for_s
@@ -277,7 +277,7 @@ class Sessions:
             sequence.unanswered.pop(one.sequence, None)
 
     async def set_attributes(
-        self, operation: SetAttributes, *, session: Session | None = None
+        self, operation: SetAttributes, *, session: ClientSession | None = None
     ) -> Attributes:
         """Carry out the change. A very long file gets its size in steps, each an operation."""
         while True:
@@ -344,7 +344,7 @@ class Sessions:
                 self._take_answer(pending, answer, attempts.doubtful)
         self._send_waiting()
 
-    async def _opened(self) -> Session:
+    async def _opened(self) -> ClientSession:
         """Return the session once the masters have opened it."""
         if not self.current.number:
             await self._leader.ready()
@@ -359,7 +359,7 @@ class Sessions:
             self._finish(pending, expired())
         return [pending for pending in batch if pending not in late]
 
-    def _numbered(self, session: Session, batch: list[_Pending]) -> Submit:
+    def _numbered(self, session: ClientSession, batch: list[_Pending]) -> Submit:
         for pending in batch:
             if pending.sent_in is not session:
                 pending.sent_in, pending.sequence = session, session.sequence.take()
@@ -377,7 +377,7 @@ class Sessions:
             return
         code, attempt = Code(answer.code), pending.attempt
         failure = Failure(code, answer.message, errno=answer.errno, detail=answer.detail)
-        if failure.retryable and attempt and not doubtful and attempt.is_in_the_way():
+        if failure.retryable and attempt and not doubtful and attempt.conflicts():
             self._finish(pending, attempt.begin_again())
         elif failure.retryable and self._env.clock.monotonic() < pending.give_up_at:
             if not doubtful:
@@ -468,14 +468,14 @@ class Sessions:
             self.locking.introduced(connection)
         return registered
 
-    def _begin(self) -> Session:
+    def _begin(self) -> ClientSession:
         """Begin a session that the masters have not opened yet."""
         commits = CommitQueue(self._env, self._limits, self, self._leases.committed, self._loss)
-        session = self._leases.session = Session(commits)
+        session = self._leases.session = ClientSession(commits)
         self._nursery.start_soon(session.run)
         return session
 
-    def lose(self, session: Session) -> None:
+    def lose(self, session: ClientSession) -> None:
         """The masters do not know that session any more: it ends, and the next one begins."""
         if session.is_over or not session.number or self._ends:  # at the end we close it ourselves
             return
@@ -514,6 +514,6 @@ class Sessions:
         return registered
 
 
-def _extra(session: Session) -> dict[str, str]:
+def _extra(session: ClientSession) -> dict[str, str]:
     """The fields that a log in JSON adds to a message."""
     return {"session": f"{session.number:x}"}

@@ -22,10 +22,10 @@ from typing import Any
 
 import trio
 
-from dfs.client.masters.session import Session
+from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
-from dfs.client.rows.caches import Caches, NoCaches
-from dfs.client.rows.held import HeldRows
+from dfs.client.rows.cache import HeldRows
+from dfs.client.rows.dependent_caches import Caches, NoCaches
 from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant, InodeStates
 from dfs.client.rows.small_files import SmallFiles
 from dfs.config import ClientLimits
@@ -37,7 +37,7 @@ from dfs.messages.rows import Changing, Recall, Recalled, ReturnLeases, Rows
 from dfs.namespace import queries
 from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime import Env
-from dfs.runtime.news import News
+from dfs.runtime.broadcast import Broadcast
 
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
 SET_BACK_NS = 60 * 10**9  # if the masters' clocks go back by more, the times of changes follow
@@ -72,15 +72,15 @@ class Leases:
         self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
-        self._written = News()  # the last write to a file has ended
+        self._written = Broadcast()  # the last write to a file has ended
         self._writes = 0  # that have begun and not ended, of all files
-        self.writes_are_held = False  # for a snapshot: `dfs.client.pause`
-        self._cut = News()  # a request has ended that may have taken chunks from a file
+        self.writes_are_held = False  # for a snapshot: `dfs.client.snapshot_pause`
+        self._cut = Broadcast()  # a request has ended that may have taken chunks from a file
         self._pauses = 0  # tasks that need that nothing is changed here
-        self._resumed = News()  # the last pause has ended, or another client wants an inode
+        self._resumed = Broadcast()  # the last pause has ended, or another client wants an inode
         self._valid_until = 0.0  # boottime
-        self._confirmed = News()  # a sign of life was answered, or the session is lost
-        self.session: Session  # the current one, which `Sessions` sets
+        self._confirmed = Broadcast()  # a sign of life was answered, or the session is lost
+        self.session: ClientSession  # the current one, which `Sessions` sets
         self._share = 0  # how many leases the leader lets this client keep; 0 for no such limit
         self.small_files = False  # whether the masters store the bytes of small files
         self.full = False  # whether the masters have no room for more names

@@ -16,7 +16,7 @@ from functools import partial
 
 import trio
 
-from dfs.client.rows.held import HeldRows
+from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.leases import Leases
 from dfs.client.rows.reader import RowReader, by_halves
 from dfs.errors import Failure

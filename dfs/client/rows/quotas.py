@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import trio
 
-from dfs.client.masters.session import Room, Session
+from dfs.client.masters.session import ClientSession, QuotaReservation
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
@@ -26,9 +26,9 @@ from dfs.messages.operations import TakeRoom
 from dfs.namespace.quotas import PROMISED, Use, uses
 from dfs.namespace.records import Inode
 from dfs.runtime import Env
+from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
-from dfs.runtime.news import News
-from dfs.runtime.through import see_through
+from dfs.runtime.shielding import see_through
 
 log = logging.getLogger(__name__)
 
@@ -37,8 +37,8 @@ AGAIN_S = 0.25  # between two attempts, while other clients may give room back
 MORE_FILES, MORE_BYTES = 1000, 256 << 20  # taken in addition to what is needed
 
 
-class QuotaRoom:
-    """Takes room for one client, and gives it back. It belongs to the session (`Session.rooms`)."""
+class QuotaReservations:
+    """Reserves parts of quotas for one client, and returns them (`ClientSession.rooms`)."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class QuotaRoom:
         self._env, self._limits, self._nursery = env, limits, nursery
         self._leases, self._sessions = leases, sessions
         self._asking = Lock()
-        self._taken = News()
+        self._taken = Broadcast()
 
     # -- names and small files
 
@@ -180,7 +180,7 @@ class QuotaRoom:
         for quota in list(session.rooms):
             await self._in_turn(partial(self._give_back, session, quota))
 
-    async def _give_back(self, session: Session, quota: int) -> None:
+    async def _give_back(self, session: ClientSession, quota: int) -> None:
         """Give back one quota's room. Earlier changes reach the masters first and use theirs."""
         room = session.rooms.get(quota)
         if room is None or session.is_over:
@@ -198,4 +198,4 @@ class QuotaRoom:
         except Failure as failure:
             text = "%s: room in quota %d is not given back yet: %s"
             log.debug(text, self._env.name, quota, failure.message)
-            session.rooms.setdefault(quota, Room())  # to be tried again
+            session.rooms.setdefault(quota, QuotaReservation())  # to be tried again

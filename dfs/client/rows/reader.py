@@ -18,7 +18,7 @@ import msgspec
 
 from dfs.client.masters.leader import Leader
 from dfs.client.meter import ClientMeter
-from dfs.client.rows.held import HeldRows, Missing
+from dfs.client.rows.cache import HeldRows, Missing
 from dfs.client.rows.leases import Leases
 from dfs.config import Rpc
 from dfs.errors import Code, Failure, os_failure
@@ -162,7 +162,9 @@ class RowReader:
             changing.update((r.inode, None) for r in rows.inodes if leases.is_changing(r.inode))
             leases.arrived(connection, rows)
 
-        may_last = any(history.is_history(one.inode) for one in wanted)  # `master.snapshots.scans`
+        may_last = any(
+            history.is_history(one.inode) for one in wanted
+        )  # `master.history.snapshots.scans`
         rows = await self._leader.ask(
             lambda: GetRows(leases.session.number, wanted), Rows, arrived=arrived, may_last=may_last
         )

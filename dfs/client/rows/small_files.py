@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 
-from dfs.client.rows.held import HeldRows
+from dfs.client.rows.cache import HeldRows
 
 ENTRY_BYTES = 200  # what counting one file takes
 
@@ -27,11 +27,11 @@ class SmallFiles:
         self._bytes -= self._sizes.pop(inode, 0)
         size = self._held.contents_bytes(inode)
         if size:
-            self._make_room(size + ENTRY_BYTES)
+            self._free_up_space(size + ENTRY_BYTES)
             self._sizes[inode] = size + ENTRY_BYTES
             self._bytes += size + ENTRY_BYTES
 
-    def _make_room(self, size: int) -> None:
+    def _free_up_space(self, size: int) -> None:
         while self._sizes and self._bytes + size > self._most_bytes:
             oldest, freed = self._sizes.popitem(last=False)
             self._bytes -= freed

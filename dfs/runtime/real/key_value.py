@@ -27,8 +27,7 @@ from typing import NoReturn
 import lmdb
 import lmdb.verify
 
-from dfs import unknown_format
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
 
 LOCK_SUFFIX = "-lock"  # the suffix of LMDB's file with the table of readers
@@ -239,7 +238,7 @@ def _check_tables(path: str, names: Sequence[str]) -> None:
         _raise(error, path)
     unknown = [name for name in found if name not in names]
     if unknown:
-        raise unknown_format.refusal(path, f"it has the table {unknown[0]!r}")
+        raise unknown_format(path, f"it has the table {unknown[0]!r}")
 
 
 def _read_meta(page: bytes, path: str) -> _MetaPage:

@@ -1,6 +1,6 @@
 """Keeps inodes while lost names lead to them, and forgets these names: in time, or early.
 
-The leader chooses what goes (`master.clients.trash_limits`). From level 3 on nothing goes early
+The leader chooses what goes (`master.history.trash_limits`). From level 3 on nothing goes early
 without a trace: an evicted name leaves a note, and is counted in `master.state.evictions`.
 """
 

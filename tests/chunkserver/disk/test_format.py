@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.format import Header
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 

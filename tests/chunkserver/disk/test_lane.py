@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import trio
 
-from chunkserver.disk.lane import Lane
+from chunkserver.disk.io_threads import Lane
 from dfs.config import ChunkserverLimits
 from dfs.runtime import Env
 

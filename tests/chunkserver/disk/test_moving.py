@@ -10,10 +10,10 @@ from functools import partial
 import pytest
 import trio
 
+from chunkserver.disk.deferred_size import End
 from chunkserver.disk.moving import Moving
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from chunkserver.disk.told_end import End
 from dfs.config import ChunkserverLimits
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import Clearing, ReplicaState
@@ -249,9 +249,9 @@ def _written(seed: int, *, power_loss: bool) -> str:
         await node.world.start(NODE, life)
         await node.until(lambda: not node.world.is_alive(NODE))
         await node.begin()
-        is_settled = node.store.find(HANDLE).state is ReplicaState.SETTLED
+        is_resynced = node.store.find(HANDLE).state is ReplicaState.SETTLED
         found = await get(node.store, HANDLE, 0, 2 * SIZE)
-        writer.check(found, has_all=is_settled or not power_loss)
+        writer.check(found, has_all=is_resynced or not power_loss)
         assert len(node.files()) == 1
 
     node.run(scenario)
@@ -397,7 +397,9 @@ def test_the_told_end_of_a_file_moves_along() -> None:
         await node.make(pattern(1))
         async with node.store.turns.enter(HANDLE):
             entry = node.store.find(HANDLE)
-            await node.store.change(entry, lambda replica: replica.tell_end(End(5, 1000)))
+            await node.store.change(
+                entry, lambda replica: replica.store_deferred_size(End(5, 1000))
+            )
 
         async def wait() -> None:
             await node.until(node.has_moved)
@@ -405,6 +407,8 @@ def test_the_told_end_of_a_file_moves_along() -> None:
         await while_moving(moving, wait)
         async with node.store.turns.enter(HANDLE):
             entry = node.store.find(HANDLE)
-            assert await node.store.run(entry, lambda replica: replica.told_end) == End(5, 1000)
+            assert await node.store.run(entry, lambda replica: replica.deferred_size) == End(
+                5, 1000
+            )
 
     node.run(scenario)

@@ -18,7 +18,7 @@ from chunkserver.disk.format import (
 )
 from chunkserver.disk.headers import ALL_BLOCKS, TOUCHED_BLOCKS
 from chunkserver.disk.replica import Replica
-from dfs.checksums import checksum, piece_checksums, unpack_checksums, verify
+from dfs.chunk.checksums import checksum, piece_checksums, unpack_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES, block_pieces
 from dfs.messages.chunks import ReplicaState

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.format import DATA_OFFSET, SLOT_BYTES, SLOTS
 from chunkserver.disk.store import Store
-from chunkserver.disk.turns import Turn
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime.real import RealEnv

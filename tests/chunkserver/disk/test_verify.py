@@ -19,9 +19,9 @@ from chunkserver.disk.format import (
     valid_headers,
 )
 from chunkserver.disk.replica import Replica
-from chunkserver.scrub.survey import Survey
+from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.walk import Walk, verify
-from dfs.checksums import piece_checksums
+from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -68,8 +68,8 @@ def file_of(replica: Replica) -> BadSectors:
     return replica._file
 
 
-def surveyed(replica: Replica) -> Survey:
-    survey = Survey(file_of(replica), HANDLE)
+def surveyed(replica: Replica) -> Precheck:
+    survey = Precheck(file_of(replica), HANDLE)
     survey.look(0, LENGTH)
     return survey
 

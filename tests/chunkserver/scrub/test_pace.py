@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chunkserver.scrub.pace import Pace, allowed_rate, pause_s
+from chunkserver.scrub.throttle import Pace, allowed_rate, pause_s
 from dfs.config import ChunkserverLimits
 
 LIMITS = replace(ChunkserverLimits(), scrub_bytes_per_s=1000, scrub_min_bytes_per_s=100)

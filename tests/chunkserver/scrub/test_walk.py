@@ -10,9 +10,9 @@ import trio
 
 from chunkserver.disk.format import DATA_OFFSET, SLOT_BYTES, SLOTS, TABLE_OFFSET
 from chunkserver.disk.store import Store
+from chunkserver.resync.member import ResyncMember
 from chunkserver.scrub import state as scrub_state
 from chunkserver.scrub.walk import Walk
-from chunkserver.settling.member import SettlingMember
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -295,7 +295,7 @@ def test_a_copy_takes_the_place_of_a_replica_with_an_unreadable_header(
         await s.fill(2)
         s.store._close(s.store.find(1))
         s.media.spoil(PATH.format(1), 0, SLOTS * SLOT_BYTES)
-        await SettlingMember(s.store, "node:1").fence(1, 2, joining=True)
+        await ResyncMember(s.store, "node:1").fence(1, 2, joining=True)
         assert s.store.version_of(1) == 2
         assert s.store.find(1).state is ReplicaState.JOINING
         assert s.quarantined() == [(1, -1)]

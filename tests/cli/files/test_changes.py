@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.client.tree import join
 from tests.cli.conftest import Dfs
 from tests.simulation.workloads.feed import Copy, Found
@@ -35,7 +35,7 @@ def copy(dfs: Dfs) -> Iterator[Copy]:
 def walked(dfs: Dfs, top: bytes) -> Found:
     found: Found = {}
 
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         pending = [(top, await session.tree.find(top))]
         while pending:
             path, one = pending.pop()

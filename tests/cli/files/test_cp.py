@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.messages.operations import SetXattr
-from dfs.namespace.acls import ACCESS, GROUP_OWNER, MASK, OTHERS, OWNER, USER, Entry, pack
+from dfs.namespace.acls import ACCESS, GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry, pack
 from tests.cli.conftest import Dfs
 
 pytestmark = pytest.mark.mount
@@ -66,7 +66,7 @@ def test_a_large_file_is_copied_without_moving_data(dfs: Dfs, tmp_path: Path) ->
 
 ACL = pack(
     tuple(
-        Entry(tag, 4, 5 if tag == USER else 2**32 - 1)
+        AclEntry(tag, 4, 5 if tag == USER else 2**32 - 1)
         for tag in (OWNER, USER, GROUP_OWNER, MASK, OTHERS)
     )
 )
@@ -75,13 +75,13 @@ ACL = pack(
 def test_what_is_replaced_hands_on_all_but_its_bytes(dfs: Dfs, tmp_path: Path) -> None:
     path = os.fsencode(dfs.path(":/old"))
 
-    async def dress(session: Session) -> int:
+    async def dress(session: CommandSession) -> int:
         inode, caller = (await session.tree.find(path)).inode, session.caller
         for name, value in ((b"user.x", b"1"), (ACCESS, ACL)):
             await session.client.perform(SetXattr(inode, name, value, 0, caller))
         return 0
 
-    async def look(session: Session) -> int:
+    async def look(session: CommandSession) -> int:
         found = await session.tree.find(path)
         assert found.acl == ACL
         assert await session.client.get_xattr(found.inode, b"user.x", session.caller) == b"1"

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from dfs.cli.files.ls import Options, list_paths
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.client.tree import Tree
 from dfs.messages.common import Credentials
 from tests.cli.conftest import Dfs
@@ -65,7 +65,7 @@ def test_a_directory_that_cannot_be_read_is_told_and_the_rest_listed(tree: Dfs) 
     tree.ok("mkdir", "-m", "700", ":/a/closed")
     stranger = Credentials(12345, 12345)
 
-    async def listed(session: Session) -> int:
+    async def listed(session: CommandSession) -> int:
         session = dataclasses.replace(session, tree=Tree(session.client, stranger))
         options = Options(long=False, recursive=True, all=False, human=False, as_json=False)
         return await list_paths(session, (tree.here,), options)

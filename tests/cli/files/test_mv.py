@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.messages.operations import MakeLink
 from tests.cli.conftest import Dfs
 
@@ -69,7 +69,7 @@ def test_a_slash_at_the_end_means_a_directory(dfs: Dfs, tmp_path: Path) -> None:
 def test_two_names_of_one_file_are_told_and_stay(dfs: Dfs) -> None:
     a, b = dfs.path(":/a"), dfs.path(":/b")
 
-    async def link(session: Session) -> int:
+    async def link(session: CommandSession) -> int:
         found = await session.tree.find(os.fsencode(a))
         place = await session.tree.place(os.fsencode(b))
         await session.client.perform(

@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
+from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
-from dfs.cli.files.manner import Manner
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.progress import Silent
@@ -41,11 +41,11 @@ class Breaking:
         pass
 
 
-def local_transfer(manner: Manner) -> tuple[Transfer, Outcome]:
+def local_transfer(copy_options: CopyOptions) -> tuple[Transfer, Outcome]:
     """From this machine to this machine, as if the two were apart."""
     outcome = Outcome()
     sides = LocalSide(RealEnv("test")), LocalSide(RealEnv("test"))
-    return Transfer(*sides, manner, Silent(), outcome), outcome
+    return Transfer(*sides, copy_options, Silent(), outcome), outcome
 
 
 def test_a_failed_copy_leaves_the_old_file_and_no_other(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_a_failed_copy_leaves_the_old_file_and_no_other(tmp_path: Path) -> None:
     target.write_text("old")
     source = Breaking(OSError(errno.EIO, "broken"))
     with pytest.raises(OSError, match="broken"):
-        trio.run(local_transfer(Manner())[0].pour, source, os.fsencode(target), 0o644, None)
+        trio.run(local_transfer(CopyOptions())[0].pour, source, os.fsencode(target), 0o644, None)
     assert target.read_text() == "old"
     assert os.listdir(tmp_path) == ["file"]
 
@@ -63,7 +63,7 @@ def test_a_cancelled_copy_leaves_nothing(tmp_path: Path) -> None:
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 path = os.fsencode(tmp_path / "file")
-                copying, _ = local_transfer(Manner())
+                copying, _ = local_transfer(CopyOptions())
                 nursery.start_soon(copying.pour, Breaking(None), path, 0o644, None)
                 await trio.testing.wait_all_tasks_blocked()
                 while not os.listdir(tmp_path):
@@ -82,7 +82,7 @@ def test_a_file_that_fails_does_not_stop_the_others(
     for number in range(20):
         (origin / str(number)).write_text(str(number))
     (goal / "7").mkdir(parents=True)
-    copying, outcome = local_transfer(Manner(recursive=True))
+    copying, outcome = local_transfer(CopyOptions(recursive=True))
     trio.run(copying.copy_all, [os.fsencode(origin) + b"/."], os.fsencode(goal))
     assert outcome.failed == 1
     assert "7: Is a directory" in capsys.readouterr().err
@@ -98,7 +98,7 @@ def test_what_was_just_copied_there_is_not_lost(
     for name in ("a", "b", "into"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "x").write_text(name)
-    copying, outcome = local_transfer(Manner())
+    copying, outcome = local_transfer(CopyOptions())
     sources = [os.fsencode(tmp_path / name / "x") for name in ("a", "a", "b")]
     trio.run(copying.copy_all, sources, os.fsencode(tmp_path / "into"))
     assert (tmp_path / "into" / "x").read_text() == "a"
@@ -110,7 +110,7 @@ def test_a_source_that_ends_in_dots_stays_within_the_destination(tmp_path: Path)
     (tmp_path / "up" / "down").mkdir(parents=True)
     (tmp_path / "up" / "file").write_text("new")
     (tmp_path / "out" / "deep").mkdir(parents=True)
-    copying, _ = local_transfer(Manner(recursive=True))
+    copying, _ = local_transfer(CopyOptions(recursive=True))
     source = os.fsencode(tmp_path / "up" / "down") + b"/.."
     trio.run(copying.copy_all, [source], os.fsencode(tmp_path / "out" / "deep"))
     assert os.listdir(tmp_path / "out") == ["deep"]
@@ -146,7 +146,7 @@ def test_a_local_file_that_is_replaced_hands_on_all_but_its_bytes(tmp_path: Path
     os.setxattr(old, "user.x", b"1")
     before = old.stat()
     link.symlink_to("old")
-    copying, outcome = local_transfer(Manner())
+    copying, outcome = local_transfer(CopyOptions())
     trio.run(copying.copy_all, [os.fsencode(new)], os.fsencode(link))
     after = old.stat()
     assert (outcome.exit_code(), old.read_text(), link.is_symlink()) == (0, "new", True)
@@ -160,7 +160,7 @@ def test_a_local_file_that_is_replaced_hands_on_all_but_its_bytes(tmp_path: Path
 
 def test_a_file_behind_a_descriptor_is_written_to_where_it_is(tmp_path: Path) -> None:
     (tmp_path / "new").write_text("new")
-    copying, _ = local_transfer(Manner())
+    copying, _ = local_transfer(CopyOptions())
     with (tmp_path / "log").open("w") as log:
         log.write("before ")
         log.flush()

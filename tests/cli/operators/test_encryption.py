@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.cli.operators.chunkservers import disk_table, joined
+from dfs.admin.chunkservers import disk_table, joined
 from dfs.cli.operators.encryption import encryption_line
 from tests.cli.plain import DISK, IDLE, answers, but, servers, status
 

@@ -18,7 +18,7 @@ import trio
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.cli.exits import Exit
 from dfs.cli.operators import fsck
-from dfs.cli.operators.checks import Checked
+from dfs.cli.operators.fsck_client import Checked
 from dfs.config import Raft
 from dfs.layout import BLOCK_BYTES, ROOT_INODE
 from dfs.messages.checking import CheckProgress, Finding, Severity

@@ -6,9 +6,9 @@ import itertools
 
 import pytest
 
-from dfs.cli.operators.chunkservers import joined
-from dfs.cli.operators.health import Health, State, judge
-from dfs.client.masters.asking import Answer, leader_among
+from dfs.admin.chunkservers import joined
+from dfs.admin.health import Health, State, judge
+from dfs.client.masters.direct_queries import Answer, leader_among
 from dfs.messages.cluster import History, RepairStatus, ServerMode
 from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 
 from dfs import config
-from dfs.cli.operators.key import Told, report
-from dfs.keys import fingerprint
+from dfs.cli.operators.key import ServerKeys, report
+from dfs.config.key_file import fingerprint
 from dfs.rpc.keys import Keys, ProvenKey
 from tests.cli.conftest import Dfs
 
@@ -21,9 +21,9 @@ def test_each_server_and_the_clients_of_each_machine_have_a_line() -> None:
         ProvenKey("cli", 812, "10.0.0.9:40003", OLD, True),
     )
     told = [
-        Told("master", 1, "10.0.0.1:7001", Keys((NEW, OLD), connections)),
-        Told("chunkserver", 2, "10.0.0.4:7002", Keys((OLD,), connections)),
-        Told("chunkserver", 3, "10.0.0.5:7002", None, "no answer in time"),
+        ServerKeys("master", 1, "10.0.0.1:7001", Keys((NEW, OLD), connections)),
+        ServerKeys("chunkserver", 2, "10.0.0.4:7002", Keys((OLD,), connections)),
+        ServerKeys("chunkserver", 3, "10.0.0.5:7002", None, "no answer in time"),
     ]
     assert [line.split() for line in report(told)[1:]] == [
         ["master", "1", "10.0.0.1:7001", NEW, NEW, OLD],

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs.cli.operators.leases import lease_report
-from dfs.cli.operators.locks import lock_report
+from dfs.cli.operators.lease_tables import lease_report
+from dfs.cli.operators.lock_tables import lock_report
 from dfs.messages.locks import Lock, LockedFile, LockKind, LockOverview, SessionLock
 from dfs.messages.sessions import LeasedInode, LeaseOverview
 from tests.cli.conftest import Dfs

@@ -6,7 +6,7 @@ from itertools import cycle, islice
 
 import pytest
 
-from dfs.cli.operators.health import Finding, Health, State
+from dfs.admin.health import Finding, Health, State
 from dfs.cli.operators.notices import HOUR_S, Notice, Steady
 from dfs.config import Watch
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.cli.operators.asking import Told
+from dfs.cli.operators.chunkserver_queries import ServerReply
 from dfs.cli.operators.scrub import duration, last_pass, quarantine_report, status_report
 from dfs.messages.scrubbing import DiskScrub, QuarantinedFile, ScrubPass, ScrubStatus
 from tests.cli.conftest import Dfs, Json
@@ -44,7 +44,7 @@ def test_a_running_scrub_shows_progress_rate_and_what_is_left() -> None:
         quarantined_blocks=4,
         quarantined_bytes=4 << 16,
     )
-    heads, line = status_report([Told(1, "s1", ScrubStatus(1, (disk,)))])
+    heads, line = status_report([ServerReply(1, "s1", ScrubStatus(1, (disk,)))])
     assert heads.split()[:3] == ["server", "disk", "scrub"]
     for text in ("running", "25%", "20M/s", "2h 1m", "1d 0h, 10 replicas, 5.0G, 3 found damaged"):
         assert text in line
@@ -53,7 +53,9 @@ def test_a_running_scrub_shows_progress_rate_and_what_is_left() -> None:
 
 def test_a_waiting_scrub_shows_when_it_goes_on() -> None:
     disk = DiskScrub("/disk", "waiting", NONE, NONE, next_in_s=7200)
-    line = status_report([Told(1, "s1", ScrubStatus(1, (disk,))), Told(2, "s2", None, "refused")])
+    line = status_report(
+        [ServerReply(1, "s1", ScrubStatus(1, (disk,))), ServerReply(2, "s2", None, "refused")]
+    )
     assert len(line) == 2
     assert "next in 2h 0m" in line[1]
     assert line[1].split()[-4:] == ["none", "yet", "0", "nothing"]
@@ -63,7 +65,7 @@ def test_a_waiting_scrub_shows_when_it_goes_on() -> None:
 def test_the_quarantine_names_files_and_reasons() -> None:
     block = QuarantinedFile("00ab.b7.0", 0xAB, 7, 65536, DAY_NS, "checksum mismatch")
     whole = QuarantinedFile("00ab.1", 0xAB, -1, 9, 0, "no valid\nheader")
-    lines = quarantine_report([Told(1, "s1", [("/disk", block), ("/disk", whole)])])
+    lines = quarantine_report([ServerReply(1, "s1", [("/disk", block), ("/disk", whole)])])
     assert lines[1].split()[:4] == ["1", "ab", "7", "65536"]
     assert "/disk/quarantine/00ab.b7.0" in lines[1]
     assert lines[2].split()[:3] == ["1", "ab", "all"]

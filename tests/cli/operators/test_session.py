@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from dfs.cli.exits import Exit
-from dfs.cli.operators.leases import session_table, what_is_lost
+from dfs.cli.operators.lease_tables import session_table, what_is_lost
 from dfs.messages.sessions import SessionState, SessionStatus
 from tests.cli.conftest import Dfs
 from tests.cli.plain import but

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from dfs.cli.files.versions import all_versions, restore_frozen
-from dfs.cli.target import Session
+from dfs.cli.target import CommandSession
 from dfs.client.tree import Tree
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
@@ -36,7 +36,7 @@ def take(dfs: Dfs, name: str) -> None:
 
 
 def overwrite(dfs: Dfs, path: str, data: bytes) -> None:
-    async def work(session: Session) -> int:
+    async def work(session: CommandSession) -> int:
         found = await session.tree.find(os.fsencode(dfs.path(path)))
         file = await session.client.open_file(found.inode, ROOT, write=True)
         await file.write(0, data)
@@ -112,19 +112,19 @@ def test_distinct_states_of_a_file_are_listed_and_come_back(dfs: Dfs, size: int)
 def test_users_get_only_the_versions_that_they_could_read(dfs: Dfs) -> None:
     path, alice = os.fsencode(dfs.path(":/f")), Credentials(1000, 1000)
 
-    async def set_modes(session: Session, directory: int, file: int) -> int:
+    async def set_modes(session: CommandSession, directory: int, file: int) -> int:
         for at, mode in ((os.fsencode(dfs.here), directory), (path, file)):
             inode = (await session.tree.find(at)).inode
             await session.client.set_attributes(SetAttributes(inode, ROOT, mode=mode))
         return 0
 
-    def as_alice(session: Session) -> Session:
+    def as_alice(session: CommandSession) -> CommandSession:
         return dataclasses.replace(session, caller=alice, tree=Tree(session.client, alice))
 
-    async def count(session: Session) -> int:
+    async def count(session: CommandSession) -> int:
         return len(await all_versions(as_alice(session), path))
 
-    async def refused(session: Session, name: bytes) -> int:
+    async def refused(session: CommandSession, name: bytes) -> int:
         with pytest.raises(Failure) as caught:
             await restore_frozen(as_alice(session), path, name)
         return caught.value.errno

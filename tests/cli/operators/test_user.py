@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from dfs.cli.exits import Exit
-from dfs.cli.target import Session
-from dfs.people.shares import Share, Shares
-from dfs.s3.keys import Keys
+from dfs.cli.target import CommandSession
+from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.s3.auth.keys import Keys
 from tests.cli.conftest import Dfs
 
 pytestmark = pytest.mark.mount
@@ -73,7 +73,7 @@ def test_access_keys_follow_the_account(dfs: Dfs) -> None:
     dfs.ok("user", "set", "otto", "--groups", "8,9")
     after = dfs.json("s3", "key", "create", "--uid", 4711)
 
-    async def check(session: Session) -> int:
+    async def check(session: CommandSession) -> int:
         keys = Keys(session.env, session.client)
         assert (await keys.name_of(4711), await keys.uid_by_email("o@a.test")) == ("otto", 4711)
         for told in (before, after):
@@ -112,12 +112,12 @@ def test_access_keys_stop_with_their_account(dfs: Dfs) -> None:
 
 @pytest.mark.skipif(os.getuid() != 0, reason="keys are root's to manage")
 def test_name_and_address_are_the_accounts_and_go_with_it(dfs: Dfs) -> None:
-    async def in_s3(session: Session) -> int:
+    async def in_s3(session: CommandSession) -> int:
         keys = Keys(session.env, session.client)
         assert await keys.uids_of("nora") == [await keys.uid_by_email("n@a.test")]
         return (await keys.uids_of("nora"))[0]
 
-    async def count_in_s3(session: Session) -> int:
+    async def count_in_s3(session: CommandSession) -> int:
         return len(await Keys(session.env, session.client).uids_of("nora"))
 
     dfs.json("user", "create", "nora", "--uid", 4731, "--home", ":")
@@ -184,7 +184,7 @@ def test_an_administrator_makes_a_team_folder_and_ends_its_link(dfs: Dfs) -> Non
     dfs.ok("user", "folder", ":/team", "--group", "potters")
     assert dfs.ok("ls", "-l", ":")[-1].startswith("drwxrws---")
 
-    async def link(session: Session) -> int:
+    async def link(session: CommandSession) -> int:
         shares = Shares(session.env, session.client)
         team = await session.tree.find(dfs.path(":/team").encode())
         await shares.add(shares.as_link(Share("", uid, team.inode))[0])

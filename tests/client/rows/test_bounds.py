@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.client import Client, open_client
 from dfs.client.rows import leases
-from dfs.client.rows.held import SHOWN_MAX, HeldRows
+from dfs.client.rows.cache import SHOWN_MAX, HeldRows
 from dfs.client.rows.small_files import SmallFiles
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetContents

@@ -9,7 +9,7 @@ from itertools import product
 
 import pytest
 
-from dfs.client.rows.held import NO_NAME, HeldRows, Missing
+from dfs.client.rows.cache import NO_NAME, HeldRows, Missing
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
@@ -29,7 +29,7 @@ from dfs.namespace.operations import RULES
 from dfs.namespace.records import key, new_root
 from dfs.namespace.rows import Rows, write
 from dfs.namespace.tables import INODES
-from master.leases.telling import tell
+from master.leases.row_replies import reply_with_rows
 from tests.master.state.memory_tables import MemoryTables
 
 
@@ -74,7 +74,7 @@ class Scene:
         return self.do(Create(parent, name, 0o644, True, ROOT))
 
     def ask(self, *wanted: Wanted, limits: MasterLimits | None = None) -> None:
-        for rows in tell(self.tables, wanted, limits or MasterLimits(), Always()).inodes:
+        for rows in reply_with_rows(self.tables, wanted, limits or MasterLimits(), Always()).inodes:
             self.held.take(rows)
 
 

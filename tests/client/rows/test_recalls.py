@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dfs.client.masters.commit_queue import CommitQueue
-from dfs.client.masters.session import Session
+from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rows.inode_state import OWNED, RELEASING, InodeState
 from dfs.client.rows.leases import Leases
@@ -43,7 +43,7 @@ class Rig:
             send=lambda inodes: None,
             others_may_write=lambda inode: None,
         )
-        self.leases.session = Session(cast(CommitQueue, None))
+        self.leases.session = ClientSession(cast(CommitQueue, None))
         self.leases.created(INODE)
         self.waiting: list[trio.Event] = []
 

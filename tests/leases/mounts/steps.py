@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from dfs.namespace import acls, flags
-from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, Entry
+from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.fuse.test_differential import described
 from tests.fuse.test_mounted_names import rename_with
@@ -162,11 +162,11 @@ def set_acl(random_: random.Random, name: str, other: str) -> Act:
     kind = random_.choice((acls.ACCESS, acls.ACCESS, acls.DEFAULT))
     may = [random_.randrange(8) for _ in range(5)]
     entries = (
-        Entry(OWNER, may[0], ANY),
-        Entry(USER, may[1], random_.choice(USERS)),
-        Entry(GROUP_OWNER, may[2], ANY),
-        Entry(MASK, may[3], ANY),
-        Entry(OTHERS, may[4], ANY),
+        AclEntry(OWNER, may[0], ANY),
+        AclEntry(USER, may[1], random_.choice(USERS)),
+        AclEntry(GROUP_OWNER, may[2], ANY),
+        AclEntry(MASK, may[3], ANY),
+        AclEntry(OTHERS, may[4], ANY),
     )
     return lambda _: os.setxattr(name, kind, acls.pack(entries))
 

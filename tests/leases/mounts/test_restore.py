@@ -16,7 +16,7 @@ from random import Random
 
 import pytest
 
-from dfs.levels import HIGHEST
+from dfs.upgrade.levels import HIGHEST
 from master.state.trash import LEAST_NS, LEAST_REMOVED_NS
 from tests.leases.mounts.test_rights import READ_BY_BOB
 from tests.leases.mounts.test_trash import Sides, described, dfs, until_kept

@@ -16,7 +16,7 @@ import pytest
 
 from dfs.messages.common import ROOT, Credentials
 from dfs.namespace import acls, flags
-from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, Entry
+from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.fuse.test_mounted_files import opened, refused
 from tests.fuse.test_mounted_names import CAPABILITY
@@ -31,11 +31,11 @@ BOB = Credentials(1001, 1001)
 ANY = 2**32 - 1  # what the kernel has for an id where there is none
 READ_BY_BOB = acls.pack(
     (
-        Entry(OWNER, 6, ANY),
-        Entry(USER, 4, BOB.uid),
-        Entry(GROUP_OWNER, 0, ANY),
-        Entry(MASK, 4, ANY),
-        Entry(OTHERS, 0, ANY),
+        AclEntry(OWNER, 6, ANY),
+        AclEntry(USER, 4, BOB.uid),
+        AclEntry(GROUP_OWNER, 0, ANY),
+        AclEntry(MASK, 4, ANY),
+        AclEntry(OTHERS, 0, ANY),
     )
 )
 Sides = tuple[Path, Path]

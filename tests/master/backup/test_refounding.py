@@ -19,8 +19,8 @@ from dfs.rpc.codec import encode
 from dfs.runtime import WriteBatch
 from dfs.runtime.real import RealEnv
 from master import tables as names
+from master.backup import actions, refounding
 from master.backup import format as dump
-from master.backup import refounding, work
 from master.backup.dumps import header_of
 from master.backup.format import Header
 from master.raft import formats
@@ -222,8 +222,8 @@ def test_of_a_master_whose_log_is_damaged_the_state_can_be_dumped(
     store.write_now(WriteBatch({JOURNAL: dict([gap])}))
     store.close()
     env, second = RealEnv("t"), str(tmp_path / "second")
-    trio.run(work.dump_offline, env, config_for(tmp_path / "data"), second)
-    assert trio.run(work.check, env, second)["applied"] == 77
+    trio.run(actions.dump_offline, env, config_for(tmp_path / "data"), second)
+    assert trio.run(actions.check, env, second)["applied"] == 77
 
 
 def test_an_empty_state_can_be_loaded(tmp_path: Path) -> None:

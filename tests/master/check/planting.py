@@ -11,7 +11,7 @@ from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.operations import MakeLink, MakeSymlink, SetXattr
 from dfs.namespace.records import Extent, Inode, key, key2
 from master import tables as names
-from master.check.findings import Discard, Found, Settle
+from master.check.findings import Discard, Found, ResyncChunk
 from master.check.state import check_state
 from master.state.commands import SetServer
 from master.state.records import Chunk, Counters
@@ -98,7 +98,7 @@ class Planted(Driver):
             if not mends:
                 return found
             for mend in mends:
-                assert not isinstance(mend, Settle | Discard)
+                assert not isinstance(mend, ResyncChunk | Discard)
                 answer = self.command(mend)
                 # One may have seen to the other already, then the next round shows it.
                 assert not isinstance(answer, Refused) or answer.code == 11, answer

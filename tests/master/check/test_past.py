@@ -13,7 +13,7 @@ from dfs.namespace import history
 from dfs.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
 from master.check import findings
-from master.check.ledger import Ledger
+from master.check.collector import Ledger
 from master.check.past import starting_with
 from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.state import snapshots

@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.checking import Severity
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
-from master.check.findings import Discard, Found, Kind, Settle, severity_of
+from master.check.findings import Discard, Found, Kind, ResyncChunk, severity_of
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
-from master.chunks.redundancy import Redundancy
 from master.state.records import Chunk
 
 HANDLE = 7
@@ -115,7 +115,7 @@ def test_zones_count_only_where_more_of_them_are_possible() -> None:
 
 def test_blocks_damaged_on_one_replica_can_be_mended() -> None:
     (one,) = compare(with_replica(2, **damaged(0, 9)), SERVERS)
-    assert one.mend == Settle(HANDLE, 5, 2)
+    assert one.mend == ResyncChunk(HANDLE, 5, 2)
     assert severity_of(one.kind) is Severity.REDUNDANCY
 
 
@@ -157,7 +157,7 @@ def test_of_replicas_that_differ_those_are_mended_that_most_others_contradict() 
     for server, digest in ((1, "old"), (2, "aa"), (3, "aa")):
         verified = with_replica(server, verified, digest=digest)
     (old,) = compare(verified, SERVERS)
-    assert old.mend == Settle(HANDLE, 5, 1)
+    assert old.mend == ResyncChunk(HANDLE, 5, 1)
     (undecided,) = compare(with_replica(2, verified, digest="bb"), SERVERS)
     assert (undecided.kind, undecided.server, undecided.mend) == (Kind.DIFFERING_REPLICA, 0, None)
 

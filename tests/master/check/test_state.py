@@ -7,6 +7,7 @@ from collections.abc import Callable
 import msgpack
 import pytest
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink
@@ -22,7 +23,6 @@ from dfs.namespace.records import (
 )
 from master import tables as names
 from master.check.findings import Kind, describe, severity_of
-from master.chunks.redundancy import Redundancy
 from master.state import records
 from master.state.records import Orphan, OrphanKind
 from tests.master.check.planting import Planted

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dfs.layout import ROOT_INODE
-from dfs.levels import HIGHEST
 from dfs.messages.common import ROOT
 from dfs.namespace.records import encode_entry, key
+from dfs.upgrade.levels import HIGHEST
 from master.state import feed, name_index, trash
 from master.state.commands import IndexNames, KeepLost, RaiseLevel, RestoreName, SetFeed
 from master.tables import DENTRIES, SETTINGS

@@ -22,7 +22,6 @@ from dfs.config import Client as ClientConfig
 from dfs.config import Master, MasterLimits, Rpc
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
-from dfs.levels import OURS, Release
 from dfs.messages.chunks import (
     InspectReplica,
     ListedReplica,
@@ -57,6 +56,7 @@ from dfs.messages.operations import (
 )
 from dfs.rpc import Connection, Endpoint, Handlers, Identity, Request, connect, serve
 from dfs.runtime import Env
+from dfs.upgrade.levels import OURS, Release
 from master.leadership import Leadership
 from master.server import MasterServer
 from tests.simulation.world import World
@@ -418,7 +418,7 @@ class FakeWriter:
         servers = self.cluster.servers
         return [servers[r.server].replicas.get(chunk.handle) for r in chunk.replicas]
 
-    def is_settled(self, chunk: ChunkLocation) -> bool:
+    def is_resynced(self, chunk: ChunkLocation) -> bool:
         """Whether every replica of the set serves the chunk's version, all with one content."""
         found = self.replicas(chunk)
         contents = {r.content for r in found if r is not None}
@@ -431,7 +431,7 @@ class FakeWriter:
         until_s = self.cluster.world.clock.monotonic() + timeout_s
         while True:
             chunks = await self.chunks()
-            if chunks and all(map(self.is_settled, chunks)):
+            if chunks and all(map(self.is_resynced, chunks)):
                 return chunks
             assert self.cluster.world.clock.monotonic() < until_s, f"never settled: {chunks}"
             await self.cluster.world.clock.sleep(0.05)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from master.chunks.absences import Absences, Holders, Lacks
-from master.chunks.redundancy import Redundancy
+from dfs.chunk.redundancy import Redundancy
+from master.chunks.missing_replicas import Holders, Lacks, MissingReplicas
 from master.chunks.replica_notes import MISSING, Note
 from master.state.records import Chunk
 
@@ -15,8 +15,8 @@ def chunk(handle: int, *servers: int, fresh: bool = False) -> Chunk:
     return Chunk(handle, 1, 1, 0, 7, 0, fresh, THREE, servers)
 
 
-def seen(*notes: dict[int, Note], fresh: bool = False) -> Absences:
-    made = Absences()
+def seen(*notes: dict[int, Note], fresh: bool = False) -> MissingReplicas:
+    made = MissingReplicas()
     for handle, of in enumerate(notes):
         made.see(chunk(handle, 3, 1, 2, fresh=fresh), of)
     made.end_round()

@@ -32,7 +32,7 @@ async def until_whole(cluster: FakeCluster, writer: FakeWriter, copies: int) -> 
     until_s = clock.monotonic() + TIMEOUT_S
     while True:
         chunks = await writer.chunks()
-        if all(len(servers_of(c)) == copies and writer.is_settled(c) for c in chunks):
+        if all(len(servers_of(c)) == copies and writer.is_resynced(c) for c in chunks):
             return
         assert clock.monotonic() < until_s, chunks
         await clock.sleep(0.5)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfs.config import MasterLimits
-from master.chunks.pace import Pace
+from master.chunks.repair_throttle import Pace
 
 MIB = 1 << 20
 LIMITS = MasterLimits(

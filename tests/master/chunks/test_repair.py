@@ -12,7 +12,6 @@ import pytest
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
-from dfs.levels import OURS, Release
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import (
     DeleteReplicas,
@@ -26,6 +25,7 @@ from dfs.messages.cluster import (
     SetServerMode,
 )
 from dfs.messages.metadata import ChunkLocation
+from dfs.upgrade.levels import OURS, Release
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of
 from tests.simulation.world import World
@@ -80,7 +80,7 @@ async def until_sets(
     until_s = clock.monotonic() + timeout_s
     while True:
         chunks = await writer.chunks()
-        if all(good(c) and writer.is_settled(c) for c in chunks):
+        if all(good(c) and writer.is_resynced(c) for c in chunks):
             return chunks
         assert clock.monotonic() < until_s, [servers_of(c) for c in chunks]
         await clock.sleep(0.2)

@@ -7,13 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from master.leases import contention as limits
-from master.leases.book import LeaseBook
 from master.leases.contention import Contention
 from master.leases.overdue import OverdueRecall, OverdueRecalls
+from master.leases.table import LeaseTable
 
 
 def test_the_book_knows_who_holds_and_owns_how_much() -> None:
-    book = LeaseBook()
+    book = LeaseTable()
     for session, inode in ((7, 1), (8, 1), (9, 1), (7, 2), (8, 2), (7, 3)):
         book.give(session, inode)
     book.give(7, 3, own=True)
@@ -89,7 +89,7 @@ def test_a_debt_asked_for_after_it_was_settled_begins_anew() -> None:
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 3), st.integers(1, 2))))
 def test_the_book_is_a_table_of_sessions_and_inodes(steps: list[tuple[int, int, int]]) -> None:
     """Whether an inode has no holder, one or more."""
-    book, pairs = LeaseBook(), set[tuple[int, int]]()
+    book, pairs = LeaseTable(), set[tuple[int, int]]()
     for step, session, inode in steps:
         match step:
             case 0 | 1:

@@ -17,8 +17,8 @@ from dfs.messages.operations import (
 )
 from dfs.namespace.records import encode_entry, key
 from dfs.namespace.tables import DENTRIES
-from master.leases.book import LeaseBook
 from master.leases.claims import overstepped
+from master.leases.table import LeaseTable
 from tests.master.state.memory_tables import MemoryTables
 
 OURS, THEIRS, SUB, LED_TO, NEW = 10, 11, 12, 20, 30
@@ -65,7 +65,7 @@ def test_what_the_leader_decides_nobody_does_by_himself() -> None:
 
 
 def test_claims_have_to_agree_with_what_others_hold() -> None:
-    book = LeaseBook()
+    book = LeaseTable()
     book.give(7, 1)
     book.give(7, 2, own=True)
     assert book.may_hold(8, 1, own=False)

@@ -22,7 +22,7 @@ from dfs.errors import Failure
 from dfs.rpc import Endpoint, Identity, serve
 from master.raft import RaftNode, formats
 from master.raft.core import Core
-from master.raft.formats import Entry, Message
+from master.raft.formats import LogEntry, Message
 from master.raft.transport import PeerTransport
 from master.store import JOURNAL, META, Store
 from master.tables import STATE_TABLES
@@ -89,7 +89,7 @@ class Monitors:
         if self._leaders.setdefault(term, id) != id:
             raise Broken(f"{id} and {self._leaders[term]} lead in term {term}")
 
-    def applies(self, core: Core, entry: Entry) -> None:
+    def applies(self, core: Core, entry: LogEntry) -> None:
         command, index, term = entry
         digest = xxhash.xxh3_128_digest(command + b"%d" % term)
         if self._applied.setdefault(index, digest) != digest:
@@ -109,7 +109,7 @@ class Monitors:
             if durable != value and formats.unpack_u64(applied) < entry[1]:
                 raise Broken(f"{core.id} counts {entry[1]} of master {id}, which lacks it")
 
-    def _check_majority(self, core: Core, entry: Entry) -> None:
+    def _check_majority(self, core: Core, entry: LogEntry) -> None:
         key, value = formats.pack_entry(entry)
         members = core.membership.present
         have = sum(self.durable(name_of(id), JOURNAL, key) == value for id in members)
@@ -138,7 +138,7 @@ class WatchedCore(Core):
             self.monitors.leads(self.id, self.raftCurrentTerm)
         super()._state_changed(old, new)
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply(self, entry: LogEntry) -> None:
         self.monitors.applies(self, entry)
         super()._apply(entry)
 

@@ -14,7 +14,7 @@ from dfs.runtime import WriteBatch
 from dfs.runtime.current import current_env
 from master.raft import formats
 from master.raft.core import Core
-from master.raft.formats import Entry, Member, Message
+from master.raft.formats import LogEntry, Member, Message
 from master.raft.membership import found
 from master.raft.transport import PeerTransport
 from master.store import RAFT_TABLES, Store
@@ -28,7 +28,7 @@ def command(text: str) -> bytes:
     return bytes([formats.COMMANDS]) + text.encode()
 
 
-def entries(first: int, term: int, *texts: str) -> list[Entry]:
+def entries(first: int, term: int, *texts: str) -> list[LogEntry]:
     return [(command(text), first + i, term) for i, text in enumerate(texts)]
 
 
@@ -126,7 +126,7 @@ class Rig:
         self.take(peer, {"type": kind, **{"stamp": 1.0, **fields}})
 
     def append(
-        self, peer: int, term: int, previous: tuple[int, int], new: list[Entry], commit: int = 1
+        self, peer: int, term: int, previous: tuple[int, int], new: list[LogEntry], commit: int = 1
     ) -> None:
         """append_entries from that master; `previous` is (index, term)."""
         place = {"prevLogIdx": previous[0], "prevLogTerm": previous[1]}

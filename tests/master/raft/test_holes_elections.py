@@ -13,7 +13,7 @@ from master.raft import formats
 from master.raft.core import Core
 from master.raft.election import Lease, Stickiness
 from master.raft.formats import Member, Message
-from master.raft.library import NumberedNode
+from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.transport import PeerTransport
 from tests.conftest import ExpectedLogs
 from tests.master.raft.rig import Rig, entries

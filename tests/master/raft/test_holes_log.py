@@ -15,9 +15,9 @@ from dfs.errors import Code, Failure
 from master.raft import formats
 from master.raft.core import Core, check_limits
 from master.raft.formats import Member, Message
-from master.raft.library import NumberedNode
 from master.raft.membership import Membership, stored_members
 from master.raft.proposals import Proposals
+from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.transport import PeerTransport
 from tests.conftest import ExpectedLogs
 from tests.master.raft.ledger import Add

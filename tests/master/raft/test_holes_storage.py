@@ -21,7 +21,7 @@ from dfs.rpc import Connection
 from dfs.runtime.disk import File
 from master.raft import RaftNode
 from master.raft.core import Core
-from master.raft.library import NumberedNode
+from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.snapshots import SnapshotFetch
 from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import LIMITS, Cluster, changed, name_of

@@ -12,7 +12,7 @@ from dfs.config import Master
 from dfs.errors import Failure
 from dfs.rpc import serve
 from master.raft import membership
-from master.raft.reach import own_address
+from master.raft.reachability import own_address
 from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import Cluster, address_of, name_of
 from tests.master.raft.ledger import Add

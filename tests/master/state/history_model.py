@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT

@@ -8,7 +8,7 @@ import stat
 
 import pytest
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Refused
@@ -25,7 +25,7 @@ from dfs.messages.operations import (
 from dfs.namespace.extents import DROPS_AT_ONCE, INDEX_END
 from dfs.namespace.records import key
 from master import tables as names
-from master.chunks.absences import Absences, Lacks
+from master.chunks.missing_replicas import Lacks, MissingReplicas
 from master.state import queries
 from master.state.commands import ForgetDeletions, SetServer, TakeNumbers
 from master.tables import Tables
@@ -158,7 +158,7 @@ def test_deletions_are_remembered_until_they_are_done(machine: Driver) -> None:
 
 
 def lacks(tables: Tables, alive: tuple[int, ...]) -> Lacks:
-    return Absences().lacks(queries.replica_sets(tables), alive)
+    return MissingReplicas().lacks(queries.replica_sets(tables), alive)
 
 
 def test_under_replicated_chunks_are_counted(machine: Driver) -> None:

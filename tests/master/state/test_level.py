@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dfs.errors import Code, Failure
-from dfs.levels import HIGHEST
 from dfs.messages.common import Done
+from dfs.upgrade.levels import HIGHEST
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.level import level_at_least, level_of

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials, Done, Refused
 from dfs.messages.operations import (

@@ -8,7 +8,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, QuotaState, SetQuota, Unlink
 from dfs.messages.trash import Eviction, Why
-from master.clients import restore_steps
+from master.history import restore_steps
 from master.state import evictions, queries, trash
 from master.state.commands import EvictLost, KeepLost
 from master.state.trash import DAY_NS, records, trees

@@ -9,9 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.checksums import checksum
+from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
-from dfs.levels import HIGHEST
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import Phase, RestorePage, RestoreStep, Why
@@ -19,7 +18,8 @@ from dfs.namespace import acls
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS
-from master.clients.restore_steps import StepWork, entries, inode_at
+from dfs.upgrade.levels import HIGHEST
+from master.history.restore_steps import StepWork, entries, inode_at
 from master.state import quota_use, trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
 from master.state.trash import records
@@ -29,11 +29,11 @@ SECOND_NS, HOUR_NS = 10**9, 3600 * 10**9
 ANY = 2**32 - 1
 ACL = acls.pack(
     (
-        acls.Entry(acls.OWNER, 7, ANY),
-        acls.Entry(acls.USER, 5, 1001),
-        acls.Entry(acls.GROUP_OWNER, 0, ANY),
-        acls.Entry(acls.MASK, 5, ANY),
-        acls.Entry(acls.OTHERS, 0, ANY),
+        acls.AclEntry(acls.OWNER, 7, ANY),
+        acls.AclEntry(acls.USER, 5, 1001),
+        acls.AclEntry(acls.GROUP_OWNER, 0, ANY),
+        acls.AclEntry(acls.MASK, 5, ANY),
+        acls.AclEntry(acls.OTHERS, 0, ANY),
     )
 )
 

@@ -18,8 +18,8 @@ from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.quarantine import WHOLE_REPLICA, Kept, Quarantine
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Entry
-from chunkserver.settling.member import SettlingMember
+from chunkserver.disk.store import ReplicaEntry
+from chunkserver.resync.member import ResyncMember
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import EndSettling, ReplicaState
 from dfs.runtime.current import current_env
@@ -47,7 +47,7 @@ class CustodyMonitor:
         taps.replace(replicas, "_change", partial(self._changed, replicas._change))
         taps.around(Replica, "_recover", self._recovered)
         taps.around(DataPath, "_with_version", self._with_version)
-        taps.around(SettlingMember, "_serve", self._serve)
+        taps.around(ResyncMember, "_serve", self._serve)
         taps.around(Replica, "write", self._write)
 
     async def finish(self) -> None:
@@ -103,8 +103,8 @@ class CustodyMonitor:
         original(replica, file_bytes, writable=writable)
 
     def _with_version(
-        self, original: Callable[..., Entry], data_path: DataPath, handle: int, version: int
-    ) -> Entry:
+        self, original: Callable[..., ReplicaEntry], data_path: DataPath, handle: int, version: int
+    ) -> ReplicaEntry:
         entry = original(data_path, handle, version)
         if (data_path._env.name, handle) in self._doubtful:
             text = (
@@ -116,8 +116,8 @@ class CustodyMonitor:
     async def _serve(
         self,
         original: Callable[..., Any],
-        member: SettlingMember,
-        entry: Entry,
+        member: ResyncMember,
+        entry: ReplicaEntry,
         message: EndSettling,
     ) -> None:
         await original(member, entry, message)

@@ -12,7 +12,7 @@ from typing import Any
 
 import xxhash
 
-from dfs.runtime import ahead
+from dfs.runtime import write_ahead_log
 from dfs.runtime.current import current_env
 from master.raft import RaftNode, formats
 from master.raft.core import Core
@@ -44,7 +44,9 @@ class _DurableLog:
         epoch = 1 + (formats.unpack_u64(stored) if stored else 0)
         if epoch != self._epoch:
             self._epoch, self._at, self._number, self.changes = epoch, 0, 0, {}
-        for tables, after in ahead.records(log.read_synced, epoch, self._at, self._number):
+        for tables, after in write_ahead_log.records(
+            log.read_synced, epoch, self._at, self._number
+        ):
             self._at, self._number = after, self._number + 1
             for table, changed in tables.items():
                 self.changes.setdefault(table, {}).update(changed)
@@ -91,10 +93,10 @@ class RaftMonitor:
         store = self._disk(name)
         if store is None:
             return None
-        media, path = self._stage.world.disk(name), STATE_FILE + ahead.SUFFIX
+        media, path = self._stage.world.disk(name), STATE_FILE + write_ahead_log.SUFFIX
         if media.exists(path):
             log = self._logs.setdefault(name, _DurableLog())
-            log.read(media.inode(path), store.tables[META].get(ahead.EPOCH_KEY))
+            log.read(media.inode(path), store.tables[META].get(write_ahead_log.EPOCH_KEY))
             if key in log.changes.get(table, {}):
                 return log.changes[table][key]
         value: bytes | None = store.tables[table].get(key)

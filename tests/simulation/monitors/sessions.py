@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from dfs.levels import Release
+from dfs.upgrade.levels import Release
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from tests.simulation.stage import Stage

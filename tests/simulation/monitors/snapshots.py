@@ -12,12 +12,12 @@ from typing import Any
 
 from chunkserver.data_path import DataPath
 from chunkserver.disk.format import DATA_OFFSET
-from chunkserver.disk.store import Entry, Store
+from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.namespace.records import Extent, Inode, key, key_number
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
-from master.snapshots.taking import Servers, Taking
+from master.history.snapshots.taking import Servers, Taking
 from master.state import queries, snapshots
 from master.state.past import AsOf
 from master.state.records import Chunk
@@ -93,27 +93,33 @@ class SnapshotMonitor:
 
     # -- afterwards
 
-    def _serve(self, original: Callable[..., Entry], data_path: DataPath, *arguments: int) -> Entry:
+    def _serve(
+        self, original: Callable[..., ReplicaEntry], data_path: DataPath, *arguments: int
+    ) -> ReplicaEntry:
         entry = original(data_path, *arguments)
         self._compare(data_path._env.name, entry)
         return entry
 
     async def _change(
-        self, original: Callable[..., Awaitable[Any]], store: Store, entry: Entry, *arguments: Any
+        self,
+        original: Callable[..., Awaitable[Any]],
+        store: Store,
+        entry: ReplicaEntry,
+        *arguments: Any,
     ) -> Any:
         answer = await original(store, entry, *arguments)
         if entry.state is ReplicaState.SETTLED:
             self._compare(store._env.name, entry)
         return answer
 
-    def _compare(self, name: str, entry: Entry) -> None:
+    def _compare(self, name: str, entry: ReplicaEntry) -> None:
         for (number, token), frozen in self._frozen.get(entry.handle, {}).items():
             found = self._bytes(name, entry, len(frozen))
             if found not in (None, frozen) and self._is_current(number, token, entry):
                 text = f"chunk {entry.handle:x} of snapshot {number} has changed on {name}"
                 self._stage.broken("snapshots.frozen", text)
 
-    def _is_current(self, number: int, token: int, entry: Entry) -> bool:
+    def _is_current(self, number: int, token: int, entry: ReplicaEntry) -> bool:
         """Whether the snapshot is shown, and its readers are sent to that version."""
         cluster = self._stage.cluster
         if not cluster.leader():
@@ -124,7 +130,7 @@ class SnapshotMonitor:
         return is_shown and chunk is not None and chunk.version == entry.version
 
     def _bytes(
-        self, name: str, entry: Entry, length: int, *, durable: bool = False
+        self, name: str, entry: ReplicaEntry, length: int, *, durable: bool = False
     ) -> bytes | None:
         media, path = self._stage.world.disk(name), entry.directory.replica_path(entry.handle)
         if id(media) in self._harmed or not media.exists(path):

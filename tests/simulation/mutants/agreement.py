@@ -9,8 +9,8 @@ from master import tables as names
 from master.raft import RaftNode, core, membership, snapshots
 from master.raft.election import PreVote
 from master.raft.formats import Message
-from master.raft.library import NumberedNode
 from master.raft.membership import Membership
+from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.transport import PeerTransport
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.mutants.raft import _colliding_elections, _without

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from chunkserver import chain
 from chunkserver.data_path import DataPath
 from chunkserver.disk.blocks import Blocks
-from chunkserver.disk.store import Entry, Store
-from chunkserver.settling import source as settling
-from chunkserver.settling.member import SettlingMember
+from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.resync import source as settling
+from chunkserver.resync.member import ResyncMember
 from dfs.messages.chunks import EndSettling
-from master.chunks import settle_plan
-from master.chunks.settle_plan import Member
+from master.chunks import resync_plan
+from master.chunks.resync_plan import Member
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps
 
@@ -53,13 +53,13 @@ def settle_without_comparison(taps: Taps) -> None:
     """After a change of the set nothing of what was recently written is compared."""
 
     async def serve(
-        original: Any, self: SettlingMember, entry: Entry, message: EndSettling
+        original: Any, self: ResyncMember, entry: ReplicaEntry, message: EndSettling
     ) -> None:
         length, digest = await self._store.run(entry, lambda r: (r.length_bytes, r.blocks.digest()))
         await original(self, entry, replace(message, length_bytes=length, digest=digest))
 
     taps.replace(settling, "missing", lambda own, peer: [])
-    taps.around(SettlingMember, "_serve", serve)
+    taps.around(ResyncMember, "_serve", serve)
 
 
 @mutant("blocks", "reads", "chunks.", "no error", seeds=3, faults=POWER)
@@ -69,8 +69,8 @@ def settle_from_a_loser(taps: Taps) -> None:
     def badness(member: Member) -> tuple[object, ...]:
         return (not original(member)[0], *original(member)[1:])
 
-    original = settle_plan._badness
-    taps.replace(settle_plan, "_badness", badness)
+    original = resync_plan._badness
+    taps.replace(resync_plan, "_badness", badness)
 
 
 @mutant("streams", "chunks.torn", seeds=14, faults=POWER)

@@ -9,11 +9,11 @@ import trio
 
 from dfs.client import Client
 from dfs.client.masters.commit_queue import CommitQueue
-from dfs.client.rows.held import HeldRows
+from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.leases import Leases
 from dfs.messages.rows import Changing, Recall, Recalled
 from master.leases.gate import Gate
-from master.leases.giver import Giver
+from master.leases.grants import LeaseGranter
 from master.leases.holders import LeaseHolders
 from master.leases.leases import Leases as LeaderLeases
 from master.state import machine
@@ -54,7 +54,7 @@ def keep_what_others_want_to_read(taps: Taps) -> None:
         if not changing.read:
             original(self, holder, changing)
 
-    taps.around(Giver, "_want", want)
+    taps.around(LeaseGranter, "_want", want)
 
 
 @mutant("trees", "sessions.claims", EXCLUSIVE, seeds=3)
@@ -135,4 +135,4 @@ def own_beside_readers(taps: Taps) -> None:
                 self._leases.book.take_back(other, (inode,))
         return original(self, inode, own=own, directory=directory)
 
-    taps.around(Giver, "give", give)
+    taps.around(LeaseGranter, "give", give)

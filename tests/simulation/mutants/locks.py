@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from dfs.client.locks import FileLocking
-from master.locks.book import LockBook
 from master.locks.service import LockService
+from master.locks.table import LockTable
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps
 
@@ -41,10 +41,10 @@ def hear_nothing_of_locks(taps: Taps) -> None:
 @mutant("locks", "nobody waits for ever", seeds=3)
 def let_them_wait_for_each_other(taps: Taps) -> None:
     """Two programs that wait for each other's locks are not told so."""
-    taps.replace(LockBook, "would_wait_for_itself", lambda self, inode, session, wanted: False)
+    taps.replace(LockTable, "would_wait_for_itself", lambda self, inode, session, wanted: False)
 
 
 @mutant("locks", "nobody waits for ever", "locks end", seeds=3)
 def keep_the_locks_of_the_dead(taps: Taps) -> None:
     """The locks of a session that is over stay."""
-    taps.replace(LockBook, "end", lambda self, session: [])
+    taps.replace(LockTable, "end", lambda self, session: [])

@@ -7,7 +7,7 @@ from typing import Any
 
 from dfs.client.file.state import FileState
 from dfs.client.file.write_errors import WriteErrors
-from dfs.client.masters.session import Session
+from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
 from master.clients.sessions import LiveSessions
@@ -22,7 +22,7 @@ BEHIND = {"sync": False}
 def carry_changes_into_the_next_session(taps: Taps) -> None:
     """A client whose session has ended sends its uncommitted changes under the next one."""
 
-    def lose(original: Callable[..., None], self: Sessions, session: Session) -> None:
+    def lose(original: Callable[..., None], self: Sessions, session: ClientSession) -> None:
         waiting = list(session.commits._waiting)
         session.commits._waiting.clear()
         original(self, session)

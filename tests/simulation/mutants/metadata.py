@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from dfs.client.rows import local
+from dfs.client.rows import local_changes
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import Create, Unlink
 from dfs.namespace import extents, renaming
@@ -34,8 +34,8 @@ def _operation(
         return wrapper(original, rows, operation)
 
     taps.replace(machine, "RULES", {**RULES, kind: rule})
-    kinds = local._KINDS
-    taps.replace(local, "_KINDS", {**kinds, kind: kinds[kind]._replace(rule=rule)})
+    kinds = local_changes._KINDS
+    taps.replace(local_changes, "_KINDS", {**kinds, kind: kinds[kind]._replace(rule=rule)})
 
 
 @mutant("namespace", "names are linearizable", seeds=3, faults=("lose_answers", "repeat_requests"))

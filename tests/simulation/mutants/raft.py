@@ -12,8 +12,8 @@ from master.raft.core import Core
 from master.raft.election import Lease, PreVote, Stickiness
 from master.raft.formats import Message
 from master.raft.journal import StoreJournal
-from master.raft.library import NumberedNode
 from master.raft.membership import applied_index
+from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.transport import PeerTransport
 from master.store import META, Store
 from tests.simulation.mutants.kinds import mutant

@@ -10,17 +10,17 @@ import msgspec
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.blocks import Blocks
+from chunkserver.disk.chunk_queues import ChunkQueues, Turn
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.store import Store
-from chunkserver.disk.turns import Turn, Turns
 from dfs.client.chunks import reader as chunk_read
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.current import current_env
 from master.chunks import reports
 from master.chunks.deletions import Deletions
-from master.chunks.settling import Entry, Settling
+from master.chunks.resync import PendingResync, Resync
 from master.state import effects, replicas
 from master.state.commands import ReplicaChange
 from master.state.transaction import Transaction
@@ -38,7 +38,7 @@ def wait_for_no_turn(taps: Taps) -> None:
     async def wait(self: Turn) -> None: ...
 
     taps.replace(Turn, "wait", wait)
-    taps.replace(Turns, "busy", lambda self, handle: False)
+    taps.replace(ChunkQueues, "busy", lambda self, handle: False)
 
 
 @mutant("blocks", "chunks.primary", seeds=1, seconds=10.0)
@@ -82,11 +82,11 @@ def throw_damage_away(taps: Taps) -> None:
 def settle_at_a_version_of_ones_own(taps: Taps) -> None:
     """The leader orders the next version of a chunk without having it committed."""
 
-    async def raised(self: Settling, entry: Entry, change: ReplicaChange) -> bool:
+    async def raised(self: Resync, entry: PendingResync, change: ReplicaChange) -> bool:
         entry.unserved, entry.source = change.version + 1, None
         return True
 
-    taps.replace(Settling, "_raise", raised)
+    taps.replace(Resync, "_raise", raised)
 
 
 @mutant("blocks", "chunks.deleted", seeds=1, faults=CHAINS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from dfs.client.masters.session import Session
+from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.messages.operations import RemoveDirectory
 from dfs.namespace.directories import enter, require_entry
@@ -33,7 +33,9 @@ RESENT = ("lose_answers", "repeat_requests")
 def forget_answers_at_once(taps: Taps) -> None:
     """Answers are deleted although the client has not said that it has them."""
 
-    def purge(transaction: Transaction, session: records.Session, below: int, limit: int) -> None:
+    def purge(
+        transaction: Transaction, session: records.SessionRecord, below: int, limit: int
+    ) -> None:
         original(transaction, session, session.top, limit)
 
     original = sessions._purge
@@ -50,7 +52,7 @@ def keep_sessions_for_ever(taps: Taps) -> None:
 def lose_the_session_quietly(taps: Taps) -> None:
     """A client whose session has ended goes on with its open files under a new one."""
 
-    def lose(original: Callable[..., None], self: Sessions, session: Session) -> None:
+    def lose(original: Callable[..., None], self: Sessions, session: ClientSession) -> None:
         on_lost, self._on_lost = self._on_lost, lambda _: None
         original(self, session)
         self.current.opens = session.opens

@@ -9,15 +9,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.client.chunks.places import Places
-from dfs.client.file.known import KnownFile
-from dfs.client.pause import Pause
+from dfs.client.chunks.preallocation import ChunkPreallocator
+from dfs.client.file.data_cache import KnownFile
 from dfs.client.rows.leases import Leases
+from dfs.client.snapshot_pause import Pause
 from dfs.errors import Failure
 from dfs.namespace.tables import EXTENTS
 from master.clients.requests import Clients
-from master.snapshots import taking
-from master.snapshots.taking import Taking
+from master.history.snapshots import taking
+from master.history.snapshots.taking import Taking
 from master.state import chunkmap
 from master.state.past import Past
 from master.state.snapshots import Catalog
@@ -51,7 +51,7 @@ def resume_with_old_locations(taps: Taps) -> None:
 @mutant("snapshots", "snapshots", "files hold", seeds=2, knobs=BEHIND)
 def keep_frozen_places(taps: Taps) -> None:
     """After a snapshot clients make chunks at the places that they had reserved before."""
-    taps.replace(Places, "forget", lambda self: None)
+    taps.replace(ChunkPreallocator, "forget", lambda self: None)
 
 
 @mutant("snapshots", "snapshots", "files hold", seeds=4, faults=WAITED_FOR, knobs=BEHIND)

@@ -6,8 +6,8 @@ from typing import Any
 
 from chunkserver.disk.store import Store
 from dfs.client.chunks.writer import ChunkWriter
+from dfs.client.file.data_versions import Unsynced
 from dfs.client.file.dirty import DirtyBuffer
-from dfs.client.file.history import Unsynced
 from dfs.client.file.write_back import WriteBack
 from dfs.rpc import Pool
 from tests.simulation.mutants.kinds import mutant

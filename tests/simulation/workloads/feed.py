@@ -17,7 +17,7 @@ from functools import partial
 
 import trio
 
-from dfs.cli.files.changes import tell
+from dfs.cli.files.changes import print_changes
 from dfs.client import Client
 from dfs.client.feed import Cursor, Follower
 from dfs.client.tree import join
@@ -27,7 +27,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename, SetAttributes, Unlink
 from dfs.namespace.records import Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES, INODES
-from master.clients.feed import LEVEL
+from master.history.feed import LEVEL
 from master.state import feed
 from master.tables import Tables
 from tests.simulation.stage import Stage
@@ -77,7 +77,7 @@ class Copy:
         """Take the lines of one `dfs changes --since`."""
         if self.cursor is None:
             self._names.clear()
-        await tell(Follower(client, self.top), self.cursor, self.take, None)
+        await print_changes(Follower(client, self.top), self.cursor, self.take, None)
 
 
 def below(found: Found, top: bytes) -> Found:
@@ -186,7 +186,7 @@ class Feed:
                 async with recorded(stage, READER, "changes", copy.top, copy.cursor):
                     if copy.cursor is None:
                         await copy.catch_up(client)
-                    await tell(Follower(client, copy.top), copy.cursor, take, clock)
+                    await print_changes(Follower(client, copy.top), copy.cursor, take, clock)
             stage.reach["feed.restarts"] += 1
             await pace(stage, chance, 2 * RESTARTS_PER_SECOND)
 

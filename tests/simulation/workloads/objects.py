@@ -17,11 +17,11 @@ from email.utils import parsedate_to_datetime
 import trio
 
 from dfs.client import Client
-from dfs.s3 import xml
-from dfs.s3.gateway import Gateway
-from dfs.s3.http import Response
-from dfs.s3.keys import Key, User
-from tests.s3.requests import signed
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.auth.keys import Key, User
+from dfs.gateway.s3.gateway import Gateway
+from dfs.gateway.s3.http import Response
+from tests.gateway.s3.requests import signed
 from tests.simulation import registers
 from tests.simulation.history import Op
 from tests.simulation.stage import Stage

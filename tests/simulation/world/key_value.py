@@ -19,8 +19,7 @@ import msgpack
 import xxhash
 from sortedcontainers import SortedDict
 
-from dfs import unknown_format
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
 from tests.simulation.world.env import SimEnv
 
@@ -48,7 +47,7 @@ class Store:
         """Have these, and no others. Raises Failure(CONFIG)."""
         unknown = [name for name in self.tables if name not in names]
         if unknown:
-            raise unknown_format.refusal(path, f"it has the table {unknown[0]!r}")
+            raise unknown_format(path, f"it has the table {unknown[0]!r}")
         for name in names:
             self.tables.setdefault(name, SortedDict())
 

@@ -1,0 +1,77 @@
+"""Queues the work on each chunk: first come, first served."""
+
+from __future__ import annotations
+
+from collections import deque
+
+import trio
+
+
+class Turn:
+    """A place in the queue of a chunk. `async with` waits for the turn, and ends it.
+
+    A second `leave` does nothing, so a turn may end before its block does.
+    """
+
+    def __init__(self, turns: ChunkQueues, handle: int) -> None:
+        self._turns, self._handle = turns, handle
+        self._has_come = False
+        self._come: trio.Event | None = None  # most turns need not be waited for
+        self._left = False
+
+    async def __aenter__(self) -> None:
+        try:
+            await self.wait()
+        except trio.Cancelled:
+            self.leave()
+            raise
+
+    async def __aexit__(self, *_: object) -> None:
+        self.leave()
+
+    async def wait(self) -> None:
+        """Return when all earlier turns have ended."""
+        if not self._has_come:
+            self._come = self._come or trio.Event()
+            await self._come.wait()
+
+    def leave(self) -> None:
+        if not self._left:
+            self._left = True
+            self._turns.leave(self._handle, self)
+
+    def call(self) -> None:
+        """Begin this turn."""
+        self._has_come = True
+        if self._come is not None:
+            self._come.set()
+
+
+class ChunkQueues:
+    """The queues of all chunks."""
+
+    def __init__(self) -> None:
+        self._queues: dict[int, deque[Turn]] = {}
+
+    def enter(self, handle: int) -> Turn:
+        """Take a place in the queue. The turn begins at once if the queue is empty."""
+        turn = Turn(self, handle)
+        queue = self._queues.setdefault(handle, deque())
+        queue.append(turn)
+        if len(queue) == 1:
+            turn.call()
+        return turn
+
+    def busy(self, handle: int) -> bool:
+        """Whether there is any work on that chunk."""
+        return handle in self._queues
+
+    def leave(self, handle: int, turn: Turn) -> None:
+        """Leave the queue, whether the turn has begun or not."""
+        queue = self._queues[handle]
+        first = queue[0] is turn
+        queue.remove(turn)
+        if not queue:
+            del self._queues[handle]
+        elif first:
+            queue[0].call()

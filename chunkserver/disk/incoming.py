@@ -1,0 +1,102 @@
+"""Copies of replicas that are being moved to this disk from another one of the same server.
+
+    DIR/arriving/HANDLE   a replica's file (see `format`) that does not have its place yet
+
+The state in its header tells how far it is. It is JOINING while it is written. It becomes SETTLED
+when it equals the replica and is durable (`Replica.take_over`). From then on nothing changes the
+replica. The old file is deleted next, durably, and then the copy gets its place in DIR/replicas.
+
+So a starting server finds one of these cases (`take_in`):
+  - there is a replica of that version on a disk: the old file was not deleted, the copy is dropped;
+  - there is none, and the copy is not JOINING: the copy is the replica, and gets its place;
+  - otherwise the replica was deleted for another reason, and the copy is dropped.
+Never are there two files in DIR/replicas, of which a later stop could make the wrong one look
+better.
+
+All functions block.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.format import DATA_OFFSET, Header
+from chunkserver.disk.replica import Replica
+from dfs.messages.chunks import ReplicaState
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+
+class IncomingReplicas:
+    """The arriving replicas of one data directory."""
+
+    def __init__(self, env: Env, directory: DataDir) -> None:
+        self._env, self._directory = env, directory
+        self._path = f"{directory.path}/arriving"
+
+    def path(self, handle: int) -> str:
+        return f"{self._path}/{handle:016x}"
+
+    def begin(self, handle: int, version: int, generation: int) -> Replica:
+        """Create an empty copy. Raises OSError."""
+        self._directory.take(DATA_OFFSET)
+        self._directory.free_space_for_name(handle)
+        self._env.disk.make_directory(self._path)
+        path = self.path(handle)
+        if self._env.disk.exists(path):
+            self._env.disk.unlink(path)
+        file = self._env.disk.open(path, write=True, create=True)
+        boot, state = self._env.disk.boot(), ReplicaState.JOINING
+        copy = Replica.create(file, handle, version, generation, path, boot=boot, state=state)
+        try:
+            copy.write_header()
+            self._env.disk.sync_directory(self._path)
+        except OSError:
+            file.close()
+            raise
+        return copy
+
+    def admit(self, handle: int) -> None:
+        """Give the copy its place. Durable. Raises OSError."""
+        self._directory.receive(self.path(handle), handle)
+
+    def drop(self, handle: int) -> None:
+        """Delete a copy. Durable, so that it is never taken for the replica. Raises OSError."""
+        if self._env.disk.exists(self.path(handle)):
+            self._env.disk.unlink(self.path(handle))
+            self._env.disk.sync_directory(self._path)
+
+    def take_in(self, version_of: Callable[[int], int | None]) -> list[Header]:
+        """After a stop, finish each move or undo it. Returns the headers of the new replicas.
+
+        `version_of` returns the version of the replica on any disk, or None if there is none.
+        """
+        found: list[Header] = []
+        if not self._directory.writable or not self._env.disk.exists(self._path):
+            return found
+        try:
+            for name in self._env.disk.list_directory(self._path):
+                header = self._directory.scan_file(f"{self._path}/{name}", name, {})
+                if header is None or not _counts(header, version_of(header.handle)):
+                    self._env.disk.unlink(f"{self._path}/{name}")
+                    continue
+                self._directory.free_space_for_name(header.handle)
+                self.admit(header.handle)
+                found.append(header)
+                log.info("%s: replica %x has moved to %s", *self._about(header.handle))
+            self._env.disk.sync_directory(self._path)
+        except OSError as error:
+            self._directory.failure(error)
+        return found
+
+    def _about(self, handle: int) -> tuple[str, int, str]:
+        return self._env.name, handle, self._directory.path
+
+
+def _counts(copy: Header, version: int | None) -> bool:
+    """Whether the copy is the replica; `version` is that of the newest file in DIR/replicas."""
+    is_newer = version is None or version < copy.version
+    return copy.state is not ReplicaState.JOINING and is_newer

@@ -1,0 +1,51 @@
+"""Tells clients on the same machine where a replica's file is, so that they read it themselves.
+
+A client verifies what it reads, and asks this server if that fails. It asks for the file again
+after each change of the chunk (`dfs.client.chunks.local_reads`). It reads only what is in the page
+cache, and asks this server to bring the rest there.
+"""
+
+from __future__ import annotations
+
+from chunkserver import chain
+from chunkserver.disk.format import DATA_OFFSET, TABLE_OFFSET
+from chunkserver.disk.store import ReplicaEntry, Store
+from dfs.errors import Code, Failure
+from dfs.messages.chunks import FindReplica, LoadBlocks, ReplicaFile
+from dfs.messages.common import Done
+from dfs.rpc import Handlers, Request
+from dfs.runtime import Env
+
+
+class LocalReads:
+    """The handlers of `FindReplica` and `LoadBlocks`."""
+
+    def __init__(self, env: Env, store: Store) -> None:
+        self._boot, self._store = env.disk.boot(), store
+
+    def handlers(self) -> Handlers:
+        return {FindReplica: self._find, LoadBlocks: self._load}
+
+    def _find(self, request: Request) -> ReplicaFile:
+        message: FindReplica = request.message
+        if message.boot != self._boot:
+            return ReplicaFile()
+        directory = self._readable(message).directory
+        path = directory.replica_path(message.handle)
+        return ReplicaFile(directory.path, directory.identity, path, TABLE_OFFSET, DATA_OFFSET)
+
+    async def _load(self, request: Request) -> Done:
+        message: LoadBlocks = request.message
+        if message.offset < 0 or message.length_bytes < 0:
+            raise Failure(Code.BAD_MESSAGE, "a range of a chunk has no negative bounds")
+        async with self._store.turns.enter(message.handle):
+            entry = self._readable(message)
+            await self._store.run(entry, lambda r: r.blocks.warm_table(), waits=True)
+        await self._store.warm(entry, message.offset, message.length_bytes)
+        return Done()
+
+    def _readable(self, message: FindReplica | LoadBlocks) -> ReplicaEntry:
+        entry = self._store.find(message.handle)
+        chain.check_version(entry, message.version)
+        entry.directory.must_be_readable()
+        return entry

@@ -1,0 +1,53 @@
+"""Asks other chunkservers about their replicas of a chunk."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from chunkserver.chain import blame
+from chunkserver.resync.compare import Table
+from dfs.errors import Code, Failure
+from dfs.messages.chunks import FenceReplica, ReadTable
+from dfs.rpc import Pool
+from dfs.rpc.codec import Message
+from dfs.runtime import Buffer
+
+SILENT_S = 0.5  # seconds without an answer, after which a server is asked again on a new connection
+
+
+class Peers:
+    """All other servers. A failure names the server at fault in `detail`."""
+
+    def __init__(self, pool: Pool, timeout_s: float) -> None:
+        self._pool, self._timeout_s = pool, timeout_s
+
+    async def ask(
+        self, address: str, message: Message, payload: Buffer = b"", *, timeout_s: float = 0.0
+    ) -> tuple[Any, bytes]:
+        """Send a message. Returns the answer and its payload."""
+        buffers = (payload,) if len(payload) else ()
+        silence_s = timeout_s or self._timeout_s
+        try:
+            received = await self._pool.call(
+                address, message, buffers, timeout_s=silence_s, silence_s=silence_s
+            )
+        except Failure as error:
+            raise blame(error, address) from None
+        return received.message, bytes(received.payload)
+
+    async def fenced(self, address: str, message: FenceReplica) -> Table:
+        """Fence the replica on a server. Returns its checksum table.
+
+        This begins a settling, often because the server was restarted. A connection to its former
+        process may hang, so the server is soon asked once more, on a new connection.
+        """
+        try:
+            return Table.of(address, *await self.ask(address, message, timeout_s=SILENT_S))
+        except Failure as failure:
+            if failure.code is not Code.CHAIN_BROKEN:  # the server has answered
+                raise
+        return await self.table(address, message)
+
+    async def table(self, address: str, message: FenceReplica | ReadTable) -> Table:
+        """The checksum table of a server's replica."""
+        return Table.of(address, *await self.ask(address, message))

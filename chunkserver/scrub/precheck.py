@@ -1,0 +1,56 @@
+"""A first look at a replica file, without waiting for clients that may be writing to it.
+
+This reads the file through its own descriptor, without the chunk's turn. So a block that does not
+match is only suspect. `Replica.verify_blocks` decides under the turn whether it is damaged.
+
+Pages are dropped from the page cache before they are read, so that the bytes come from the disk.
+They are dropped again afterwards, so that a scrub does not displace what clients use. Pages that
+are not synced stay, since they are not on the disk yet.
+"""
+
+from __future__ import annotations
+
+from chunkserver.disk import format as layout
+from chunkserver.disk import sectors
+from chunkserver.disk.format import DATA_OFFSET, ENTRY_BYTES, TABLE_BYTES, TABLE_OFFSET
+from dfs.chunk.checksums import checksum
+from dfs.layout import BLOCK_BYTES
+from dfs.runtime import File
+
+
+class Precheck:
+    """A look at one file.
+
+    `suspects` is a bitmap of blocks. `bad_header`: a header slot is suspect.
+    """
+
+    def __init__(self, file: File, handle: int) -> None:
+        self._file = file
+        file.forget(0, DATA_OFFSET)
+        slots = sectors.salvage(file, 0, layout.HEADER_BYTES)
+        found = layout.valid_headers(slots)
+        self.bad_header = not found or bool(layout.bad_slots(slots, handle))
+        self.length_bytes = layout.true_length(found[0][0], file.size()) if found else 0
+        self.suspects = 0
+        self._table = sectors.salvage(file, TABLE_OFFSET, TABLE_BYTES)
+
+    def look(self, offset: int, length_bytes: int) -> None:
+        """Check a range of the data. It has to begin at a block."""
+        stop = min(offset + length_bytes, self.length_bytes)
+        if stop <= offset:
+            return
+        position, view = DATA_OFFSET + offset, memoryview(bytearray(stop - offset))
+        # Up to the end of the last block, since a partial page would stay in the cache.
+        whole_bytes = layout.block_count(len(view)) * BLOCK_BYTES
+        self._file.forget(position, whole_bytes)
+        got, bad = sectors.read_around(self._file, view, position)
+        for at in range(0, len(view), BLOCK_BYTES):
+            piece, block = view[at : at + BLOCK_BYTES], (offset + at) // BLOCK_BYTES
+            unread = at // BLOCK_BYTES in bad or (not bad and at + len(piece) > got)
+            if unread or checksum(piece) != self._entry(block, len(piece)):
+                self.suspects |= 1 << block
+        self._file.forget(position, whole_bytes)
+
+    def _entry(self, block: int, length_bytes: int) -> int:
+        packed = self._table[block * ENTRY_BYTES : (block + 1) * ENTRY_BYTES]
+        return int.from_bytes(packed, "big") or layout.zeros_checksum(length_bytes)

@@ -1,0 +1,62 @@
+"""The findings about how the servers are set up: their keys, and their addresses.
+
+Masters tell their `Setup` themselves, and the leader tells those of the live chunkservers. A server
+before 0.4.0 has none, and is not judged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from dfs.admin.findings import Finding, State
+from dfs.client.masters.direct_queries import Answer, is_member
+from dfs.daemon.setup_report import names_loopback
+from dfs.messages.cluster import ClusterStatus, Setup
+
+
+class _Server(NamedTuple):
+    name: str
+    address: str  # where it is registered
+    setup: Setup
+
+    @property
+    def is_confined(self) -> bool:
+        """Whether only its own machine can connect to it."""
+        return bool(self.setup.loopback) or names_loopback(self.address)
+
+
+def of_servers(answers: Sequence[Answer], view: ClusterStatus) -> Iterator[Finding]:
+    """Report what keeps servers apart, or will after their next start."""
+    told = {a.status.master: a.status.setup for a in answers if _is_of(a, view) and a.status}
+    found = [(f"master {m.id}", m.address, told.get(m.id)) for m in view.masters]
+    found += [(f"chunkserver {s.id}", s.address, s.setup) for s in view.servers]
+    servers = [_Server(f"{who} at {at}", at, setup) for who, at, setup in found if setup]
+    yield from _keys(servers)
+    yield from _addresses(servers)
+
+
+def _is_of(answer: Answer, view: ClusterStatus) -> bool:
+    return answer.status is not None and is_member(answer.status, view)
+
+
+def _keys(servers: Sequence[_Server]) -> Iterator[Finding]:
+    provers = {server.setup.keys[0]: server for server in servers if server.setup.keys}
+    for server in servers:
+        if server.setup.key_problem:
+            text = f"{server.name}: {server.setup.key_problem}; it has kept its keys, but would not"
+            yield Finding(State.DEGRADED, "KEY_FILE", f"{text} after a restart")
+        for key, prover in provers.items():
+            if key not in server.setup.keys:
+                text = f"{server.name} does not accept the key of {prover.name}: see `dfs key list`"
+                yield Finding(State.DEGRADED, "KEYS_DIFFER", text)
+
+
+def _addresses(servers: Sequence[_Server]) -> Iterator[Finding]:
+    """A whole cluster on one machine may use loopback addresses."""
+    is_spread = not all(server.is_confined for server in servers)
+    for server in servers:
+        if server.is_confined and (is_spread or not names_loopback(server.address)):
+            text = f"{server.name}: that is a loopback address on its machine, so no other machine "
+            text += "can connect to it; put the machine's IP address into `listen`"
+            yield Finding(State.DEGRADED if is_spread else State.SAFE, "LOOPBACK", text)

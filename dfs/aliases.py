@@ -1,0 +1,353 @@
+"""The old names of what has moved or was renamed, so that older programs keep working.
+
+An old module is the same object as its new one. Nothing in this project uses an old name.
+Whoever moves or renames a public name adds it here; `tests/test_aliases.py` names what
+lacks.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from importlib.machinery import ModuleSpec, PathFinder
+from types import ModuleType
+from typing import Any
+
+# Old module or package -> new one. The longest prefix counts.
+MODULES = {
+    "chunkserver.disk.arrivals": "chunkserver.disk.incoming",
+    "chunkserver.disk.lane": "chunkserver.disk.io_threads",
+    "chunkserver.disk.told_end": "chunkserver.disk.deferred_size",
+    "chunkserver.disk.turns": "chunkserver.disk.chunk_queues",
+    "chunkserver.neighbours": "chunkserver.local_reads",
+    "chunkserver.own_address": "chunkserver.advertised_address",
+    "chunkserver.scrub.pace": "chunkserver.scrub.throttle",
+    "chunkserver.scrub.survey": "chunkserver.scrub.precheck",
+    "chunkserver.settling": "chunkserver.resync",
+    "chunkserver.waiting": "chunkserver.chain_waits",
+    "dfs.checksums": "dfs.chunk.checksums",
+    "dfs.cli.files.manner": "dfs.cli.files.copy_options",
+    "dfs.cli.operators.asking": "dfs.cli.operators.chunkserver_queries",
+    "dfs.cli.operators.checks": "dfs.cli.operators.fsck_client",
+    "dfs.cli.operators.chunkservers": "dfs.admin.chunkservers",
+    "dfs.cli.operators.health": "dfs.admin.health",
+    "dfs.cli.operators.leases": "dfs.cli.operators.lease_tables",
+    "dfs.cli.operators.locks": "dfs.cli.operators.lock_tables",
+    "dfs.cli.operators.screen": "dfs.cli.operators.status_screen",
+    "dfs.client.chunks.copying": "dfs.client.chunks.copy_on_write",
+    "dfs.client.chunks.neighbours": "dfs.client.chunks.local_reads",
+    "dfs.client.chunks.places": "dfs.client.chunks.preallocation",
+    "dfs.client.file.changing": "dfs.client.file.modification",
+    "dfs.client.file.history": "dfs.client.file.data_versions",
+    "dfs.client.file.known": "dfs.client.file.data_cache",
+    "dfs.client.file.open_end": "dfs.client.file.deferred_size",
+    "dfs.client.file.small": "dfs.client.file.inline_data",
+    "dfs.client.masters.asking": "dfs.client.masters.direct_queries",
+    "dfs.client.pause": "dfs.client.snapshot_pause",
+    "dfs.client.rows.caches": "dfs.client.rows.dependent_caches",
+    "dfs.client.rows.held": "dfs.client.rows.cache",
+    "dfs.client.rows.local": "dfs.client.rows.local_changes",
+    "dfs.client.rows.numbers": "dfs.client.rows.inode_numbers",
+    "dfs.config_file": "dfs.config.loader",
+    "dfs.config_keys": "dfs.config.unknown_keys",
+    "dfs.files.acting": "dfs.files.user_files",
+    "dfs.files.history": "dfs.gateway.common.history",
+    "dfs.files.names": "dfs.gateway.common.ancestors",
+    "dfs.files.rights": "dfs.gateway.common.rights",
+    "dfs.hangups": "dfs.daemon.hangups",
+    "dfs.http.meter": "dfs.gateway.common.metrics",
+    "dfs.http.process": "dfs.gateway.common.process",
+    "dfs.instruments": "dfs.metrics.instruments",
+    "dfs.keys": "dfs.config.key_file",
+    "dfs.known_masters": "dfs.rpc.master_addresses",
+    "dfs.levels": "dfs.upgrade.levels",
+    "dfs.logs": "dfs.daemon.logs",
+    "dfs.mountinfo": "dfs.daemon.mountinfo",
+    "dfs.other_cluster": "dfs.rpc.wrong_cluster",
+    "dfs.people": "dfs.gateway.accounts",
+    "dfs.people.factors": "dfs.gateway.accounts.second_factor",
+    "dfs.people.guesses": "dfs.gateway.accounts.login_throttle",
+    "dfs.people.machine": "dfs.gateway.accounts.system_users",
+    "dfs.people.visitor": "dfs.gateway.accounts.principal",
+    "dfs.process": "dfs.daemon.process",
+    "dfs.reloading": "dfs.daemon.reloading",
+    "dfs.runtime.ahead": "dfs.runtime.write_ahead_log",
+    "dfs.runtime.news": "dfs.runtime.broadcast",
+    "dfs.runtime.programs": "dfs.runtime.subprocesses",
+    "dfs.runtime.real.manager": "dfs.runtime.real.sd_notify",
+    "dfs.runtime.through": "dfs.runtime.shielding",
+    "dfs.s3": "dfs.gateway.s3",
+    "dfs.s3.access": "dfs.gateway.s3.auth.authorization",
+    "dfs.s3.access_log": "dfs.http.access_log",
+    "dfs.s3.accounts": "dfs.gateway.s3.auth.accounts",
+    "dfs.s3.admission": "dfs.gateway.s3.auth.mount_access",
+    "dfs.s3.buckets": "dfs.gateway.s3.store.buckets",
+    "dfs.s3.call": "dfs.gateway.s3.api.call",
+    "dfs.s3.calls": "dfs.gateway.s3.api.routing",
+    "dfs.s3.conditions": "dfs.gateway.s3.auth.policy_conditions",
+    "dfs.s3.content": "dfs.files.content",
+    "dfs.s3.context": "dfs.gateway.s3.auth.policy_context",
+    "dfs.s3.cors": "dfs.gateway.s3.api.cors",
+    "dfs.s3.directories": "dfs.gateway.s3.store.directories",
+    "dfs.s3.documents": "dfs.gateway.s3.store.documents",
+    "dfs.s3.encryption": "dfs.gateway.s3.store.encryption",
+    "dfs.s3.events": "dfs.gateway.s3.store.events",
+    "dfs.s3.expiry": "dfs.gateway.s3.store.expiry",
+    "dfs.s3.files": "dfs.gateway.s3.store.files",
+    "dfs.s3.foreign_names": "dfs.gateway.s3.store.non_utf8_keys",
+    "dfs.s3.form_calls": "dfs.gateway.s3.api.form_calls",
+    "dfs.s3.forms": "dfs.gateway.s3.api.forms",
+    "dfs.s3.grants": "dfs.gateway.s3.auth.acls",
+    "dfs.s3.headers": "dfs.gateway.s3.api.headers",
+    "dfs.s3.inheritance": "dfs.files.inheritance",
+    "dfs.s3.keys": "dfs.gateway.s3.auth.keys",
+    "dfs.s3.lifecycle": "dfs.gateway.s3.store.lifecycle",
+    "dfs.s3.listings": "dfs.gateway.s3.api.listings",
+    "dfs.s3.lock_calls": "dfs.gateway.s3.api.lock_calls",
+    "dfs.s3.locks": "dfs.gateway.s3.store.locks",
+    "dfs.s3.notices": "dfs.gateway.s3.store.notifications",
+    "dfs.s3.object_calls": "dfs.gateway.s3.api.object_calls",
+    "dfs.s3.objects": "dfs.gateway.s3.store.objects",
+    "dfs.s3.paths": "dfs.gateway.s3.store.paths",
+    "dfs.s3.payload": "dfs.gateway.s3.api.payload",
+    "dfs.s3.proxies": "dfs.http.proxies",
+    "dfs.s3.ready_answers": "dfs.gateway.s3.api.response_cache",
+    "dfs.s3.record": "dfs.gateway.s3.store.record",
+    "dfs.s3.remarks": "dfs.gateway.s3.auth.policy_warnings",
+    "dfs.s3.removal_calls": "dfs.gateway.s3.api.removal_calls",
+    "dfs.s3.restored": "dfs.gateway.s3.store.restored",
+    "dfs.s3.sealing": "dfs.gateway.s3.store.cipher",
+    "dfs.s3.settings_calls": "dfs.gateway.s3.api.settings_calls",
+    "dfs.s3.signing": "dfs.gateway.s3.auth.sigv4",
+    "dfs.s3.signing_v2": "dfs.gateway.s3.auth.sigv2",
+    "dfs.s3.tls": "dfs.http.tls",
+    "dfs.s3.turns": "dfs.gateway.common.election",
+    "dfs.s3.upload_calls": "dfs.gateway.s3.api.upload_calls",
+    "dfs.s3.uploads": "dfs.gateway.s3.store.uploads",
+    "dfs.s3.versions": "dfs.gateway.s3.store.versions",
+    "dfs.s3.walk": "dfs.gateway.s3.store.walk",
+    "dfs.toml_text": "dfs.config.toml_text",
+    "dfs.units": "dfs.config.units",
+    "dfs.unknown_format": "dfs.errors",
+    "dfs.web": "dfs.gateway.web",
+    "dfs.web.admission": "dfs.gateway.web.authentication",
+    "dfs.web.api.shapes": "dfs.gateway.web.api.schemas",
+    "dfs.web.api.short": "dfs.gateway.web.api.shortcuts",
+    "dfs.web.heirs": "dfs.gateway.web.shared_file_replacement",
+    "dfs.web.kept": "dfs.gateway.web.earlier_files",
+    "dfs.web.leftovers": "dfs.files.leftovers",
+    "dfs.web.loans": "dfs.gateway.web.share_rights",
+    "dfs.web.moving": "dfs.gateway.web.move_by_copy",
+    "dfs.web.news": "dfs.gateway.web.feed_reader",
+    "dfs.web.proofs": "dfs.gateway.web.login_checks",
+    "dfs.web.running": "dfs.gateway.web.job_runner",
+    "dfs.web.shrinker": "dfs.gateway.web.thumbnail_worker",
+    "dfs.web.work": "dfs.gateway.web.job_steps",
+    "fuse.changers": "fuse.set_id_credentials",
+    "fuse.keeping": "fuse.supervisor",
+    "fuse.killed": "fuse.killed_callers",
+    "fuse.restarts": "fuse.syscall_restarts",
+    "fuse.tasks": "fuse.task_dump",
+    "master.backup.work": "master.backup.actions",
+    "master.check.asking": "master.check.replica_queries",
+    "master.check.driving": "master.check.runner",
+    "master.check.ledger": "master.check.collector",
+    "master.check.mending": "master.check.repair",
+    "master.chunks.absences": "master.chunks.missing_replicas",
+    "master.chunks.census": "master.chunks.replica_audit",
+    "master.chunks.pace": "master.chunks.repair_throttle",
+    "master.chunks.reach": "master.chunks.reachability",
+    "master.chunks.redundancy": "dfs.chunk.redundancy",
+    "master.chunks.settle_plan": "master.chunks.resync_plan",
+    "master.chunks.settling": "master.chunks.resync",
+    "master.clients.feed": "master.history.feed",
+    "master.clients.room": "master.clients.disk_space",
+    "master.clients.trash": "master.history.trash",
+    "master.clients.trash_limits": "master.history.trash_limits",
+    "master.leases.accesses": "master.leases.access_times",
+    "master.leases.attendance": "master.leases.lease_clock",
+    "master.leases.book": "master.leases.table",
+    "master.leases.forecast": "master.leases.speculative_state",
+    "master.leases.giver": "master.leases.grants",
+    "master.leases.keeper": "master.leases.size_recovery",
+    "master.leases.numbers": "master.leases.inode_numbers",
+    "master.leases.put_off": "master.leases.postponed",
+    "master.leases.rehearsal": "master.leases.dry_run",
+    "master.leases.telling": "master.leases.row_replies",
+    "master.locks.book": "master.locks.table",
+    "master.raft.changes": "master.raft.membership_changes",
+    "master.raft.founding": "master.raft.bootstrap",
+    "master.raft.greeting": "master.raft.hello",
+    "master.raft.guests": "master.raft.learners",
+    "master.raft.library": "master.raft.pysyncobj_adapter",
+    "master.raft.reach": "master.raft.reachability",
+    "master.raft.turns": "master.raft.follower_batching",
+    "master.snapshots": "master.history.snapshots",
+    "master.snapshots.surplus": "master.history.snapshots.retention",
+    "master.state.accesses": "master.state.access_times",
+    "master.state.mending": "master.state.repair",
+    "master.state.open_ends": "master.state.deferred_sizes",
+}
+
+# Present module -> "old=new ...". `Class.old=new` is a method; `old=module:new` is in another
+# module, and `old=module:` has the same name there.
+NAMES = {
+    "chunkserver.disk.chunk_queues": "Turns=ChunkQueues",
+    "chunkserver.disk.datadir": (
+        "DataDir.make_room_for_name=free_space_for_name DataDir.has_room_for=has_space_for"
+    ),
+    "chunkserver.disk.deferred_size": "ToldEnd=DeferredSize",
+    "chunkserver.disk.incoming": "Arrivals=IncomingReplicas",
+    "chunkserver.disk.replica": (
+        "Replica.told_end=deferred_size Replica.tell_end=store_deferred_size"
+    ),
+    "chunkserver.disk.store": "Entry=ReplicaEntry",
+    "chunkserver.leader": "TOLD_AFTER_S=LOG_AFTER_S",
+    "chunkserver.local_reads": "Neighbours=LocalReads",
+    "chunkserver.resync.member": "SettlingMember=ResyncMember",
+    "chunkserver.resync.source": "SettlingSource=ResyncSource",
+    "chunkserver.scrub.precheck": "Survey=Precheck",
+    "dfs.cli.files.changes": "tell=print_changes",
+    "dfs.cli.files.cluster_side": (
+        "TOKEN_BYTES=dfs.files.user_files: CAPABILITY=dfs.retired: "
+        "S3_RECORD=dfs.files.encrypted:RECORD inherit=dfs.retired:"
+    ),
+    "dfs.cli.files.copy_options": "Manner=CopyOptions",
+    "dfs.cli.operators.chunkserver_queries": "Told=ServerReply",
+    "dfs.cli.operators.key": "Told=ServerKeys",
+    "dfs.cli.target": "Session=CommandSession",
+    "dfs.client.chunks.holes": "told_data_map=reported_data_map",
+    "dfs.client.chunks.local_reads": "Neighbours=LocalChunks",
+    "dfs.client.chunks.preallocation": "Places=ChunkPreallocator",
+    "dfs.client.chunks.stalls": "TOLD_AFTER_S=LOG_AFTER_S TOLD_EVERY_S=LOG_EVERY_S",
+    "dfs.client.file.deferred_size": "OpenEnd=DeferredSize",
+    "dfs.client.masters.leader": "TOLD_AFTER_S=LOG_AFTER_S",
+    "dfs.client.masters.session": (
+        "Place=PreallocatedChunk Room=QuotaReservation Session=ClientSession"
+    ),
+    "dfs.client.rows.dependent_caches": "Attempt.is_in_the_way=conflicts",
+    "dfs.client.rows.quotas": "QuotaRoom=QuotaReservations",
+    "dfs.errors": "refusal=unknown_format",
+    "dfs.files.copying": "S3_RECORD=dfs.files.encrypted:RECORD",
+    "dfs.files.trees": "item_of=dfs.gateway.web.job_steps: PAGE=dfs.files.user_files:",
+    "dfs.gateway.accounts.principal": "Visitor=Principal",
+    "dfs.gateway.accounts.sessions": "Session=LoginSession",
+    "dfs.gateway.common.ancestors": "Way=Ancestry Ways=AncestryFinder",
+    "dfs.gateway.s3.auth.policy_warnings": "Remarks=PolicyWarnings",
+    "dfs.gateway.s3.store.objects": "Keeper=VersionArchive Objects.at_hand=cached",
+    "dfs.gateway.web.api.content": "wish_of=save_options_of",
+    "dfs.gateway.web.authentication": "visitor_of=principal_of",
+    "dfs.gateway.web.call": "Call.visitor=principal",
+    "dfs.gateway.web.conditions": "Wish=SaveOptions",
+    "dfs.gateway.web.job_steps": "Place=JobTarget",
+    "dfs.gateway.web.jobs": "Jobs.make_room=free_up_space",
+    "dfs.gateway.web.login_checks": "Proofs=LoginChecks",
+    "dfs.gateway.web.saving": "ATTEMPTS=dfs.files.replacing: UMASK=dfs.retired:",
+    "dfs.gateway.web.share_rights": "Loans=ShareRights",
+    "dfs.gateway.web.shared_file_replacement": (
+        "Heirs=Replacements Replacements.lent_at_name=shared_at_name"
+    ),
+    "dfs.gateway.web.thumbnail_worker": "NOBODY=dfs.gateway.web.confinement:",
+    "dfs.gateway.web.zip_format": "Entry=ZipEntry",
+    "dfs.local.up": "Wish=UpOptions",
+    "dfs.namespace.acls": "Entry=AclEntry",
+    "dfs.namespace.directories": "Entry=DirectoryEntry",
+    "dfs.namespace.locks": "first_in_the_way=first_conflict",
+    "dfs.runtime.broadcast": "News=Broadcast",
+    "dfs.runtime.real.sd_notify": "tell=notify",
+    "dfs.upgrade.masters": "Place=LogPosition",
+    "fuse.command": "FORCED_TIMES=fuse.unmounting: SILENT_S=fuse.unmounting:",
+    "fuse.kernel_cache": "PAGES_S=dfs.retired:",
+    "fuse.mounting": "TOLD_AFTER_S=LOG_AFTER_S Place=MountOptions make_way=prepare_mountpoint",
+    "fuse.syscall_restarts": "Attempt.is_in_the_way=conflicts",
+    "master.check.collector": "Ledger.mend_of=remedy_of",
+    "master.check.findings": "Settle=ResyncChunk Mend=Remedy",
+    "master.check.repair": "Mending=FindingRepair",
+    "master.chunks.missing_replicas": "Absences=MissingReplicas",
+    "master.chunks.repair": "Repair.has_room_elsewhere=has_space_elsewhere",
+    "master.chunks.replica_audit": "Census=ReplicaAudit",
+    "master.chunks.resync": "Entry=PendingResync Settling=Resync Resync.is_settled=is_resynced",
+    "master.chunks.servers": "AWAY_EPOCHS=dfs.retired:",
+    "master.clients.disk_space": "Room=DiskSpace",
+    "master.history.trash_limits": (
+        "TrashLimits.lacks_room=lacks_space TrashLimits.makes_room=frees_space "
+        "TrashLimits.makes_room_for_names=frees_space_for_names"
+    ),
+    "master.leases.dry_run": "rehearse=dry_run",
+    "master.leases.grants": "Giving.has_room=has_space Giver=LeaseGranter",
+    "master.leases.lease_clock": "Attendance=LeaseClock",
+    "master.leases.leases": "Leases.has_room=has_space",
+    "master.leases.postponed": "PutOff=Postponed",
+    "master.leases.row_replies": "Giver=Granter tell=reply_with_rows",
+    "master.leases.size_recovery": "KEEPER=RECOVERY_SESSION Keeper=SizeRecovery",
+    "master.leases.speculative_state": "Forecast=SpeculativeState",
+    "master.leases.table": "LeaseBook=LeaseTable",
+    "master.locks.table": "LockBook=LockTable",
+    "master.operators": "Upkeep=Maintenance",
+    "master.raft.follower_batching": "Turns=FollowerBatching",
+    "master.raft.formats": "Entry=LogEntry",
+    "master.raft.learners": "GUEST_S=LEARNER_S Guests=Learners",
+    "master.raft.snapshots": "check_room=check_free_space",
+    "master.raft.transport": "PeerTransport.has_room=has_space",
+    "master.state.quota_use": (
+        "room_of=reservation_of decode_room=decode_reservation put_room=put_reservation"
+    ),
+    "master.state.quotas": "take_room=reserve_quota",
+    "master.state.records": "Session=SessionRecord",
+    "master.state.repair": "mend_records=repair_records",
+}
+
+
+def present_name(module: str) -> str:
+    """Return the name that a module has now."""
+    prefix = module
+    while prefix and prefix not in MODULES:
+        prefix = prefix.rpartition(".")[0]
+    return MODULES[prefix] + module.removeprefix(prefix) if prefix else module
+
+
+class _Importer:
+    """Imports old modules as new ones, and adds the old names to modules as they are loaded."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        importer: Any = self
+        if present_name(name) != name:
+            return ModuleSpec(name, importer)
+        spec: Any = PathFinder.find_spec(name, path) if name in NAMES else None
+        if spec is None:
+            return None
+        spec.loader.exec_module = partial(_load_with_old_names, spec.loader.exec_module)
+        found: ModuleSpec = spec
+        return found
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[module.__name__] = importlib.import_module(present_name(module.__name__))
+
+
+def _load_with_old_names(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
+    execute(module)
+    names = dict(pair.split("=") for pair in NAMES[module.__name__].split())
+    for old, new in names.items():
+        owner, _, method = old.partition(".")
+        if method:
+            setattr(vars(module)[owner], method, vars(vars(module)[owner])[new])
+
+    def find(name: str) -> object:
+        if name not in names:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        place, _, new = names[name].rpartition(":")
+        return getattr(importlib.import_module(place) if place else module, new or name)
+
+    vars(module)["__getattr__"] = find
+
+
+def install() -> None:
+    """Make the old names importable. `import dfs` does that."""
+    sys.meta_path.insert(0, _Importer())

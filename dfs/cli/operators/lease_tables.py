@@ -1,0 +1,174 @@
+"""Requests sessions and leases from the leader, and formats them.
+
+Sessions are shown in hexadecimal, as in logs. In JSON they are text, since JSON numbers of that
+size are not safe.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from dfs.cli import output
+from dfs.cli.operators.overview import ask, change
+from dfs.cli.output import counted, duration
+from dfs.cli.target import CommandSession
+from dfs.errors import Code, Failure, printable
+from dfs.messages.sessions import (
+    DropSession,
+    GetSessions,
+    LeasedInode,
+    LeaseOverview,
+    SessionState,
+    SessionStatus,
+)
+from dfs.messages.sessions import Sessions as Page
+
+WORTH_TELLING_S = 1.0  # shortest wait for a client that is shown
+
+# -- sessions
+
+
+async def sessions(session: CommandSession) -> list[SessionStatus]:
+    """Return all sessions, by number."""
+    found: list[SessionStatus] = []
+    while True:
+        page: Page = await ask(session, GetSessions(found[-1].session if found else 0))
+        found += page.sessions
+        if page.ends or not page.sessions:
+            return found
+
+
+def find(found: Sequence[SessionStatus], number: int) -> SessionStatus:
+    """Return the session with that number. Raises Failure(CONFIG)."""
+    for each in found:
+        if each.session == number:
+            return each
+    text = f"there is no session {number:#x}, or it has ended; `dfs session list` shows all"
+    raise Failure(Code.CONFIG, text)
+
+
+async def drop(session: CommandSession, number: int) -> None:
+    """End the session, and return when it is gone.
+
+    After a change of leader the request is repeated.
+    """
+    while any(each.session == number for each in await sessions(session)):
+        await change(session, DropSession(number))
+        await session.env.clock.sleep(session.settings.limits.watch_interval_s)
+
+
+def what_is_lost(status: SessionStatus) -> str:
+    """Describe what is lost with the session, for the user's decision."""
+    heard = f"silent for {duration(status.silent_s)}" if _is_silent(status) else "alive"
+    opens = f"{counted(status.opens, 'file')} open, which will fail" if status.opens else ""
+    lost = f"it has {opens or 'no file open'}"
+    if status.owned:
+        count = f"{counted(status.owned, 'file')} and directories" if status.owned > 1 else "a file"
+        lost += f"; what it did lately to {count} of its own, and has not synced, may be lost"
+    return f"session {status.session:#x} of {status.client} is {heard}: {lost}"
+
+
+def session_table(found: Sequence[SessionStatus]) -> list[str]:
+    """Return a table with a line for each session."""
+    rows = [["session", "client", "state", "began", "leases", "owned", "open", "version"]]
+    for each in found:
+        rows.append(
+            [
+                f"{each.session:#x}",
+                printable(each.client),
+                _state(each),
+                output.timestamp(each.begun_ns),
+                str(each.leases),
+                str(each.owned),
+                str(each.opens),
+                printable(each.version or "-"),
+            ]
+        )
+    return output.table(rows, right=frozenset({4, 5, 6}))
+
+
+def _state(status: SessionStatus) -> str:
+    state = f"silent ({duration(status.silent_s)})" if _is_silent(status) else status.state
+    if status.owes_s < WORTH_TELLING_S:
+        return state
+    return f"{state}, AWAITED for {duration(status.owes_s)}"
+
+
+def _is_silent(status: SessionStatus) -> bool:
+    return status.state == SessionState.SILENT
+
+
+def session_as_dict(status: SessionStatus) -> dict[str, Any]:
+    """Return a session for JSON."""
+    return {**msgspec.structs.asdict(status), "session": f"{status.session:x}"}
+
+
+# -- leases
+
+
+def lease_report(told: LeaseOverview) -> list[str]:
+    """Return the statistics and two tables."""
+    held = f"{counted(told.leases, 'lease')} of {counted(told.sessions, 'session')}"
+    lines = [f"{held}; {told.owned} inodes owned, {told.busy} being changed"]
+    if told.recalls:
+        half, most = _milliseconds(told.recall_p50_s), _milliseconds(told.recall_p99_s)
+        took = f"half of them within {half}, 99 of 100 within {most}"
+        lines.append(f"{counted(told.recalls, 'recall')} so far, {took}")
+    wanted = "clients want these of each other (recalls in the last minute)"
+    lines += _inode_table(wanted, told.wanted)
+    lines += _inode_table("most clients share these", told.shared)
+    return lines
+
+
+def _inode_table(title: str, inodes: Sequence[LeasedInode]) -> list[str]:
+    if not inodes:
+        return []
+    rows = [["recalls", "sessions", "inode", "path", "held by"]]
+    for each in inodes:
+        notes = ["fought over"] if each.fought_over else []
+        if each.awaited_s >= WORTH_TELLING_S:
+            notes.append(f"AWAITED for {duration(each.awaited_s)}")
+        path = output.shown(each.path) if each.path else "?"
+        rows.append(
+            [
+                f"{each.recalls:.0f}",
+                str(each.holders),
+                str(each.inode),
+                f"{path} ({', '.join(notes)})" if notes else path,
+                _held_by(each),
+            ]
+        )
+    table = output.table(rows, right=frozenset({0, 1, 2}))
+    return ["", title, *(f"  {line}" for line in table)]
+
+
+def _held_by(inode: LeasedInode) -> str:
+    names = [f"{s:#x}" + (" (owner)" if s == inode.owner else "") for s in inode.sessions]
+    more = inode.holders - len(names)
+    return ", ".join([*names, f"{more} more"] if more else names)
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{1000 * seconds:.1f} ms" if seconds < 0.01 else f"{1000 * seconds:.0f} ms"
+
+
+def leases_as_dict(told: LeaseOverview) -> dict[str, Any]:
+    """Return the leases for JSON."""
+    lists = {
+        "wanted": [_inode_as_dict(each) for each in told.wanted],
+        "shared": [_inode_as_dict(each) for each in told.shared],
+    }
+    return {**msgspec.structs.asdict(told), **lists}
+
+
+def _inode_as_dict(inode: LeasedInode) -> dict[str, Any]:
+    return {
+        **msgspec.structs.asdict(inode),
+        "path": os.fsdecode(inode.path),
+        "sessions": [f"{session:x}" for session in inode.sessions],
+        "owner": f"{inode.owner:x}" if inode.owner else None,
+    }

@@ -1,0 +1,262 @@
+"""Reads replicas of chunkservers on this machine from their files, without asking for each read.
+
+A chunkserver tells the path of a replica's file. What is read there is verified as usual. Whatever
+is not at hand that way is asked for: blocks that do not match because they are just being written,
+are damaged or are holes, and all that is beyond the file's end. The client never waits for a disk.
+If data is not in the page cache, it asks the server to load it.
+
+A server may move a replica, and then the old file stays as it was. So a file counts only as long as
+nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for again when another
+client has changed the file, and it is given up with each change that this client makes. Asking pays
+only after some reads or for a large one, so a chunk that is read and written in small pieces by
+turns is read through its server.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dfs.chunk.checksums import piece_checksums
+from dfs.client.chunks.servers import Servers
+from dfs.client.masters.sessions import Sessions
+from dfs.config import ClientLimits
+from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.messages.chunks import FindReplica, LoadBlocks, ReplicaFile
+from dfs.messages.metadata import ChunkLocation, Replica
+from dfs.rpc import Pool
+from dfs.runtime import Env, File
+from dfs.runtime.lock import Lock
+
+if TYPE_CHECKING:
+    from dfs.client.chunks.locations import ChunkLocations
+
+log = logging.getLogger(__name__)
+
+FROM_LEVEL = 2  # chunkservers know `FindReplica` and `LoadBlocks`
+READS_BEFORE = 3  # reads of a chunk through its server before its file is asked for
+LARGE_BYTES = 512 << 10  # a read of this size is worth asking for the file at once
+_ENTRY_BYTES = 8
+
+
+class LocalReplica:
+    """A replica's file, open for reading."""
+
+    def __init__(self, file: File, about: ReplicaFile, server: Replica) -> None:
+        self._file, self.server = file, server
+        self._table_offset, self._data_offset = about.table_offset, about.data_offset
+        # From there on loading was in vain: the file ends, or its file system cannot tell.
+        self.loads_below = CHUNK_BYTES
+
+    def read(self, offset: int, length_bytes: int) -> memoryview | None:
+        """Return that range, or None unless all of it is in the page cache and verified."""
+        first, stop = offset // BLOCK_BYTES, -(-(offset + length_bytes) // BLOCK_BYTES)
+        start = first * BLOCK_BYTES
+        try:
+            if stop - first > 1 and not self.has(offset + length_bytes - 1):
+                return None
+            due = bytearray((stop - first) * _ENTRY_BYTES)
+            data = memoryview(bytearray((stop - first) * BLOCK_BYTES))
+            self._file.pread_cached(memoryview(due), self._table_offset + first * _ENTRY_BYTES)
+            got = self._file.pread_cached(data, self._data_offset + start)
+        except OSError as error:
+            log.info("a replica's file cannot be read here: %s", error)
+            return None
+        if got is None or start + got < offset + length_bytes:
+            return None
+        if piece_checksums(data[:got], start) != due:
+            return None
+        return data[offset - start : offset - start + length_bytes]
+
+    def has(self, offset: int) -> bool:
+        """Whether that byte is in the page cache.
+
+        The kernel reads files ahead from their start. So the last byte of a range is the last to
+        come, and without it there is no use in copying the others.
+        """
+        try:
+            byte = memoryview(bytearray(1))
+            return bool(self._file.pread_cached(byte, self._data_offset + offset))
+        except OSError:  # the server will find out what is wrong
+            return False
+
+    def close(self) -> None:
+        self._file.close()
+
+
+class LocalReplicas:
+    """The files that one client has open, and the servers that run on other machines."""
+
+    def __init__(
+        self, env: Env, pool: Pool, sessions: Sessions, servers: Servers, limits: ClientLimits
+    ) -> None:
+        self._env, self._pool, self._sessions, self._limits = env, pool, sessions, limits
+        self._servers = servers
+        self._boot = 0
+        self._elsewhere: dict[str, None] = {}  # addresses
+        self._open: OrderedDict[LocalReplica, None] = OrderedDict()
+
+    @property
+    def usable(self) -> bool:
+        """Whether servers may be asked."""
+        return self._limits.local_replicas > 0 and self._sessions.level >= FROM_LEVEL
+
+    @property
+    def open_count(self) -> int:
+        return len(self._open)
+
+    async def find(self, location: ChunkLocation) -> LocalReplica | None:
+        """Open the file of a replica that is on this machine."""
+        self._boot = self._boot or self._env.disk.boot()
+        for replica in location.replicas:
+            is_near = replica.address and replica.address not in self._elsewhere
+            if is_near and not self._servers.has_failed(replica.server):
+                found = await self._ask(replica, location)
+                if found is not None:
+                    return found
+        return None
+
+    async def _ask(self, replica: Replica, location: ChunkLocation) -> LocalReplica | None:
+        question = FindReplica(location.handle, location.version, self._boot)
+        timeout_s = self._limits.read_timeout_s
+        try:
+            answer = await self._pool.call(replica.address, question, timeout_s=timeout_s)
+        except Failure as failure:
+            self._failed(replica, failure)
+            return None
+        about: ReplicaFile = answer.message
+        try:
+            if about.path and self._is_here(about):
+                return self._opened(about, replica)
+        except (OSError, ValueError) as error:
+            log.info("replicas of %s cannot be read directly: %s", replica.address, error)
+        self._elsewhere[replica.address] = None
+        return None
+
+    async def load(self, replica: LocalReplica, request: LoadBlocks) -> None:
+        """Have the server bring a range into the page cache. If it cannot, close the file."""
+        try:
+            await self._pool.call(
+                replica.server.address, request, timeout_s=self._limits.read_timeout_s
+            )
+        except Failure as failure:
+            self._failed(replica.server, failure)
+            self.close(replica)
+
+    def _failed(self, replica: Replica, failure: Failure) -> None:
+        """Other servers are asked first from now on, so that no read waits for this one twice."""
+        log.info("the replica at %s is not read directly: %s", replica.address, failure.message)
+        if failure.code not in (Code.STALE_VERSION, Code.OVERLOADED):
+            self._servers.failed(replica.server)
+
+    def _is_here(self, about: ReplicaFile) -> bool:
+        """Whether this process sees the server's own directory there, not one of a container."""
+        content = self._env.disk.read_file(f"{about.directory}/identity.json")
+        return json.loads(content).get("directory") == about.identity != ""
+
+    def _opened(self, about: ReplicaFile, server: Replica) -> LocalReplica:
+        made = LocalReplica(self._env.disk.open(about.path), about, server)
+        self._open[made] = None
+        while len(self._open) > self._limits.local_replicas:
+            self.close(next(iter(self._open)))
+        return made
+
+    def is_open(self, replica: LocalReplica) -> bool:
+        """Whether the file was not closed in favour of others."""
+        if replica not in self._open:
+            return False
+        self._open.move_to_end(replica)
+        return True
+
+    def close(self, replica: LocalReplica) -> None:
+        """Close the file. May be repeated."""
+        if replica in self._open:
+            del self._open[replica]
+            replica.close()
+
+
+@dataclass(slots=True)
+class _Chunk:
+    """How one chunk is read, since `changes` of the file."""
+
+    location: ChunkLocation
+    changes: int
+    reads: int = 0
+    replica: LocalReplica | None = None
+    is_asked: bool = False
+    asking: Lock = field(default_factory=Lock)
+
+
+class LocalChunks:
+    """The chunks of one file that are read from files on this machine."""
+
+    def __init__(self, local: LocalReplicas, locations: ChunkLocations) -> None:
+        self._local, self._locations = local, locations
+        self._chunks: dict[int, _Chunk] = {}
+
+    async def read(
+        self, location: ChunkLocation, offset: int, length_bytes: int
+    ) -> memoryview | None:
+        """Return that range of the chunk, or None if its servers have to be asked."""
+        data = self.read_at_once(location, offset, length_bytes)
+        if data is None and await self.load(location, offset, length_bytes):
+            return self.read_at_once(location, offset, length_bytes)
+        return data
+
+    def read_at_once(
+        self, location: ChunkLocation, offset: int, length_bytes: int
+    ) -> memoryview | None:
+        """Like `read`, but None as well if that would have to wait."""
+        chunk = self._chunks.get(location.index)
+        if chunk is None or chunk.replica is None or not self._is_valid(chunk, location):
+            return None
+        return chunk.replica.read(offset, length_bytes)
+
+    async def load(self, location: ChunkLocation, offset: int, length_bytes: int) -> bool:
+        """Have that range brought into the page cache. False if the chunk has no file here."""
+        replica = await self._replica(location, length_bytes)
+        last = offset + length_bytes - 1
+        if replica is not None and last < replica.loads_below and not replica.has(last):
+            request = LoadBlocks(location.handle, location.version, offset, length_bytes)
+            await self._local.load(replica, request)
+            if self._local.is_open(replica) and not replica.has(last):
+                replica.loads_below = min(offset, replica.loads_below)
+        return replica is not None
+
+    async def _replica(self, location: ChunkLocation, length_bytes: int) -> LocalReplica | None:
+        """Return the chunk's file for a read of that length. Asks for it once that pays."""
+        if not self._local.usable:
+            return None
+        chunk = self._chunks.get(location.index)
+        if chunk is None or not self._is_valid(chunk, location):
+            self._forget(location.index)
+            chunk = self._chunks[location.index] = _Chunk(location, self._locations.changes)
+        chunk.reads += 1
+        async with chunk.asking:
+            if not chunk.is_asked and (chunk.reads > READS_BEFORE or length_bytes >= LARGE_BYTES):
+                chunk.is_asked = True
+                chunk.replica = await self._local.find(location)
+        if self._chunks.get(location.index) is chunk and self._is_valid(chunk, location):
+            return chunk.replica
+        if chunk.replica is not None:
+            self._local.close(chunk.replica)  # the chunk has changed meanwhile
+        return None
+
+    def _is_valid(self, chunk: _Chunk, location: ChunkLocation) -> bool:
+        if chunk.location is not location or chunk.changes != self._locations.changes:
+            return False
+        return chunk.replica is None or self._local.is_open(chunk.replica)
+
+    def _forget(self, index: int) -> None:
+        chunk = self._chunks.pop(index, None)
+        if chunk is not None and chunk.replica is not None:
+            self._local.close(chunk.replica)
+
+    def forget(self) -> None:
+        """Close all files."""
+        for index in list(self._chunks):
+            self._forget(index)

@@ -1,0 +1,209 @@
+"""What this client knows of one open inode's data.
+
+The file is what its row says, plus what was written here and is not part of the row yet. The row is
+held here or asked for, and has this client's own changes in it. Chunk locations, cached data and a
+small file's bytes are dropped as soon as the row shows that other clients have changed the data
+(`History.version`).
+"""
+
+from __future__ import annotations
+
+import errno
+from functools import partial
+
+import msgspec
+
+from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.file.data_versions import History
+from dfs.client.file.inline_data import SmallFile
+from dfs.client.file.reader import FileReader
+from dfs.client.file.write_back import WriteBack
+from dfs.client.file.write_errors import WriteErrors
+from dfs.client.shared import Shared
+from dfs.config import ClientLimits
+from dfs.errors import Code, Failure
+from dfs.messages.common import Attributes
+from dfs.messages.rows import Wanted
+from dfs.namespace import queries
+from dfs.namespace.history import is_history
+from dfs.namespace.permissions import bits_lost_by_change
+from dfs.rpc.calls import copy_of
+from dfs.runtime.lock import Lock
+
+
+class KnownFile:
+    """What this client knows of one inode's data."""
+
+    def __init__(
+        self, shared: Shared, attributes: Attributes, history: History, *, created: bool = False
+    ) -> None:
+        self._shared = shared
+        self.inode = attributes.inode
+        self.quota = attributes.quota  # against which the file counts, as far as is known
+        self._cuts = 0  # raised when data that was read may not be the file's any more
+        self._clones = attributes.clones
+        self.history = history
+        self.lost: Failure | None = None
+        self._appending = Lock()  # held from an append's look at the file's end to its write
+        self._writing_small = Lock()  # held while it is decided whether the file stays a row
+        self._blocks_touched = 0  # of a file with holes, at most, since all was committed
+        self._locations = ChunkLocations(shared, self.inode, attributes.size_bytes)
+        # After a commit the file is in chunks, whatever the masters were asked before it.
+        self._writes = WriteBack(
+            shared,
+            self.inode,
+            self._locations,
+            history,
+            on_committed=lambda: self._small.outgrow(self.errors.count),
+            on_lost=self._has_lost,
+            on_sent=lambda packet: self._reader.sent(packet),
+        )
+        self._reader = FileReader(shared, self.inode, self._locations, self._writes.overlay)
+        self._small = SmallFile(shared, self.inode, self._writes.make_part, is_new=created)
+        # The number of write errors when the chunks were last known to hold nothing beyond the
+        # file's end but what was written here; -1 for never.
+        self._tail_clean_at = self.errors.count if created else -1
+
+    @property
+    def limits(self) -> ClientLimits:
+        return self._shared.limits
+
+    @property
+    def errors(self) -> WriteErrors:
+        return self.history.errors
+
+    def must_not_be_lost(self) -> None:
+        """Raise ESTALE when the session under which the file was opened is gone."""
+        if self.lost is not None:
+            raise copy_of(self.lost)
+
+    @property
+    def is_ours(self) -> bool:
+        """Whether this client owns the file, and so may answer for it."""
+        return self._shared.leases.is_ours(self.inode)
+
+    @property
+    def closes_at_once(self) -> bool:
+        """Whether written data may stay in this client when a program closes the file.
+
+        Nobody else can look at the file then without asking this client.
+        """
+        return self.is_ours and not self._shared.sync
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether nothing is left to be written."""
+        return self._writes.is_clean
+
+    async def _look(self) -> Attributes:
+        """Return the inode's row as it is now. Forgets data that other clients have changed."""
+        leases = self._shared.leases
+        row = leases.attributes(self.inode)
+        if row is None:
+            # An inode without a name is leased only to its owner.
+            row = await self._ask(Wanted(self.inode, own=leases.is_ours(self.inode)))
+        self.learn(row)
+        return row
+
+    def _look_at_once(self) -> Attributes | None:
+        """Like `_look`, but None if that would have to wait or to forget anything."""
+        row = self._shared.leases.attributes(self.inode)
+        if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
+            return None
+        return row
+
+    async def _ask(self, wanted: Wanted) -> Attributes:
+        """Ask the masters for the row. They keep an open inode as long as this session lives."""
+        question = partial(queries.attributes, inode=self.inode)
+        try:
+            return await self._shared.rows.ask(question, wanted)
+        except Failure as failure:
+            if failure.errno != errno.ENOENT:
+                raise
+            self.must_not_be_lost()
+            if is_history(self.inode):
+                raise self._snapshot_is_gone() from failure
+            text = f"inode {self.inode} is gone, and with it the session that had it open"
+            raise Failure(Code.NO_SESSION, text, errno=errno.ESTALE) from failure
+
+    @property
+    def clones(self) -> int:
+        """The `clones` of the row that was seen last."""
+        return self._clones
+
+    async def must_be_in(self, snapshot: int) -> None:
+        """Raise ESTALE unless the file is still one of that snapshot."""
+        if (await self._look()).clones != snapshot:
+            raise self._snapshot_is_gone()
+
+    def _snapshot_is_gone(self) -> Failure:
+        text = f"inode {self.inode}: its snapshot has been removed"
+        return Failure(Code.ERRNO, text, errno=errno.ESTALE)
+
+    async def size(self) -> int:
+        """Return the file's size as a reader here sees it."""
+        return max((await self._look()).size_bytes, self._writes.end)
+
+    def learn(self, row: Attributes) -> bool:
+        """Take note of the inode's row; whether the data is still what was known here."""
+        self.quota = row.quota
+        if self._clones != row.clones:
+            self._clones = row.clones
+            self._locations.forget()  # the chunks are shared now
+        if self.history.version == row.data_version:
+            return True
+        self.history.others_synced = not row.size_bytes
+        self._locations.committed_bytes = row.size_bytes
+        self._know_nothing()
+        self.history.version = row.data_version
+        return False
+
+    def forget_chunks(self) -> None:
+        """The file's data is the same, but its chunks may be shared now."""
+        self._locations.forget()
+
+    def _forget(self) -> None:
+        self._small.forget()
+        self._locations.forget()
+        self._has_lost()
+
+    def _has_lost(self) -> None:
+        """Drop cached data, which may not be the file's any more."""
+        self._reader.forget()
+        self._cuts += 1
+
+    def _know_nothing(self) -> None:
+        """Forget all of the file's data: other clients may have changed it."""
+        self.history.version, self._tail_clean_at = None, -1
+        self._forget()
+
+    def shown(self, row: Attributes) -> Attributes:
+        """Return the inode as programs here see it: its row, and writes that are not in it yet."""
+        self.learn(row)
+        end = self._writes.end
+        if not end:
+            return row
+        writer = self._writes.caller
+        lost = bits_lost_by_change(row, writer) if writer.uid else 0
+        return msgspec.structs.replace(
+            row,
+            allocated_bytes=row.allocated_bytes + self._writes.new_bytes(row.size_bytes),
+            mode=row.mode & ~lost,
+            size_bytes=max(row.size_bytes, end),
+            mtime_ns=self._writes.mtime_ns,
+            ctime_ns=max(row.ctime_ns, self._writes.written_ns),
+        )
+
+    async def _load_small(self) -> bytes | None:
+        """Return the file's bytes if the masters keep them and none are on their way to chunks."""
+        if not self._writes.is_clean:
+            return None
+        self._small.doubt(self.errors.count)
+        small = await self._small.load()
+        if small is None and self._writes.is_clean:  # if a move failed, another client has moved it
+            self._writes.move(has_bytes=False)
+        return small
+
+    @property
+    def _tail_is_clean(self) -> bool:
+        return self._tail_clean_at == self.errors.count

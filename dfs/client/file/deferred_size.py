@@ -1,0 +1,119 @@
+"""Tells a file's end to the chunk in which the file ends, instead of committing it at each fsync.
+
+A log, a database or a mail server appends and calls fsync, again and again. The data has to reach
+all replicas, durably. The new size would have to reach a majority of the masters as well, which
+takes longer than the rest. But nobody else needs to know the size while this client owns the file:
+others ask it first. Only if it dies must somebody else know. So the end travels with the data, and
+the replicas store it beside the data.
+
+The rules:
+
+1. A commit notes the file as open-ended (`master.state.deferred_sizes`). Its note is the
+   `data_version` that this commit gives the file. Once the commit is durable, ends may be told
+   under this note. The next change of the file's data at the masters makes the note void.
+2. An end is told to one chunk only: that in which the file ended with the note. It is told with a
+   message that is synced at once, and only if all earlier writes are on their replicas.
+3. While ends are told, the masters lack nothing but the size, the times and the number of blocks. A
+   chunk that is new to them, and a cut, need a commit.
+4. What was told stays uncommitted here. It is committed a moment later, or before anybody else gets
+   the file.
+5. If this client dies, the leader asks the chunk (`master.leases.size_recovery`).
+6. A told end cannot undo a later change of attributes. The masters do not know who wrote, so a file
+   with set-id bits is never open-ended. A call that sets such bits or the mtime voids the note.
+
+It pays only for files that are synced often, so a single fsync commits as usual.
+"""
+
+from __future__ import annotations
+
+import math
+import stat
+from collections.abc import Sequence
+
+from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.chunks.packet import Packet
+from dfs.client.file.data_versions import History
+from dfs.client.masters.session import ClientSession
+from dfs.client.shared import Shared
+from dfs.layout import CHUNK_BYTES
+
+LEVEL = 2  # of the state (`dfs.upgrade.levels`), from which on all servers know this
+OFTEN_S = 0.25  # between two syncs of a file; with more, its commits cost little
+
+
+class DeferredSize:
+    """What one open file needs to tell its end to a chunk."""
+
+    def __init__(
+        self, shared: Shared, inode: int, locations: ChunkLocations, history: History
+    ) -> None:
+        self._shared, self._inode = shared, inode
+        self._locations, self._history = locations, history
+        self._session: ClientSession | None = None
+        self._note = 0  # 0: the file is not open-ended
+        self._mark = 0  # so many changes of the session are committed when the note is
+        self._chunk = 0  # the index of the chunk in which the file ends
+        self._end = 0  # of the file
+        self._synced_at = -math.inf  # monotonic
+        self._untold = 0  # packets on replicas, neither committed nor told
+
+    # -- the note
+
+    def begin_sync(self) -> bool:
+        """Note that the file is synced. Returns whether that happens often."""
+        now = self._shared.env.clock.monotonic()
+        is_often = now - self._synced_at < OFTEN_S
+        self._synced_at = now
+        return is_often and self._shared.sessions.level >= LEVEL and not self._shared.sync
+
+    def may_note(self) -> bool:
+        """Whether a commit may make the file open-ended."""
+        row = self._shared.leases.attributes(self._inode)
+        return row is not None and not row.mode & (stat.S_ISUID | stat.S_ISGID)
+
+    def committing(self, *, has_all: bool) -> None:
+        """A commit begins, which makes the note void. `has_all`: of what is on replicas."""
+        self._note, self._untold = 0, int(not has_all)
+
+    def known(self, *, has_all: bool) -> None:
+        """The masters know what is on replicas, if `has_all`: only times had changed."""
+        self._untold *= not has_all
+
+    def committed(self, end_bytes: int) -> None:
+        """A commit has noted the file as open-ended. It will be durable with the session's others.
+
+        `end_bytes`: the file's size since then.
+        """
+        self._session = self._shared.sessions.current
+        self._note, self._mark = self._history.version or 0, self._session.commits.added
+        self._chunk, self._end = max(0, end_bytes - 1) // CHUNK_BYTES, end_bytes
+
+    @property
+    def is_noted(self) -> bool:
+        """Whether the masters have this file as open-ended, or will."""
+        return self._note > 0 and self._note == self._history.version
+
+    # -- telling
+
+    def may_tell(self) -> bool:
+        """Whether the next message may tell the end, if it is the only one."""
+        session = self._session
+        if not self.is_noted or session is None or session.is_over or self._untold:
+            return False
+        written, _ = self._locations.report()
+        return session.commits.done >= self._mark and not (written or self._locations.cuts_done)
+
+    def tell(self, message: Sequence[Packet]) -> None:
+        """Have a message that will be synced tell the end, if it concerns the right chunk."""
+        if message[0].index != self._chunk:
+            return
+        end = max(self._end, *(packet.stop for packet in message))
+        for packet in message:
+            packet.note, packet.end_bytes = self._note, end - self._chunk * CHUNK_BYTES
+
+    def sent(self, packet: Packet) -> None:
+        """A packet is on its replicas."""
+        if packet.note and packet.note == self._note:
+            self._end = max(self._end, packet.stop)
+        else:
+            self._untold += 1

@@ -1,0 +1,413 @@
+"""How this client changes a file: writes, sizes and attributes, and fallocate(2).
+
+Invariants:
+- Only the owner of a file changes it. Every write and clear runs between `begin_write` and
+  `end_write` of the leases, and no other client gets the file before it ends.
+- A small file's bytes are a row of the masters, until it outgrows that. Then they move to chunks
+  first, and all later writes go there.
+- What lies beyond the end of a file never becomes part of it. A client that died, or a write that
+  failed, may have left bytes there. So before a file grows over a gap, the masters cut them off.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from dfs.client.file.data_cache import KnownFile
+from dfs.client.file.inline_data import Fallocate
+from dfs.client.rows.local_changes import Extents
+from dfs.errors import os_failure
+from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES
+from dfs.messages.chunks import Clearing
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.operations import SetAttributes
+from dfs.namespace import flags
+from dfs.namespace.permissions import bits_lost_by_change
+from dfs.namespace.records import BLOCK_BYTES_OF_STAT
+from dfs.runtime.network import Buffer
+
+T = TypeVar("T")
+SET_ID_BITS = stat.S_ISUID | stat.S_ISGID
+ROOM_BEHIND_BYTES = 1 << 40  # of a file, up to where room behind its end is looked for
+
+
+class ChangingFile(KnownFile):
+    """A file that this client writes to."""
+
+    # -- writing
+
+    async def write(self, offset: int, data: Buffer, caller: Credentials) -> None:
+        """See `OpenFile.write`."""
+        await self._until_told(partial(self._begin_write, caller))
+        try:
+            stop = offset + len(data)
+            announces = self._shared.sizes.is_needed(self.inode) and stop > await self.size()
+            await self._write(offset, data, caller)
+        finally:
+            self._shared.leases.end_write(self.inode)
+        if announces and len(data):
+            await self.announce_size(stop)
+
+    async def announce_size(self, size_bytes: int) -> None:
+        """The file is at least so long now: see `dfs.client.file.sizes`."""
+        await self._shared.sizes.announce(self.inode, size_bytes)
+
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
+        """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
+        leases = self._shared.leases
+        if not leases.begin_write(self.inode):
+            return False
+        try:
+            slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
+            if not self._is_simple(offset, stop) or stop > self._shared.grid.bounds(slot)[1]:
+                return False
+            if not self._writes.put_at_once(slot, offset, data, caller):
+                return False
+        finally:
+            leases.end_write(self.inode)
+        self._reader.written(slot, offset, stop)
+        self._shared.meter.written_bytes += len(data)
+        return True
+
+    def _is_simple(self, start: int, stop: int) -> bool:
+        """Whether a write goes to chunks, and needs neither room in a quota nor a look at a gap.
+
+        Nor does it give the file a size that has to be announced.
+        """
+        row, end = self._look_at_once(), self._writes.end
+        if row is None or not end or row.flags or row.quota or self._writing_small.locked():
+            return False
+        size = max(row.size_bytes, end)
+        if stop > size and self._shared.sizes.is_needed(self.inode):
+            return False
+        leaves_gap = start > size and not self._tail_is_clean
+        return start < stop <= FILE_MAX_BYTES and not leaves_gap
+
+    async def append(self, data: Buffer, caller: Credentials) -> int:
+        """See `OpenFile.append`."""
+        await self._until_told(partial(self._begin_write, caller))
+        try:
+            async with self._appending:
+                offset = await self._until_told(self.size)
+                await self._write(offset, data, caller)
+        finally:
+            self._shared.leases.end_write(self.inode)
+        await self.announce_size(offset + len(data))
+        return offset
+
+    async def _until_told(self, ask: Callable[[], Awaitable[T]]) -> T:
+        """Wait for masters that are away, but not for another client that keeps the file."""
+        return await self._shared.patiently(ask, clients=False)
+
+    async def _begin_write(self, caller: Credentials) -> None:
+        """Get ownership of the file, and keep it until `Leases.end_write`."""
+        await self._own()
+        try:
+            self._must_take_writes(await self._look(), caller)
+        except BaseException:
+            self._shared.leases.end_write(self.inode)
+            raise
+
+    async def _own(self) -> None:
+        if not self._shared.leases.begin_write(self.inode):
+            await self._shared.in_time(partial(self._shared.rows.begin_write, self.inode))
+
+    def _must_take_writes(self, row: Attributes, caller: Credentials) -> None:
+        """Raise ESTALE if the session was lost while this waited, EPERM if the file is immutable.
+
+        The mode of an append-only file cannot change. So a write that would take its set-id bits
+        away is refused, as on ext4.
+        """
+        self.must_not_be_lost()
+        if not row.flags:
+            return
+        changes_mode = caller.uid and bits_lost_by_change(row, caller)
+        forbidding = flags.FIXED if changes_mode else flags.IMMUTABLE
+        flags.check(row, forbidding, f"write to inode {self.inode}")
+
+    async def _write(self, offset: int, data: Buffer, caller: Credentials) -> None:
+        """Take data for the file; no bytes change nothing, as POSIX has it."""
+        if not len(data):
+            return
+        if offset + len(data) > FILE_MAX_BYTES:
+            raise os_failure(errno.EFBIG, f"inode {self.inode}")
+        await self._until_told(partial(self._take, offset, data, caller))
+        self._shared.meter.written_bytes += len(data)
+
+    async def _take(self, offset: int, data: Buffer, caller: Credentials) -> None:
+        async with self._writing_small:
+            small = None if self._writes.expected else await self._load_small()
+            if small is not None and self._small.takes(offset + len(data)):
+                await self._small.write(offset, data, await self.size(), caller)
+                return
+            if self.quota:
+                await self._reserve(offset, len(data))
+            if small is not None:
+                await self._move_to_chunks(small, offset, caller)
+            self._writes.expected += 1
+        try:
+            if not self._tail_is_clean and offset > await self.size():
+                await self._grow(offset, caller)
+            await self._put(offset, data, caller)
+        finally:
+            self._writes.expected -= 1
+
+    async def _reserve(self, offset: int, length_bytes: int) -> None:
+        """Reserve room in the file's quota for what a write may need. Raises EDQUOT."""
+        row, stop = await self._look(), offset + length_bytes
+        if self._writes.is_clean:
+            self._blocks_touched = 0
+        if row.allocated_bytes < row.size_bytes or offset > max(row.size_bytes, self._writes.end):
+            # The file has holes, and only the chunkservers know where.
+            self._blocks_touched += -(-stop // BLOCK_BYTES) - offset // BLOCK_BYTES
+        grows = max(0, max(self._writes.end, stop) - row.size_bytes)
+        needed = min(grows, self._writes.pending_bytes + length_bytes)
+        needed = max(needed, self._blocks_touched * BLOCK_BYTES)
+        needed += -needed % BLOCK_BYTES_OF_STAT
+        await self._shared.quotas.reserve(self.inode, self.quota, needed)
+
+    async def _move_to_chunks(self, small: bytes, offset: int, caller: Credentials) -> None:
+        """Write a small file's bytes to chunks. The next write begins at `offset`."""
+        if small and not self._tail_is_clean:  # a client that died may have begun to move it
+            await self._grow(max(offset, await self.size()), caller)
+        errors = self.errors.count
+        self._writes.move(has_bytes=bool(small))
+        if small:
+            await self._put(0, small, caller)
+        self._small.outgrow(errors)
+
+    async def _put(self, offset: int, data: Buffer, caller: Credentials) -> None:
+        """Take data that is to go to chunks."""
+        for slot, start, stop in self._shared.grid.pieces(offset, offset + len(data)):
+            whole = stop - start == len(data)
+            piece = data if whole else memoryview(data)[start - offset : stop - offset]
+            await self._writes.put(slot, start, piece, caller)
+            self._reader.written(slot, start, stop)
+
+    # -- sizes and other attributes
+
+    async def set_attributes(self, operation: SetAttributes) -> Attributes:
+        """Change attributes after the writes before, and before those that follow.
+
+        Also a chmod waits for the writes: their commit would undo the times and bits that it sets.
+        """
+        beside = await self._set_beside_writes(operation)
+        if beside is not None:
+            return beside
+        if operation.size_bytes is None:
+            return await self._set_attributes(operation)
+        # Not while the file moves to chunks, nor between an append's look at the end and its data.
+        async with self._appending, self._writing_small:
+            return await self._set_attributes(operation)
+
+    async def _set_attributes(self, operation: SetAttributes) -> Attributes:
+        async with self._writes.paused():
+            if operation.size_bytes is not None:
+                return await self._set_size(operation)
+            answer = await self._shared.local.perform(operation)
+            if isinstance(answer, Attributes):
+                return answer
+            return await self._shared.sessions.set_attributes(operation)
+
+    async def _set_beside_writes(self, operation: SetAttributes) -> Attributes | None:
+        """Change a file of ours without waiting for its writes, whose commit keeps the times.
+
+        None where the commit would take set-id bits away, or change the size. None also where
+        the end of an open-ended file would replace the new mtime after a crash.
+        """
+        mode = operation.mode or 0
+        if operation.size_bytes is not None or not self.is_ours or mode & SET_ID_BITS:
+            return None
+        sets_mtime = operation.mtime_ns is not None or operation.mtime_now
+        async with self._writes.committing:  # a commit under way has the times from before
+            if sets_mtime and self._writes.has_deferred_size:
+                return None
+            answer = await self._shared.local.perform(operation)
+            if not isinstance(answer, Attributes):
+                return None
+            if sets_mtime:
+                self._writes.mtime_ns = answer.mtime_ns
+        return self.shown(answer)
+
+    async def _set_size(self, operation: SetAttributes) -> Attributes:
+        """Set the size in the session in which the file was opened.
+
+        What was written in it may be lost with it. In a later session the file would get zeros.
+        """
+        old_end, session = await self.size(), self._writes.session
+        if await self._load_small() is not None:
+            done = await self._shared.local.perform(operation, session=session)
+            if isinstance(done, Attributes):
+                self._truncated(done, old_end)
+                return done
+        operation = msgspec.structs.replace(operation, keep_tail=self._tail_is_clean)
+        here = await self._set_size_here(operation, old_end)
+        answer = here
+        if answer is None:
+            change = partial(self._shared.sessions.set_attributes, operation, session=session)
+            answer = await self._shared.quotas.patiently(change)
+            self._truncated(answer, old_end)
+        if answer.size_bytes < old_end:
+            self._tail_clean_at = self.errors.count
+        cutting = partial(self._writes.carry_out_cuts, old_end, answer.size_bytes)
+        if here is None:
+            await cutting()
+        else:
+            self._shared.nursery.start_soon(cutting)
+        return answer
+
+    async def _set_size_here(self, operation: SetAttributes, old_end: int) -> Attributes | None:
+        """Truncate a file of ours with few chunks. None where the masters have to do it.
+
+        They do it also when the size stays the same: only they know of room behind the end.
+        """
+        leases = self._shared.leases
+        if not (self.is_ours and leases.owns(self.inode)) or operation.size_bytes == old_end:
+            return None
+        if not await self._locations.learn_all(leases.count_extents(self.inode)):
+            return None
+        extents = Extents(self._extents)
+        session = self._writes.session
+        answer = await self._shared.local.perform(operation, session=session, extents=extents)
+        if not isinstance(answer, Attributes):
+            return None
+        self.history.version = answer.data_version
+        self._cuts += 1
+        self._reader.changed(min(old_end, answer.size_bytes), max(old_end, answer.size_bytes))
+        self._writes.truncated(answer.size_bytes, extents.changed)
+        return answer
+
+    def _extents(self) -> dict[bytes, bytes] | None:
+        """Return the file's chunks as rows; None where other clients may have changed them."""
+        row = self._shared.leases.attributes(self.inode)
+        if row is None or not self.learn(row):
+            return None
+        blocks = -(-row.allocated_bytes // BLOCK_BYTES)
+        return self._locations.extents(self._shared.leases.count_extents(self.inode), blocks)
+
+    async def _grow(self, offset: int, caller: Credentials) -> None:
+        """Let the file end at `offset` before a write there leaves a gap.
+
+        The masters cut off what may lie in the gap: uncommitted data of a client that died, or
+        parts of a failed write of ours. Once is enough: later only this client writes there.
+        """
+        operation = SetAttributes(
+            self.inode, caller, size_bytes=offset, through_handle=True, grow_only=True
+        )
+        answer = await self._set_attributes(operation)
+        if answer.size_bytes == offset:
+            self._tail_clean_at = self.errors.count
+
+    def _truncated(self, answer: Attributes, old_end: int) -> None:
+        version = self.history.version
+        if version is not None and answer.size_bytes != old_end:
+            self.history.version = version + 1
+        if self.learn(answer):
+            self._forget()
+        self._writes.truncated(answer.size_bytes)
+
+    # -- fallocate(2)
+
+    async def _clear_in_turn(self, request: Fallocate) -> None:
+        """Clear part of the file. Until this ends, this client owns it and nobody appends."""
+        try:
+            row = await self._look()
+            self._must_take_writes(row, request.caller)
+            if request.clearing is not Clearing.ROOM:
+                flags.check(row, flags.FIXED, f"fallocate of inode {self.inode}")
+            if not await self._clear_small(request):
+                await self._clear_in_chunks(request)
+            if self._shared.sync:  # a new size may be all that has changed
+                await self._shared.commit()
+        finally:
+            self._appending.release()
+            self._shared.leases.end_write(self.inode)
+
+    async def _clear_small(self, request: Fallocate) -> bool:
+        """Clear part of a small file, as one write. False: its bytes have to go to chunks.
+
+        Only there is room for larger files, and does a quota count room behind the end.
+        """
+        _, stop, clearing, caller, grows = request
+        async with self._writing_small:
+            small = None if self._writes.expected else await self._load_small()
+            if small is None:
+                return False
+            if clearing is Clearing.HOLE and not small:  # a row of no bytes would take room
+                await self._change_nothing(caller)
+                return True
+            size = await self.size()
+            is_counted = self.quota and stop > size and not grows
+            if clearing is Clearing.ROOM and (is_counted or not self._small.takes(stop)):
+                return False
+            await self._small.clear(request, size)
+            if grows and stop > await self.size():
+                await self._grow(stop, caller)
+        return True
+
+    async def _change_nothing(self, caller: Credentials) -> None:
+        """Give the file new times, and take its set-id bits away: Linux does so for every clear."""
+        async with self._writes.paused():
+            await self._writes.clear(0, 0, Clearing.HOLE, 0, caller)
+
+    async def _clear_in_chunks(self, request: Fallocate) -> None:
+        """Write zeros to blocks that are cleared in part. The chunkservers clear whole blocks."""
+        start, stop, clearing, caller, grows = request
+        size = await self.size()
+        if grows and start > size and not self._tail_is_clean:
+            await self._grow(start, caller)
+            size = start
+        end = stop if grows else size
+        if clearing is Clearing.ROOM:
+            first, last = start // BLOCK_BYTES, -(-stop // BLOCK_BYTES)
+            edges = [(size, min(end, -(-size // BLOCK_BYTES) * BLOCK_BYTES))]
+            async with self._writing_small:
+                small = None if self._writes.expected else await self._load_small()
+                if small is not None:
+                    await self._move_to_chunks(small, 0, caller)
+        else:
+            first, last = -(-start // BLOCK_BYTES), stop // BLOCK_BYTES
+            edges = [(start, min(first * BLOCK_BYTES, end)), (last * BLOCK_BYTES, min(stop, end))]
+            if first > last:  # all of it lies within one block
+                edges = [(start, min(stop, size))]
+        edges = [(begin, until) for begin, until in edges if begin < until]
+        for begin, until in edges:
+            await self._write(begin, bytes(until - begin), caller)
+        if clearing is Clearing.HOLE:
+            last = min(last, await self._last_room(size))
+        if first < last:
+            await self._clear_blocks(first, last, end, request)
+        elif end > await self.size():
+            await self._grow(end, caller)
+        elif not edges:
+            await self._change_nothing(caller)
+
+    async def _clear_blocks(self, first: int, last: int, end: int, request: Fallocate) -> None:
+        """Clear the blocks [first, last). The file is as long as `end` at least then."""
+        start, stop, clearing, caller, grows = request
+        if self.quota and clearing is not Clearing.HOLE:
+            await self._reserve(start, stop - start)
+        async with self._writes.paused():
+            size = await self.size()  # this client may have written behind the end meanwhile
+            used = -(-size // BLOCK_BYTES) if clearing is Clearing.ROOM else first
+            try:
+                if first < min(last, used):
+                    await self._writes.clear(first, min(last, used), clearing, 0, caller)
+                if max(first, used) < last:  # garbage may lie behind the end
+                    behind = Clearing.ZEROS if clearing is Clearing.ROOM else clearing
+                    end = max(end, size) if grows else 0
+                    await self._writes.clear(max(first, used), last, behind, end, caller)
+            finally:
+                self._reader.changed(first * BLOCK_BYTES, last * BLOCK_BYTES)
+                self._cuts += 1
+
+    async def _last_room(self, size: int) -> int:
+        """Return the first block behind which no room can be given back, as far as is known."""
+        has_more = (await self._look()).allocated_bytes > size
+        return -(-max(size, ROOM_BEHIND_BYTES * has_more) // BLOCK_BYTES)

@@ -1,0 +1,304 @@
+"""Changes of the namespace carried out here, by the masters' own rules, on rows that are ours.
+
+The client answers a change at once if it owns every inode whose rows the change touches, and may
+believe all other rows that the rules look at. The change then waits in the session's commit queue
+(`dfs.client.masters.commit_queue`). The masters carry it out again on the same rows, under the same
+number and time. The client first asks for what it does not own. If it cannot get that, because
+other clients change it too, the leader carries out the operation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from dfs.client.masters.session import ClientSession
+from dfs.client.rows.cache import HeldRows, Missing
+from dfs.client.rows.inode_numbers import Numbers
+from dfs.client.rows.leases import Leases
+from dfs.client.rows.quotas import QuotaReservations
+from dfs.client.rows.reader import RowReader
+from dfs.messages.common import Attributes, Done
+from dfs.messages.metadata import Numbered
+from dfs.messages.operations import (
+    CREATING,
+    GROWING,
+    AllocateChunks,
+    CloneChunks,
+    CommitWrite,
+    InheritQuota,
+    Operation,
+    RemoveDirectory,
+    Rename,
+    SetAttributes,
+    SetContents,
+    SetQuota,
+    Unlink,
+    named,
+)
+from dfs.messages.rows import Wanted
+from dfs.namespace import extents
+from dfs.namespace.operations import RULES
+from dfs.namespace.quotas import Use
+from dfs.namespace.records import Inode
+from dfs.namespace.rows import Rows
+from dfs.namespace.tables import EXTENTS
+
+OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls may wait for these
+OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
+REMOVING = (Unlink, RemoveDirectory)
+_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota)  # needs more than rows
+ROUNDS = 4  # of asking for rows, before the leader carries out the operation
+SERIES_NS = 10**9  # the longest time between two removals of one series
+REMOVED_NEXT = 128  # the most files to ask for along with one that is being removed
+
+
+class _Kind(NamedTuple):
+    """All that `perform` needs to know of an operation's class, found by one look-up."""
+
+    rule: Callable[[Rows, Any], Attributes | Done]
+    creates: bool
+    grows: bool
+
+
+_KINDS = {
+    operation: _Kind(rule, operation in CREATING, operation in GROWING)
+    for operation, rule in {**RULES, AllocateChunks: extents.allocate}.items()
+    if operation not in _FOR_THE_LEADER
+}
+
+
+@dataclass(slots=True)
+class Extents:
+    """The chunks of an open file, for an operation that may change them. Only the file knows them.
+
+    `known` returns them as rows, in order; None if they are not known after all. `changed` is what
+    the operation has changed of them.
+    """
+
+    known: Callable[[], Mapping[bytes, bytes] | None]
+    changed: Mapping[bytes, bytes | None] = field(default_factory=dict)
+
+
+class _RowsHere(Rows):
+    """Rows with inodes that need not be decoded for each operation."""
+
+    __slots__ = ()
+    _tables: HeldRows
+
+    def _stored(self, number: int) -> Inode | None:
+        return self._tables.copy_of(number)
+
+
+class LocalChanges:
+    """Carries out the operations of one client."""
+
+    def __init__(
+        self, leases: Leases, rows: RowReader, numbers: Numbers, quotas: QuotaReservations
+    ) -> None:
+        self._leases, self._rows, self._numbers, self._quotas = leases, rows, numbers, quotas
+        self._ahead = 0  # how many more files are likely to be removed
+        self._removed_ns = 0  # when one was removed last
+
+    async def perform(
+        self,
+        operation: Operation,
+        *,
+        session: ClientSession | None = None,
+        extents: Extents | None = None,
+    ) -> Attributes | Done | None:
+        """Return the answer; None if the leader has to carry out the operation. Raises its refusal.
+
+        An operation that belongs to a `session` is not carried out in a later one: NO_SESSION.
+        """
+        kind = _KINDS.get(type(operation))
+        if kind is None or (type(operation) is AllocateChunks and not operation.first_handle):
+            return None
+        if self._leases.session.commits.is_full:
+            await self._leases.session.commits.room()
+        wanted: dict[int, Wanted] = {}
+        for _ in range(ROUNDS):
+            if self._leases.is_paused:
+                inode = operation.inode if isinstance(operation, OF_FILE) else 0
+                if not await self._leases.until_resumed(inode):
+                    return None
+            if not self._leases.valid():
+                return None
+            if self._leases.writes_are_held and not isinstance(operation, OF_WRITES):
+                return None
+            if session is not None:
+                session.must_not_be_over()
+            if (kind.grows and self._leases.full) or (kind.creates and not self._numbers.ready()):
+                return None
+            outcome = self._try(operation, kind, extents)
+            if isinstance(outcome, Use):
+                await self._quotas.take(outcome)
+                continue
+            if not isinstance(outcome, list):
+                return outcome  # in the step in which the rows change: see `WriteBack.make_part`
+            wanted = wanted or self._first_wanted(operation)
+            for more in outcome:
+                wanted.setdefault(more.inode, more)
+            missing = {more.inode for more in outcome}
+            asked = (one for one in wanted.values() if one.inode in missing or not self._has(one))
+            told = await self._own(operation, tuple(asked))
+            if told is not None:
+                if not isinstance(operation, OF_FILE):
+                    self._raise_refusal(operation, kind, told)
+                return None
+        return None
+
+    def _raise_refusal(self, operation: Operation, kind: _Kind, told: HeldRows) -> None:
+        """Raise the Failure with which the operation ends on these rows, if it does.
+
+        The rows are true at this moment. That is enough for a refusal: it changes nothing, so it
+        needs no ownership.
+        """
+        number = self._numbers.next() if kind.creates else 0
+        if kind.creates and not number:
+            return  # the leader will tell
+        with suppress(Missing):
+            kind.rule(_RowsHere(told, self._leases.now_ns(), number), operation)
+
+    async def _own(self, operation: Operation, wanted: tuple[Wanted, ...]) -> HeldRows | None:
+        """Ask for what the operation needs; see `RowReader.own`.
+
+        Raises ESTALE if the operation has to begin again, because it keeps something locked in the
+        caches that has to be forgotten.
+        """
+        attempt = self._leases.caches.attempt(operation)
+        if attempt is None:
+            return await self._rows.own(wanted)
+        with attempt.watched():
+            return await self._rows.own(wanted)
+        raise attempt.begin_again()
+
+    def _has(self, wanted: Wanted) -> bool:
+        """Whether this client owns all of it. To ask again would wait until that is committed."""
+        find_name = self._leases.held.find_name
+        known = all(find_name(wanted.inode, name) is not None for name in wanted.names)
+        return known and self._leases.owns(wanted.inode)
+
+    async def allocate(self, operation: AllocateChunks, known: int) -> bool:
+        """Give a file another chunk. False: only the leader can do it.
+
+        The caller has to know all chunks that the file has: `known` is their number.
+        """
+        inode = operation.inode
+        if not self._leases.owns(inode) or self._leases.count_extents(inode) != known:
+            return False
+        return await self.perform(operation) is not None
+
+    def _first_wanted(self, operation: Operation) -> dict[int, Wanted]:
+        """The inodes and names in the operation, to be asked for together if anything is missing.
+
+        A program that removes a file mostly removes others next, so the names beside it are asked
+        for, too.
+        """
+        held, removes = self._leases.held, isinstance(operation, REMOVING)
+        about, wanted = named(operation), dict[int, Wanted]()
+        for inode, names in about.items():
+            neighbours = bool(names) and (removes or not held.has_names(inode))
+            wanted[inode] = Wanted(inode, names, own=True, neighbours=neighbours)
+        if removes or isinstance(operation, Rename):  # the inodes with these names change, too
+            led_to = (held.lead(where, name) for where in about for name in about[where])
+            for inode in filter(None, led_to):
+                wanted.setdefault(inode, Wanted(inode, own=True))
+        return wanted
+
+    def _removed_next(self, operation: Operation, lacking: list[int], now_ns: int) -> list[Wanted]:
+        """Files that are likely to be removed next, and that other clients know as well.
+
+        Otherwise each of these clients would be asked to forget one file after the other. The more
+        files have just been removed, the more are asked for, and none after a single removal.
+        """
+        if not isinstance(operation, Unlink) or lacking == [operation.parent]:
+            return []
+        goes_on = now_ns - self._removed_ns < SERIES_NS
+        self._ahead = min(2 * self._ahead + 1, REMOVED_NEXT) if goes_on else 0
+        self._removed_ns = now_ns
+        leases, removed = self._leases, max(i for i in lacking if i != operation.parent)
+        return [
+            Wanted(inode, own=True, along=True)
+            for inode in leases.held.files_after(removed, self._ahead)
+            if not (leases.owns(inode) or leases.is_changing(inode))
+        ]
+
+    def _is_for_the_leader(self, inode: Inode) -> bool:
+        """Whether an inode loses its last name while it is open here, or has lost it and is closed.
+
+        The leader has to know of the first one, and may be removing the second one.
+        """
+        if inode.nlink:
+            return False
+        before = self._leases.held.inode(inode.number)
+        was_nameless = before is not None and not before.nlink
+        return was_nameless != (inode.number in self._leases.session.opens)
+
+    def _try(
+        self, operation: Operation, kind: _Kind, extents: Extents | None
+    ) -> Attributes | Done | list[Wanted] | Use | None:
+        """Carry out the operation, or return what is missing: rows, or else room in a quota.
+
+        None: only the leader can do it.
+        """
+        leases, held = self._leases, self._leases.held
+        now_ns, spare = leases.now_ns(), self._numbers.next() if kind.creates else 0
+        rows = _RowsHere(held, now_ns, spare)
+        if extents is not None:
+            held.extents = extents.known()
+            if held.extents is None:
+                return None
+        try:
+            answer = kind.rule(rows, operation)
+        except Missing as missing:
+            return [missing.wanted]
+        finally:
+            held.extents = None
+        touched = rows.touched()
+        inodes = [inode.number for inode in touched]
+        number = spare if spare in inodes else 0  # of the new inode, if there is one
+        lacking = [i for i in inodes if i != number and not leases.owns(i)]
+        if lacking:
+            next_ones = self._removed_next(operation, lacking, now_ns)
+            return [Wanted(inode, own=True) for inode in lacking] + next_ones
+        if any(self._is_for_the_leader(inode) for inode in touched):
+            return None
+        commit = operation if type(operation) is CommitWrite else None
+        needed = self._quotas.needed(touched)
+        if needed:
+            use = self._quotas.lacking(needed) if commit is None else None  # it has reserved room
+            if use is not None:
+                return use
+            self._quotas.spend(needed, 0 if commit is None else commit.inode)
+        if touched:
+            if number:
+                self._numbers.take()
+                leases.created(number)
+            only_times = commit is not None and _changes_times(commit, held, touched)
+            changes = rows.changes_beside_inodes()
+            held.change(touched, changes)
+            if extents is not None:
+                extents.changed = changes.get(EXTENTS, {})
+            leases.changed(inodes)
+            numbered = Numbered(0, operation, (), number, now_ns)
+            self._leases.session.commits.add(numbered, inodes, only_times=only_times)
+        return answer
+
+
+def _changes_times(commit: CommitWrite, held: HeldRows, touched: list[Inode]) -> bool:
+    """Whether the commit changes only times: bytes were written in place of others."""
+    if commit.cuts or commit.written:
+        return False
+    (after,) = touched
+    before = held.inode(after.number)
+    return before is not None and after == replace(
+        before,
+        mtime_ns=after.mtime_ns,
+        ctime_ns=after.ctime_ns,
+        data_version=after.data_version,
+    )

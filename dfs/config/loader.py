@@ -1,0 +1,255 @@
+"""Reads configuration files into the dataclasses of `dfs.config`, and refuses every mistake.
+
+`toml_text` parses the file, `config_keys` handles unknown and renamed keys, and `units` converts
+values in quotes. This module checks each value against the type of its field. An error is one line
+(`Failure` CONFIG) that names the file, the key, and what would be right.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import math
+import os
+import types
+import typing
+from typing import Any, TypeVar
+
+from dfs.config import toml_text, units, unknown_keys
+from dfs.errors import Code, Failure
+
+log = logging.getLogger(__name__)
+
+C = TypeVar("C")
+
+LOG_FORMATS = ("text", "json")
+LOG_LEVELS = ("debug", "info", "warning", "error")
+_CALLED = {
+    str: "text in quotes",
+    bool: "true or false",
+    int: "a whole number",
+    float: "a number",
+    list: "a list in []",
+    dict: "a [table]",
+}
+_PORT_MAX, _PORT_DIGITS = 65_535, 5
+_MAY_BE_EMPTY = frozenset({"advertise", "cluster", "metrics_listen", "zone"})
+# Numbers that may be 0, which turns something off. All others must be greater than 0.
+_MAY_BE_ZERO = frozenset(
+    {
+        "apply_flush_s",
+        "avoid_server_s",
+        "buffer_pool_bytes",
+        "cache_bytes",
+        "cache_s",
+        "clock_doubt_s",
+        "contents_bytes",
+        "debug_sync_delay_ms",
+        "deletion_grace_s",
+        "hop_margin_s",
+        "inline_below_s",
+        "inline_flush_below_s",
+        "inline_sync_below_s",
+        "keep_bytes",
+        "keep_entries",
+        "local_replicas",
+        "read_ahead_bytes",
+        "repair_bytes_per_s",
+        "repair_grace_s",
+        "remembered_files",
+        "reserve_bytes",
+        "rest_after_s",
+        "scrub_bytes_per_s",
+        "scrub_first_s",
+        "slow_memory_s",
+        "snapshot_interval_s",
+        "unknown_grace_s",
+        "verify_below_bytes",
+        "write_behind_s",
+    }
+)
+
+
+def load(cls: type[C], path: str, **instead: str | None) -> C:
+    """Read a TOML file into `cls`. Relative paths in it are relative to the file's directory.
+
+    `instead`: values of the command line that replace those of the file, or None. Raises
+    Failure(CONFIG).
+    """
+    try:
+        with open(path, "rb") as file:
+            table = toml_text.parse(file.read())
+    except OSError as error:
+        raise Failure(Code.CONFIG, f"{path}: {error.strerror}", errno=error.errno or 0) from None
+    except ValueError as error:
+        raise Failure(Code.CONFIG, f"{path}: not valid TOML: {error}") from None
+    for note in unknown_keys.rename(cls.__name__, table):
+        log.warning("%s: %s", path, note)
+    problem = unknown_keys.problem(_shape(cls), table)
+    if problem:
+        raise Failure(Code.CONFIG, f"{path}: {problem}")
+    made = from_table(cls, table, path)
+    said = {key: value for key, value in instead.items() if value is not None}
+    made = typing.cast(C, dataclasses.replace(typing.cast(Any, made), **said))
+    _check_addresses(made, path)
+    _check_choices(made, path)
+    made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(path)))
+    _check_directories(getattr(made, "data_dirs", ()), path)
+    return made
+
+
+def _shape(cls: type) -> unknown_keys.Shape:
+    """Return the keys that a file may have, and those of its tables."""
+    return {
+        key: {f.name: None for f in dataclasses.fields(hint)}
+        if dataclasses.is_dataclass(hint)
+        else None
+        for key, hint in typing.get_type_hints(cls).items()
+    }
+
+
+def from_table(cls: type[C], table: dict[str, Any], about: str) -> C:
+    """Convert a parsed table of known keys to a dataclass. `about` names the table's origin."""
+    hints = typing.get_type_hints(cls)
+    fields = {f.name: f for f in dataclasses.fields(typing.cast(Any, cls))}
+    values = {k: _value(hints[k], v, f"{about}: {k}") for k, v in table.items()}
+    for name, spec in fields.items():
+        optional = (
+            spec.default is not dataclasses.MISSING
+            or spec.default_factory is not dataclasses.MISSING
+        )
+        if name not in values and not optional:
+            raise Failure(Code.CONFIG, f"{about}: {name!r} is missing")
+    return cls(**values)
+
+
+def _value(hint: Any, value: Any, about: str) -> Any:
+    if dataclasses.is_dataclass(hint) and isinstance(hint, type):
+        if not isinstance(value, dict):
+            raise Failure(Code.CONFIG, f"{about}: a table is due")
+        return from_table(hint, value, about)
+    origin, args = typing.get_origin(hint), typing.get_args(hint)
+    if origin is tuple:
+        return tuple(_value(args[0], v, about) for v in _of_type(list, value, about))
+    if origin is dict:
+        items = _of_type(dict, value, about).items()
+        return {k: _value(args[1], v, f"{about}.{k}") for k, v in items}
+    return _scalar(hint, value, about)
+
+
+def _scalar(hint: Any, value: Any, about: str) -> Any:
+    key = about.rpartition(" ")[2]
+    if isinstance(value, str) and hint is str:
+        value = _tidied(key, value)
+        if not value and key not in _MAY_BE_EMPTY:
+            raise Failure(Code.CONFIG, f"{about}: it is empty")
+    elif isinstance(value, str):
+        try:
+            value = units.switch(value) if hint is bool else units.number(key, value)
+        except ValueError as error:
+            raise Failure(Code.CONFIG, f"{about}: {error}") from None
+    if hint is int and type(value) is float and value.is_integer():
+        value = int(value)  # 1e9
+    if hint is float and type(value) is int:
+        value = float(value)
+    value = _of_type(hint, value, about)
+    if hint in (int, float):
+        _check_number(value, about)
+    return value
+
+
+def _tidied(key: str, text: str) -> str:
+    """Return the text without irrelevant spaces and capitals."""
+    if key in ("log_format", "log_level"):
+        return text.strip().lower()
+    is_address = key in ("listen", "advertise", "metrics_listen") or key.startswith("masters")
+    return text.strip() if is_address else text
+
+
+def _check_number(value: float, about: str) -> None:
+    if not math.isfinite(value):
+        raise Failure(Code.CONFIG, f"{about}: {value} is not a finite number")
+    if value < 0:
+        raise Failure(Code.CONFIG, f"{about}: {value} is negative")
+    if value == 0 and about.rpartition(" ")[2] not in _MAY_BE_ZERO:
+        raise Failure(Code.CONFIG, f"{about}: 0 is too small")
+
+
+def _of_type(hint: Any, value: Any, about: str) -> Any:
+    if isinstance(hint, types.GenericAlias) or type(value) is not hint:
+        found = _CALLED.get(type(value), "a date or time")
+        raise Failure(Code.CONFIG, f"{about}: {_CALLED[hint]} is due, not {found}")
+    return value
+
+
+def _check_addresses(made: object, about: str) -> None:
+    masters = getattr(made, "masters", ())
+    if not masters:
+        raise Failure(Code.CONFIG, f"{about}: masters: at least one is due")
+    addresses = [("masters", a) for a in (masters.values() if _is_table(masters) else masters)]
+    own = ("listen", "advertise", "metrics_listen")
+    addresses += [(n, getattr(made, n)) for n in own if getattr(made, n, "")]
+    for name, address in addresses:
+        check_address(address, f"{about}: {name}")
+    if _is_table(masters):
+        _check_master_ids(masters, getattr(made, "id", 0), about)
+
+
+def check_address(address: str, about: str) -> None:
+    """Raise Failure(CONFIG) unless the address is host:port. `about` names its origin."""
+    host, _, port = address.rpartition(":")
+    if not (
+        host
+        and port.isascii()
+        and port.isdigit()
+        and len(port) <= _PORT_DIGITS
+        and int(port) <= _PORT_MAX
+    ):
+        raise Failure(Code.CONFIG, f"{about}: {address!r} is not host:port")
+
+
+def _check_choices(made: object, about: str) -> None:
+    choices = {"log_format": LOG_FORMATS, "log_level": LOG_LEVELS, "people": ("dfs", "system")}
+    for key, known in choices.items():
+        value = getattr(made, key, known[0])
+        if value not in known:
+            text = f"{about}: {key}: {value!r} is none of {', '.join(known)}"
+            raise Failure(Code.CONFIG, text)
+
+
+def _check_directories(paths: tuple[str, ...], about: str) -> None:
+    """Raise Failure if two paths are the same directory, also through links or mounts."""
+    seen: dict[object, str] = {}
+    for path in paths:
+        real = os.path.realpath(path)
+        found = os.stat(real) if os.path.isdir(real) else None
+        identity = (found.st_dev, found.st_ino) if found else real
+        if identity in seen:
+            text = f"{about}: data_dirs: {seen[identity]} and {path} are the same directory"
+            raise Failure(Code.CONFIG, text)
+        seen[identity] = path
+
+
+def _is_table(value: object) -> bool:
+    return isinstance(value, dict)
+
+
+def _check_master_ids(masters: dict[str, str], own: int, about: str) -> None:
+    for key in masters:
+        if not (key.isascii() and key.isdigit() and key.strip("0")):
+            raise Failure(
+                Code.CONFIG, f"{about}: masters: {key!r} is not a master's id (1, 2, ...)"
+            )
+    if str(own) not in masters:
+        text = f"{about}: masters: this master's id {own} is not among them"
+        raise Failure(Code.CONFIG, text)
+
+
+def _with_absolute_paths(made: C, base: str) -> C:
+    changes: dict[str, Any] = {}
+    for name in ("key_file", "data_dir"):
+        if hasattr(made, name):
+            changes[name] = os.path.join(base, getattr(made, name))
+    if hasattr(made, "data_dirs"):
+        changes["data_dirs"] = tuple(os.path.join(base, d) for d in made.data_dirs)
+    return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))

@@ -1,0 +1,1 @@
+"""What every long-running process needs: start and stop, logs, signals, reloading, memory."""

@@ -1,0 +1,393 @@
+"""The cluster's files as gateways and commands use them: by directory and name, for a user.
+
+When a change is answered it is durable: `finish` returns when the data is on all replicas, and
+`commit` when the names are. A new file has a hidden name until it is whole.
+"""
+
+from __future__ import annotations
+
+import copy
+import errno
+import math
+import stat
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, suppress
+
+import trio
+
+from dfs.client import Client, OpenFile
+from dfs.client.tree import require
+from dfs.daemon import memory_budget
+from dfs.errors import Code, Failure, Refusal, os_failure
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.metadata import Answer
+from dfs.messages.operations import (
+    ALL_LISTED,
+    Create,
+    Keep,
+    MakeDirectory,
+    MakeLink,
+    Operation,
+    RemoveDirectory,
+    Rename,
+    RenameFlags,
+    SetAttributes,
+    Unlink,
+)
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, sticky_forbids
+from dfs.namespace.queries import Listed
+from dfs.runtime import Buffer, Env
+
+HIDDEN = b".dfs-s3"  # names that begin like this are reserved, in every directory
+TOKEN_BYTES = 8
+CHANGE = WRITE | EXECUTE  # the permission to add and remove names in a directory
+READ_BYTES = 1 << 20
+DISCARD_S, DISCARD_TREE_S = 5.0, 600.0
+PAGE = 1000
+_STAYS = (errno.ENOTEMPTY, errno.ENOENT, errno.EACCES, errno.EPERM, errno.ESTALE)
+
+
+Stamp = tuple[int, int]  # inode and data_version, which identify a file with its present bytes
+
+
+def stamp_of(attributes: Attributes) -> Stamp:
+    """The stamp of a file. It changes with the file's bytes."""
+    return attributes.inode, attributes.data_version
+
+
+def is_errno(failure: Failure, *numbers: int) -> bool:
+    """Whether the file system has answered with this errno. A lost session may look the same."""
+    return failure.code is Code.ERRNO and failure.errno in numbers
+
+
+async def listed(
+    client: Client,
+    directory: int,
+    after: bytes = b"",
+    *,
+    prefix: bytes = b"",
+    page: int = PAGE,
+    xattr: bytes = b"",
+) -> AsyncIterator[Listed]:
+    """Yield the entries behind a name while they have the prefix, each with that attribute."""
+    ends = False
+    while not ends:
+        with memory_budget.holding(
+            page * memory_budget.ENTRY_BYTES // 2
+        ):  # on its way it is still encoded
+            entries, ends = await client.entries_after(directory, after, page, xattr)
+        with memory_budget.holding(sum(map(weight_of, entries))):
+            for entry in entries:
+                if not entry.name.startswith(prefix):
+                    return
+                after = entry.name
+                yield entry
+        del entries
+
+
+def weight_of(entry: Listed) -> int:
+    """Return about how much memory an entry takes."""
+    return (
+        memory_budget.ENTRY_BYTES + len(entry.name) + len(entry.attributes.acl) + len(entry.xattr)
+    )
+
+
+async def attribute_of(
+    client: Client, inode: int, name: bytes, caller: Credentials
+) -> bytes | None:
+    """Return the value of an extended attribute, or None."""
+    try:
+        return await client.get_xattr(inode, name, caller)
+    except Failure as failure:
+        if not is_errno(failure, errno.ENODATA):
+            raise
+        return None
+
+
+class Files:
+    """The cluster's files as one user may use them. Errors are `Failure`, as for system calls.
+
+    An instance serves one request, or the whole life of the gateway (`lasts`). In the second case
+    each step counts by itself. For several steps that belong together, use `anew`. `keep` says
+    for how long the trash has a file that `give_name` replaces.
+    """
+
+    def __init__(
+        self,
+        env: Env,
+        client: Client,
+        caller: Credentials,
+        umask: int = 0o022,
+        *,
+        lasts: bool = False,
+        keep: Keep = Keep.BY_AGE,
+    ) -> None:
+        self.env, self.client, self.caller, self.umask = env, client, caller, umask
+        self.keep = keep
+        # If the session ends between steps, the first ones may be lost. None: any session will do.
+        self._session = None if lasts else client.shared.sessions.current
+
+    def anew(self) -> Files:
+        """A copy for steps that belong together and begin now."""
+        return Files(self.env, self.client, self.caller, self.umask, keep=self.keep)
+
+    def as_user(self, caller: Credentials) -> Files:
+        """A copy that goes on with the same steps on behalf of another user."""
+        other = copy.copy(self)
+        other.caller = caller
+        return other
+
+    async def acting(self, directory: int, want: int) -> Credentials:
+        """The user on whose behalf to act in a directory. Raises EACCES."""
+        if self.caller.uid:
+            require(await self.client.attributes(directory), self.caller, want, b"")
+        return self.caller
+
+    async def perform(self, operation: Operation) -> Answer:
+        """Carry out a change. It is committed with the following ones."""
+        return await self.client.perform(operation, session=self._session)
+
+    async def commit(self) -> None:
+        """Return when all changes are committed. Raises Failure if any of them may be lost."""
+        await self.client.commit()
+        if self._session is not None and self._session.is_over:
+            text = "the gateway was cut off from the masters: what was changed last is lost"
+            raise Failure(Code.NO_SESSION, text)
+
+    async def attributes(self, inode: int) -> Attributes:
+        return await self.client.attributes(inode)
+
+    async def child(self, directory: int, name: bytes) -> Attributes | None:
+        """The inode with that name, or None. Symlinks are not followed. Raises EACCES, ENOTDIR."""
+        await self.acting(directory, EXECUTE)
+        try:
+            return await self.client.lookup(directory, name)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return None
+            raise
+
+    def listed(
+        self, directory: int, prefix: bytes = b"", page: int = PAGE
+    ) -> AsyncIterator[Listed]:
+        """Yield the entries whose names are longer than the prefix. No permission is checked."""
+        return listed(self.client, directory, prefix, prefix=prefix, page=page)
+
+    async def empty(self, directory: int, but: bytes = b"") -> None:
+        """Remove all that is in a directory, at any depth, except the name `but`."""
+        waiting, emptied = [directory], list[tuple[int, bytes]]()
+        while waiting:
+            at = waiting.pop()
+            async for entry in self.listed(at):
+                if (at, entry.name) == (directory, but):
+                    continue
+                if stat.S_ISDIR(entry.attributes.mode):
+                    waiting.append(entry.attributes.inode)
+                    emptied.append((at, entry.name))
+                else:
+                    await self.unlink(at, entry.name)
+        for at, name in reversed(emptied):
+            await self.remove_directory(at, name)
+
+    async def must_remove(self, directory: int, found: Attributes | None = None) -> None:
+        """Raise EACCES unless the user may remove names in the directory, and this file's name."""
+        caller = await self.acting(directory, CHANGE)
+        above = await self.client.attributes(directory)
+        if found is not None and sticky_forbids(above, found, caller):
+            raise os_failure(errno.EACCES)
+
+    async def change(self, operation: SetAttributes) -> None:
+        """Change a file's attributes, and return when that is durable."""
+        await self.perform(operation)
+        await self.commit()
+
+    async def give(self, inode: int, uid: int, gid: int) -> None:
+        """Change the file's owner and group."""
+        await self.perform(SetAttributes(inode, ROOT, uid=uid, gid=gid))
+
+    def hidden_name(self) -> bytes:
+        """A new hidden name that is not in use."""
+        return HIDDEN + b"-" + self.env.random.token(TOKEN_BYTES).hex().encode()
+
+    def temporary_name(self) -> bytes:
+        """A hidden name that is a leftover once this session has ended (`dfs.files.leftovers`)."""
+        token = self.env.random.token(TOKEN_BYTES).hex().encode()
+        return HIDDEN + b"-s%x-%b" % (self.client.session, token)
+
+    async def make_directory(self, parent: int, name: bytes, mode: int = 0o777) -> Attributes:
+        """Make a directory. Raises EEXIST."""
+        caller = await self.acting(parent, CHANGE)
+        answer = await self.perform(MakeDirectory(parent, name, mode, caller, self.umask))
+        assert isinstance(answer, Attributes)
+        return answer
+
+    async def have_directory(self, parent: int, name: bytes, mode: int = 0o777) -> Attributes:
+        """The directory of that name. It is made if it is missing. Raises ENOTDIR."""
+        found = await self.child(parent, name)
+        if found is None:
+            try:
+                return await self.make_directory(parent, name, mode)
+            except Failure as failure:
+                if not is_errno(failure, errno.EEXIST):
+                    raise
+            found = await self.child(parent, name)
+        if found is None or not stat.S_ISDIR(found.mode):
+            raise os_failure(errno.ENOTDIR)
+        return found
+
+    async def remove_directory(
+        self, parent: int, name: bytes, expects: Attributes | None = None
+    ) -> bool:
+        """Remove a directory. Returns False if it is not empty, or not the expected one."""
+        stamp = None if expects is None else (expects.inode, expects.ctime_ns)
+        try:
+            caller = await self.acting(parent, CHANGE)
+            await self.perform(RemoveDirectory(parent, name, caller, stamp))
+        except Failure as failure:
+            if is_errno(failure, *_STAYS):
+                return False
+            raise
+        return True
+
+    async def create(
+        self, directory: int, mode: int = 0o644, name: bytes = b""
+    ) -> tuple[bytes, OpenFile]:
+        """Create a file with that hidden name, or a new one. `give_name` gives it the final one."""
+        name = name or self.hidden_name()
+        caller = await self.acting(directory, CHANGE)
+        file = await self.client.create_file(
+            Create(directory, name, mode, True, caller, self.umask)
+        )
+        if caller is not self.caller:
+            await self.give(file.inode, self.caller.uid, self.caller.gid)
+        return name, file
+
+    async def touch(self, directory: int, name: bytes) -> bool:
+        """Create an empty file. Returns False if the name exists."""
+        try:
+            caller = await self.acting(directory, CHANGE)
+            await self.perform(Create(directory, name, 0o600, True, caller))
+        except Failure as failure:
+            if is_errno(failure, errno.EEXIST):
+                return False
+            raise
+        return True
+
+    async def finish(self, file: OpenFile, *, sync: bool = True) -> Attributes:
+        """Close a written file. With `sync` its data is durable now, or by the next commit."""
+        await file.flush()
+        if sync and file.is_unsynced:
+            await file.sync()
+        await file.close()
+        return await self.client.attributes(file.inode)
+
+    @contextmanager
+    def clearing_up(self, *, patiently: bool = False) -> Iterator[None]:
+        """A context for cleaning up after a failure.
+
+        Errors in it are ignored, and it does not take long: the client may be ending, too. What
+        is left is removed later. `patiently`: unless the task is cancelled, it may take minutes.
+        """
+        is_cancelled = trio.current_effective_deadline() == -math.inf
+        is_short = is_cancelled or not patiently
+        with (
+            trio.CancelScope(shield=is_short),
+            self.env.clock.move_on_after(DISCARD_S if is_short else DISCARD_TREE_S),
+            suppress(Failure, Refusal),
+        ):
+            yield
+
+    async def discard(self, directory: int, name: bytes, file: OpenFile) -> None:
+        """Close a file that is no longer wanted, and remove its name.
+
+        With the name b"" it stays.
+        """
+        with self.clearing_up():
+            if name:
+                with suppress(Failure):
+                    await self.unlink(directory, name)
+            with suppress(Failure):
+                await file.close()
+
+    async def give_name(
+        self,
+        directory: int,
+        old: bytes,
+        new_directory: int,
+        new: bytes,
+        *,
+        expects: Stamp | None = None,
+        exclusive: bool = False,
+    ) -> None:
+        """Rename a file, and return when that is committed. Raises ESTALE, EEXIST."""
+        await self.rename(directory, old, new_directory, new, expects=expects, exclusive=exclusive)
+        await self.commit()
+
+    async def rename(
+        self,
+        directory: int,
+        old: bytes,
+        new_directory: int,
+        new: bytes,
+        *,
+        expects: Stamp | None = None,
+        exclusive: bool = False,
+    ) -> None:
+        """Like `give_name`, but it is committed with the following changes."""
+        flags = int(RenameFlags.NOREPLACE if exclusive else RenameFlags.NONE)
+        caller = await self.acting(new_directory, CHANGE)
+        how = flags, caller, expects, int(self.keep)
+        await self.perform(Rename(directory, old, new_directory, new, *how))
+
+    async def show(self, directory: int, hidden: bytes, name: bytes) -> None:
+        """Give a hidden file a free name.
+
+        It is committed with the following changes. Raises EEXIST.
+        """
+        await self.rename(directory, hidden, directory, name, exclusive=True)
+
+    async def unlink(self, directory: int, name: bytes, expects: Stamp | None = None) -> bool:
+        """Remove a file. Returns whether it existed. Raises ESTALE."""
+        try:
+            caller = await self.acting(directory, CHANGE)
+            # A client of S3 may have listed the name at another gateway.
+            listed = 0 if name.startswith(HIDDEN) else ALL_LISTED
+            await self.perform(Unlink(directory, name, caller, expects, listed=listed))
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return False
+            raise
+        return True
+
+    async def link(self, inode: int, directory: int, name: bytes) -> None:
+        """Add a name for the file. Raises EEXIST, EXDEV."""
+        caller = await self.acting(directory, CHANGE)
+        await self.perform(MakeLink(inode, directory, name, caller))
+
+    async def open(self, inode: int) -> OpenFile:
+        """Open a file for reading. Raises EACCES, ENOENT."""
+        require(await self.client.attributes(inode), self.caller, READ, b"")
+        return await self.client.open_file(inode, self.caller, write=False)
+
+    async def contents(self, inode: int) -> bytes | None:
+        """All bytes of a small file if they are at hand, else None. Raises EACCES, ENOENT."""
+        require(await self.client.attributes(inode), self.caller, READ, b"")
+        return self.client.known_contents(inode)
+
+    async def read_all(self, inode: int) -> bytes:
+        """The bytes of a small file."""
+        file = await self.open(inode)
+        try:
+            return b"".join([bytes(piece) async for piece in pieces(file, 0, file.size_bytes)])
+        finally:
+            await file.close()
+
+
+async def pieces(file: OpenFile, start: int, stop: int) -> AsyncIterator[Buffer]:
+    """The bytes of a file from `start` to `stop`, or to its present end."""
+    while start < stop:
+        piece = await file.read(start, min(READ_BYTES, stop - start))
+        if not len(piece):
+            return
+        start += len(piece)
+        yield piece

@@ -1,0 +1,24 @@
+"""Who asks, once that is proven."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dfs.gateway.accounts.accounts import Account
+
+
+@dataclass(frozen=True, slots=True)
+class Principal:
+    """A person, and what the token or the session that he has shown allows.
+
+    `top` is the directory to which a token is limited; 0 for none. `session` names the session of
+    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` is the
+    token's digest; "" for a browser.
+    """
+
+    account: Account
+    may_change: bool = True
+    top: int = 0
+    session: str = ""
+    ends_ns: int = 0
+    token: str = ""

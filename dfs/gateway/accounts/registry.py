@@ -1,0 +1,152 @@
+"""Makes and removes accounts and groups, with their numbers and home directories.
+
+New uids and gids come from one range. Each leaves a document at `numbers/N`, which stays, so that
+no newcomer inherits files.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+
+from dfs.client import Client
+from dfs.errors import Code, Failure
+from dfs.files.documents import Documents
+from dfs.files.user_files import HIDDEN, Files
+from dfs.gateway.accounts.accounts import Account, Accounts, Role
+from dfs.gateway.accounts.groups import Group
+from dfs.gateway.accounts.sessions import Sessions
+from dfs.gateway.accounts.shares import Shares
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.accounts.tokens import Tokens
+from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.runtime import Env
+
+NUMBERS = range(70_000, 100_000)
+_NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}")
+
+
+def refusal(text: str) -> Failure:
+    """Return the error for what an administrator cannot have."""
+    return Failure(Code.CONFIG, text)
+
+
+def home_names(home: str) -> list[bytes]:
+    """Return the names on the way to a home. Raises Failure for a path that cannot be one."""
+    names = [name for name in os.fsencode(home).split(b"/") if name]
+    is_odd = any(name in (b".", b"..") or name.startswith(HIDDEN) for name in names)
+    if is_odd or not home.startswith("/") or not home.isprintable() or ":" in home:
+        raise refusal(f"{home!r} cannot be used: give a path of the cluster, such as /home/ann")
+    return names
+
+
+class Registry:
+    """The work of administrators. All methods raise Failure."""
+
+    def __init__(self, env: Env, client: Client, machine: Machine) -> None:
+        self.accounts = Accounts(env, client, machine)
+        self.sessions, self.tokens = Sessions(env, client), Tokens(env, client)
+        self.shares = Shares(env, client)
+        self._numbers = Documents(env, client, str, "numbers")
+        self.files, self._machine = Files(env, client, ROOT), machine
+
+    async def named(self, name: str) -> Account:
+        """Return the account with that name."""
+        account = await self.accounts.by_name(name)
+        if account is None:
+            raise refusal(f"there is no account {name!r}: `dfs user list` shows all")
+        return account
+
+    async def check_name(self, name: str) -> None:
+        """Refuse a name that a new account cannot have."""
+        if not self._machine.rules:
+            _check_spelling(name)
+        if await self.accounts.by_name(name) is not None:
+            raise refusal(f"there is an account {name} already: `dfs user set` changes it")
+
+    async def draft(self, name: str, role: Role, uid: int | None = None) -> Account:
+        """Return an account that is not stored yet. A user of this machine keeps his numbers."""
+        await self.check_name(name)
+        user = await self._machine.user(name)
+        if user is not None and uid in (None, user.uid):
+            return Account(user.uid, name, user.gid, user.groups, role)
+        if self._machine.rules:
+            raise refusal(f'this machine has no such user {name!r}, and people = "system": add him')
+        uid = await self.new_number(name) if uid is None else uid
+        return Account(uid, name, uid, role=role)
+
+    async def add(self, account: Account) -> None:
+        """Store an account, and make its home if that is missing."""
+        if account.uid == 0:
+            raise refusal("uid 0 cannot log in: make an account with another name and uid")
+        taken = refusal(f"uid {account.uid} has an account already: `dfs user list` shows it")
+        if await self.accounts.find(account.uid) is not None:
+            raise taken
+        await self.make_home(account)
+        if account.uid in NUMBERS:
+            await self._numbers.add(str(account.uid), account.name)
+        if not await self.accounts.add(account):
+            raise taken
+
+    async def make_home(self, account: Account) -> None:
+        """Make the home, with mode 0700. A directory that exists stays as it is."""
+        names = home_names(account.home or "/")
+        found, is_new = await self.make_folder(account.home or "/", 0o700)
+        if is_new:
+            await self.files.give(found.inode, account.uid, account.gid)
+        await self.files.commit()
+        if is_new or not names or found.uid == account.uid:
+            return
+        is_namesakes = found.uid != 0 and names[-1] == os.fsencode(account.name)
+        if is_namesakes or not may(found, account.credentials, READ | EXECUTE):
+            remedy = "move it away, or choose another --home"
+            if found.uid and await self.accounts.find(found.uid) is None:
+                remedy += f"; for the same person, create the account with --uid {found.uid}"
+            raise refusal(f"{account.home} exists and belongs to uid {found.uid}: {remedy}")
+
+    async def make_folder(self, path: str, mode: int) -> tuple[Attributes, bool]:
+        """Return a directory, and whether it was missing. Those above it get mode 0755."""
+        names, is_new = home_names(path), False
+        found = await self.files.attributes(self.files.client.root_inode)
+        for depth, name in enumerate(names, 1):
+            child = await self.files.child(found.inode, name)
+            is_new, wanted = child is None, mode if depth == len(names) else 0o755
+            found = child or await self.files.make_directory(found.inode, name, wanted)
+            if not stat.S_ISDIR(found.mode):
+                raise refusal(f"a file is in the way of {path}: choose another path")
+        return found, is_new
+
+    async def remove(self, uid: int) -> None:
+        """Remove an account with its sessions, tokens and shares. Its files stay."""
+        await self.accounts.set(uid, enabled=False)
+        await self.sessions.end_all(uid)
+        await self.shares.end_all(uid)
+        for name in await self.tokens.of(uid):
+            await self.tokens.documents.remove(name)
+        await self.accounts.documents.remove(str(uid))
+
+    async def gid_for(self, name: str) -> int:
+        """Return the gid of a group's name or number. An unknown name becomes a new group."""
+        gid = await self.accounts.groups.gid_of(name)
+        if gid is None:
+            _check_spelling(name)
+            gid = await self.new_number(name)
+            await self.accounts.groups.documents.add(str(gid), Group(name))
+        return gid
+
+    async def new_number(self, name: str) -> int:
+        """Return a number that no user and no group has had."""
+        used = set(await self._numbers.names())
+        for number in (one for one in NUMBERS if str(one) not in used):
+            is_known = await self._machine.user(number) or await self._machine.group(number)
+            if not is_known and await self._numbers.add(str(number), name):
+                return number
+        raise refusal(f"all numbers up to {NUMBERS[-1]} were used: choose one with --uid")
+
+
+def _check_spelling(name: str) -> None:
+    if not _NAME.fullmatch(name):
+        rule = "up to 32 of a-z, 0-9, _ . and -, with a letter first"
+        raise refusal(f"{name!r} cannot be a name: use {rule}")

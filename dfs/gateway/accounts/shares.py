@@ -1,0 +1,175 @@
+"""Shares: files and folders that people lend. One document for each, at `shares/ID`.
+
+That document is the truth. `share-lists/KEY` has the ids of what a person has given (`from-UID`),
+or what a person (`to-UID`) or a group (`group-GID`) has received. An id is listed before its
+document is written, and it counts only while that exists.
+
+A link's token has 128 random bits, and only its SHA-256 is stored. The link's id is the start of
+that digest, so logs may have it. While `settings/links` says `false`, no link counts.
+
+A share that was made with a token ends with that token.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import AsyncIterator
+
+import msgspec
+
+from dfs.client import Client
+from dfs.daemon import memory_budget
+from dfs.files.documents import Documents
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.tokens import Tokens, digest_of
+from dfs.runtime import Env
+
+LEVEL = 3  # from which links can be forbidden
+ID_BYTES = 8
+TOKEN_BYTES = 16
+GIVEN_MAX = 1000  # shares of one person
+SHARE_BYTES = 5000  # of memory, with the longest message
+
+
+class Share(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
+
+    `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
+    It belonged to `owner`, and `has_name` tells whether `inode` had the name at `seen_ns`
+    (`dfs.gateway.web.shared_file_replacement`). `token` is the digest of the token with which it
+    was made.
+    """
+
+    id: str
+    maker: int
+    inode: int
+    folder: int = 0
+    name: str = ""
+    user: int | None = None
+    group: int | None = None
+    digest: str = ""
+    password: str = ""  # a hash
+    may_change: bool = False
+    expires_ns: int = 0
+    message: str = ""
+    owner: int = 0
+    seen_ns: int = 0
+    has_name: bool = True
+    token: str = ""
+
+    @property
+    def lists(self) -> list[str]:
+        """The keys of the lists that have it."""
+        keys = {"from": self.maker, "to": self.user, "group": self.group}
+        return [f"{kind}-{number}" for kind, number in keys.items() if number is not None]
+
+
+class Shares:
+    """All shares. Those that have ended are not returned."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._client = client
+        self._env = env
+        self._shares = Documents(env, client, Share, "shares")
+        self._lists = Documents(env, client, tuple[str, ...], "share-lists")
+        self._settings = Documents(env, client, bool, "settings")
+        self.tokens = Tokens(env, client)
+
+    async def allows_links(self) -> bool:
+        return await self._settings.read("links") is not False
+
+    async def set_links(self, *, allowed: bool) -> None:
+        """Allow or forbid public links. Forbidden ones work again once they are allowed."""
+        if allowed:
+            await self._settings.remove("links")
+        else:
+            await self._settings.add("links", False)
+
+    def new_id(self) -> str:
+        return self._env.random.token(ID_BYTES).hex()
+
+    def as_link(self, share: Share) -> tuple[Share, str]:
+        """Return the share as a new link, and the link's token."""
+        token = self._env.random.token(TOKEN_BYTES).hex()
+        digest = digest_of(token)
+        return msgspec.structs.replace(share, id=digest[: 2 * ID_BYTES], digest=digest), token
+
+    async def add(self, share: Share) -> None:
+        for key in share.lists:
+            while await self._lists.change(key, lambda ids: (*ids, share.id)) is None:
+                if await self._lists.add(key, (share.id,)):
+                    break
+        await self._shares.add(share.id, share)
+
+    async def remove(self, share: Share) -> None:
+        await self._shares.remove(share.id)
+        for key in share.lists:
+            await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
+
+    async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
+        """Note where a lent file is now, and `more` fields that have changed with that."""
+        place = {"inode": inode, "folder": folder, "name": name.hex()}
+        place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
+        await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
+
+    async def update(self, share: Share, **fields: int) -> None:
+        """Change a share, unless it has changed since it was read."""
+        new = msgspec.structs.replace(share, **fields)
+        await self._shares.change(share.id, lambda old: new if old == share else old)
+
+    async def all(self) -> list[Share]:
+        return [share async for share in self.each()]
+
+    async def each(self) -> AsyncIterator[Share]:
+        """Yield all shares, one at a time."""
+        async for _, share in self._shares.each():
+            if not await self._has_ended(share):
+                yield share
+
+    async def find(self, id: str) -> Share | None:
+        share = await self._shares.read(id) if id.isalnum() else None
+        return None if share is None or await self._has_ended(share) else share
+
+    async def began_ns(self, share: Share) -> int:
+        """Return since when the share has been as it is."""
+        return await self._shares.written_ns(share.id)
+
+    async def of_link(self, token: str) -> Share | None:
+        digest = digest_of(token)
+        share = await self.find(digest[: 2 * ID_BYTES])
+        is_right = share is not None and hmac.compare_digest(share.digest, digest)
+        return share if is_right and await self.allows_links() else None
+
+    async def given(self, uid: int) -> list[Share]:
+        return await self._listed(f"from-{uid}")
+
+    async def received(self, account: Account) -> list[Share]:
+        """Return what others have lent to the person, or to one of his groups."""
+        groups = dict.fromkeys((account.gid, *account.groups))
+        keys = f"to-{account.uid}", *(f"group-{gid}" for gid in groups)
+        found = [share for key in keys for share in await self._listed(key)]
+        return [share for share in found if share.maker != account.uid]
+
+    async def tidy(self, uid: int) -> None:
+        """Remove those of the person's shares that have ended."""
+        for id in await self._lists.read(f"from-{uid}") or ():
+            share = await self._shares.read(id)
+            if share is not None and await self._has_ended(share):
+                await self.remove(share)
+
+    async def end_all(self, uid: int) -> None:
+        """Remove what the person has given, and what was lent to him by name."""
+        for key in (f"from-{uid}", f"to-{uid}"):
+            for share in await self._listed(key):
+                await self.remove(share)
+
+    async def _listed(self, key: str) -> list[Share]:
+        ids = await self._lists.read(key) or ()
+        memory_budget.keep(key, len(ids) * SHARE_BYTES)
+        found = [await self.find(id) for id in ids]
+        return [share for share in found if share is not None]
+
+    async def _has_ended(self, share: Share) -> bool:
+        if share.token and await self.tokens.by_digest(share.token) is None:
+            return True
+        return 0 < share.expires_ns <= self._env.clock.wall_ns()

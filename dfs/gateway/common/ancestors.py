@@ -1,0 +1,113 @@
+"""Finds the way from the root to an inode that is asked for by its number.
+
+The masters' index tells an inode's names. What it has told is remembered, and checked at each use
+by looking the name up. So an answer is as true as any look-up, and mostly needs no request.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import OrderedDict
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import NamedTuple
+
+from dfs.client import Client
+from dfs.daemon import memory_budget
+from dfs.errors import Failure
+from dfs.files.user_files import is_errno
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.common import Attributes
+from dfs.messages.names import GetNames, Names
+
+REMEMBERED = 50_000
+DEPTH_MAX = PATH_MAX_BYTES // 2
+ATTEMPTS = 3  # while an inode is renamed again and again
+
+
+class Step(NamedTuple):
+    """An inode, and the name by which the directory before it leads to it; b"" for the root."""
+
+    name: bytes
+    attributes: Attributes
+
+
+Ancestry = tuple[Step, ...]  # from the root to an inode
+
+
+class AncestryFinder:
+    """The ways to inodes, for one client. It checks no permissions."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._known: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
+
+    def remember(self, inode: int, directory: int, name: bytes) -> None:
+        """Note a name that was just seen, because its inode may be asked for soon."""
+        self._known[inode] = directory, name
+        self._known.move_to_end(inode)
+        if len(self._known) > REMEMBERED:
+            self._known.popitem(last=False)
+
+    async def to(self, inode: int) -> AsyncGenerator[Ancestry, None]:
+        """Yield the ways to an inode: none if it has no name, several for hard links."""
+        if inode == self._client.root_inode:
+            yield (Step(b"", await self._client.attributes(inode)),)
+            return
+        async for directory, step in self._names(inode):
+            above = await self._to_directory(directory)
+            if above:
+                yield (*above, step)
+
+    async def _to_directory(self, inode: int) -> Ancestry:
+        steps: list[Step] = []
+        while inode != self._client.root_inode:
+            found = await self._first_name(inode)
+            if found is None or len(steps) > DEPTH_MAX:
+                return ()
+            inode = found[0]
+            steps.append(found[1])
+            memory_budget.keep("way", len(steps) * memory_budget.ENTRY_BYTES)
+        return (Step(b"", await self._client.attributes(inode)), *reversed(steps))
+
+    async def _first_name(self, inode: int) -> tuple[int, Step] | None:
+        async with aclosing(self._names(inode)) as names:
+            return await anext(names, None)
+
+    async def _names(self, inode: int) -> AsyncGenerator[tuple[int, Step], None]:
+        known = self._known.get(inode)
+        step = None if known is None else await self._checked(inode, *known)
+        if known is not None and step is not None:
+            yield known[0], step
+        else:
+            known = None
+        for _ in range(ATTEMPTS):
+            names, is_found = await self._ask(inode), known is not None
+            for name in names:
+                if name != known and (step := await self._checked(inode, *name)) is not None:
+                    is_found = True
+                    yield name[0], step
+            if is_found or not names:
+                return
+
+    async def _ask(self, inode: int) -> tuple[tuple[int, bytes], ...]:
+        try:
+            await self._client.attributes(inode)  # so that its owner commits what he has changed
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return ()
+            raise
+        answer: Names = await self._client.cluster_call(GetNames(inode))
+        return answer.names
+
+    async def _checked(self, inode: int, directory: int, name: bytes) -> Step | None:
+        try:
+            found = await self._client.lookup(directory, name)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
+                return None
+            raise
+        if found.inode != inode:
+            return None
+        self.remember(inode, directory, name)
+        return Step(name, found)

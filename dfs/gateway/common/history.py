@@ -1,0 +1,211 @@
+"""What a visitor may see of the trash and of snapshots: the earlier files of a name in a folder.
+
+He needs a right to read the folder, as it is now. A loan counts only if it allows changes: to show
+a folder is not to show what was removed from it. Contents are for those who may read the file.
+
+A loan shows nothing that was lost before it began, or outside of what is lent: neither versions
+that a file has brought along, nor the trash of a folder from before it was moved in.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from dfs.client import Client, OpenFile, versions
+from dfs.client.tree import require
+from dfs.errors import Failure, os_failure
+from dfs.files.user_files import HIDDEN, is_errno, stamp_of
+from dfs.gateway.common.rights import Node, Right, first_allowed
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.snapshots import Snapshot
+from dfs.messages.trash import BringBack, ListLost, LostName, LostNames, ShowLost
+from dfs.namespace.history import present_of
+from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.runtime import Env
+
+OPENINGS = 10  # attempts, because the leader may be putting the file away just then
+AGAIN_S = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class InTrash:
+    """A lost file. `holder` has the record: the folder, or the file that was emptied."""
+
+    name: bytes
+    holder: int
+    lost: LostName
+
+
+@dataclass(frozen=True, slots=True)
+class InSnapshot:
+    """A file as a snapshot has it."""
+
+    name: bytes
+    snapshot: Snapshot
+    attributes: Attributes
+
+
+Version = InTrash | InSnapshot
+
+
+def right_to_history(folder: Node) -> Right | None:
+    """Return a right that shows the folder's earlier files, or None."""
+    return next(iter(_rights_to_history(folder)), None)
+
+
+def _rights_to_history(folder: Node) -> list[Right]:
+    usable = (right for right in folder.rights if right.may_change or not right.loan)
+    able = (one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE))
+    return sorted(able, key=lambda one: one.since_ns)
+
+
+class History:
+    """The earlier files of one folder. Raises ENOTDIR and EACCES when it is made."""
+
+    def __init__(self, env: Env, client: Client, folder: Node) -> None:
+        if not folder.is_folder:
+            raise os_failure(errno.ENOTDIR)
+        right = right_to_history(folder)
+        if right is None:
+            raise os_failure(errno.EACCES)
+        self._env, self._client, self._right = env, client, right
+        self.folder, self.caller = folder, right.caller
+        self._is_unlimited = not right.loan and right.top == client.root_inode  # as a token may be
+
+    async def lost(self) -> AsyncGenerator[InTrash, None]:
+        """Yield all that the folder has lost, by name."""
+        after, complete, folder = b"", False, self.folder.inode
+        while not complete:
+            page = await self._listed(folder, None, after)
+            complete, after = page.complete, page.after
+            for lost in page.lost:
+                yield InTrash(lost.name, folder, lost)
+
+    async def _listed(self, holder: int, name: bytes | None, after: bytes = b"") -> LostNames:
+        right, since_ns = self._right, self._right.since_ns
+        asked = ListLost(holder, self.caller, name, after, moved=self._is_unlimited)
+        if right.loan:
+            asked = replace(asked, below=right.lent, since_ns=since_ns, place=self.folder.inode)
+        page: LostNames = await self._client.cluster_call(asked)
+        after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
+        return LostNames(
+            tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, after
+        )
+
+    def limited(self, asked: BringBack) -> BringBack:
+        """Return the request so that a folder comes back without what this visitor may not see."""
+        right = self._right
+        return replace(asked, below=right.lent, since_ns=right.since_ns) if right.loan else asked
+
+    async def in_trash(self, name: bytes) -> list[InTrash]:
+        """Return the lost files of a name, and the contents that any of its files has lost."""
+        now = await self._entry(self.folder.inode, name)
+        found = await self._records(self.folder.inode, name, name)
+        files = [one.lost.inode for one in found if stat.S_ISREG(one.lost.mode)]
+        for file in dict.fromkeys(files if now is None else [*files, now.inode]):
+            found += await self._records(file, b"", name)
+        return found
+
+    async def in_snapshots(self, name: bytes) -> list[InSnapshot]:
+        """Return the name's files but the present one, each from its newest snapshot."""
+        now = await self._entry(self.folder.inode, name)
+        seen, found = {None if now is None else stamp_of(now)}, []
+        for snapshot in await versions.open_to(self._client, self.caller):
+            if (one := await self._in(snapshot, name)) is None:
+                continue
+            state = present_of(one.attributes.inode), one.attributes.data_version
+            if state not in seen:
+                seen.add(state)
+                found.append(one)
+        return found
+
+    async def find(self, name: bytes, number: int, *, in_snapshot: bool) -> Version:
+        """Return the version with that id in the trash, or in the snapshot with that number."""
+        found: Version | None = None
+        if in_snapshot:
+            for snapshot in await versions.open_to(self._client, self.caller):
+                if snapshot.number == number:
+                    found = await self._in(snapshot, name)
+        else:
+            found = next((one for one in await self.in_trash(name) if one.lost.id == number), None)
+        if found is None:
+            raise os_failure(errno.ENOENT)
+        return found
+
+    async def open(self, version: Version) -> tuple[Credentials, OpenFile]:
+        """Open a version for reading, on behalf of the first user who may. Returns him, too.
+
+        Raises EISDIR, EOPNOTSUPP, EACCES, ENOENT.
+        """
+
+        async def attempt(right: Right) -> tuple[Credentials, OpenFile]:
+            history = History(self._env, self._client, Node(self.folder.way, (right,)))
+            return right.caller, await history._open(version)
+
+        return await first_allowed(_rights_to_history(self.folder), attempt)
+
+    async def _open(self, version: Version) -> OpenFile:
+        if isinstance(version, InSnapshot):
+            if await self._in(version.snapshot, version.name) is None:
+                raise os_failure(errno.EACCES)
+            require(version.attributes, self.caller, READ, b"")
+            return await self._client.open_file(version.attributes.inode, self.caller, write=False)
+        if not stat.S_ISREG(version.lost.mode):
+            raise os_failure(errno.EISDIR if stat.S_ISDIR(version.lost.mode) else errno.EOPNOTSUPP)
+        asked = ShowLost(version.holder, version.lost.name, version.lost.id, self.caller)
+        for _ in range(OPENINGS):
+            await self._client.cluster_call(asked)
+            try:
+                return await self._client.open_file(version.lost.inode, self.caller, write=False)
+            except Failure as failure:
+                if not is_errno(failure, errno.ENOENT):
+                    raise
+            await self._env.clock.sleep(AGAIN_S)
+        raise os_failure(errno.EBUSY)
+
+    async def _records(self, holder: int, under: bytes, name: bytes) -> list[InTrash]:
+        try:
+            page = await self._listed(holder, under)
+        except Failure as failure:
+            if under or not is_errno(failure, errno.EACCES, errno.ENOENT):
+                raise
+            return []
+        return [InTrash(name, holder, lost) for lost in page.lost]
+
+    async def _in(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
+        """The regular file at the same path, or else the visitor's own under an earlier name."""
+        if snapshot.taken_ns < self._right.since_ns:
+            return None
+        found = await self._at_path(snapshot, name)
+        now = await self._entry(self.folder.inode, name)
+        if found is not None or now is None or not self._is_unlimited:
+            return found
+        trails = [versions.Trail(now.inode)]
+        then = await versions.by_trails(self._client, self.caller, snapshot, trails)
+        return None if then is None else InSnapshot(name, snapshot, then.attributes)
+
+    async def _at_path(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
+        """The regular file at the same path, if the same right reached it then."""
+        at, passed = await self._client.attributes(snapshot.root), []
+        for step in (*(step.name for step in self.folder.way[1:]), name):
+            passed.append(present_of(at.inode))
+            is_open = stat.S_ISDIR(at.mode) and may(at, self.caller, EXECUTE)
+            found = await self._entry(at.inode, step) if is_open else None
+            if found is None:
+                return None
+            at = found
+        is_reached = self._right.top in passed and stat.S_ISREG(at.mode)
+        return InSnapshot(name, snapshot, at) if is_reached else None
+
+    async def _entry(self, directory: int, name: bytes) -> Attributes | None:
+        try:
+            return None if name.startswith(HIDDEN) else await self._client.lookup(directory, name)
+        except Failure as failure:
+            if not is_errno(failure, errno.ENOENT, errno.ESTALE):
+                raise
+            return None

@@ -1,0 +1,69 @@
+"""The process of a gateway of either kind: a client of the cluster, a server, and its metrics."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+
+import trio
+
+from dfs import config
+from dfs.client import Client, open_client
+from dfs.gateway.common.metrics import Meter
+from dfs.http.proxies import Proxies
+from dfs.http.server import Server
+from dfs.http.tls import Certificate
+from dfs.metrics.monitor import Monitor
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Listening:
+    """Where and how a gateway listens. `certificate` has the paths of the chain and of the key."""
+
+    listen: str
+    certificate: tuple[str, str] | None = None
+    metrics_listen: str = ""
+    proxies: Proxies = field(default_factory=Proxies)
+
+
+@dataclass(frozen=True)
+class Service:
+    """What a kind of gateway runs. `chores` run beside the server, as long as it does."""
+
+    server: Server
+    meter: Meter
+    chores: Sequence[Callable[[], Awaitable[object]]]
+
+
+async def serve(
+    env: Env,
+    settings: config.Client,
+    kind: str,
+    listening: Listening,
+    make: Callable[[Client, Certificate | None], Service],
+    stop: trio.Event,
+    task_status: trio.TaskStatus[str],
+) -> None:
+    """Serve until `stop` is set. `task_status` gets the address. Raises Failure."""
+    certificate = Certificate(*listening.certificate) if listening.certificate else None
+    description = f"{kind} gateway, pid {os.getpid()}, {listening.listen}"
+    async with open_client(env, settings, description, sync=False) as client:
+        service = make(client, certificate)
+        service.server.budget.limit_bytes = settings.gateway.memory_bytes
+        client.shared.leases.held.most_bytes = settings.gateway.names_bytes
+        meters = (service.meter,)
+        monitor = Monitor(env, listening.metrics_listen, settings.metrics, meters, lambda: ())
+        async with trio.open_nursery() as nursery:
+            await nursery.start(monitor.run)  # first: whoever can connect finds it, too
+            for chore in service.chores:
+                nursery.start_soon(chore)
+            address = await nursery.start(service.server.run, listening.listen)
+            log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
+            task_status.started(address)
+            await stop.wait()
+            nursery.cancel_scope.cancel()

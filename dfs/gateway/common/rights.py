@@ -1,0 +1,265 @@
+"""Decides what a visitor may do with a file that he asks for by id or by path.
+
+**An id is no right.** A visitor has *rights*: his own, and those of files and folders that others
+have lent him. A right reaches from its `top` down, and is used on behalf of one user. It counts for
+a file if the way from the root to the file passes its top, and that user may search every directory
+on the way. A file for which no right counts does not exist for the visitor (ENOENT).
+
+No symbolic link is followed, so none leads out of a right. Names that gateways hide do not exist.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+import unicodedata
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
+
+from dfs.client import Client
+from dfs.daemon import memory_budget
+from dfs.errors import Failure, os_failure
+from dfs.files.user_files import CHANGE, HIDDEN, is_errno
+from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
+from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.names import GetNames, Names
+from dfs.namespace import history
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
+
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class Right(NamedTuple):
+    """To use `top` and what is below it as `caller` may. `loan` names a share; "": one's own.
+
+    A share has lent the inode `lent`, which is `top` or above it, since `since_ns`.
+    """
+
+    top: int
+    caller: Credentials
+    may_change: bool
+    loan: str = ""
+    lent: int = 0
+    since_ns: int = 0
+
+
+RightsOn = Callable[
+    [Ancestry], Awaitable[Sequence[Right]]
+]  # a visitor's rights that may count there
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A file or folder that a visitor has reached, and the rights that count; his own first."""
+
+    way: Ancestry
+    rights: tuple[Right, ...]
+
+    @property
+    def attributes(self) -> Attributes:
+        return self.way[-1].attributes
+
+    @property
+    def inode(self) -> int:
+        return self.attributes.inode
+
+    @property
+    def name(self) -> bytes:
+        return self.way[-1].name
+
+    @property
+    def is_folder(self) -> bool:
+        return stat.S_ISDIR(self.attributes.mode)
+
+    @property
+    def parent(self) -> Node | None:
+        """The folder that has it; None if no right reaches that."""
+        rights = tuple(right for right in self.rights if right.top != self.inode)
+        return Node(self.way[:-1], rights) if rights else None
+
+    @property
+    def path(self) -> bytes:
+        """From the root; of what is only lent, from its top and without a leading slash."""
+        if not self.rights[0].loan:
+            return b"/" + b"/".join(step.name for step in self.way[1:])
+        tops = [right.top for right in self.rights]
+        first = next(at for at, step in enumerate(self.way) if step.attributes.inode in tops)
+        return b"/".join(step.name for step in self.way[first:])
+
+    @property
+    def weight(self) -> int:
+        """About how much memory it takes as an entry of a folder."""
+        return (
+            memory_budget.ENTRY_BYTES
+            + len(self.name)
+            + len(self.attributes.acl)
+            + 8 * len(self.way)
+        )
+
+    def right_to(self, want: int) -> Right | None:
+        """Return a right with these permissions (READ, WRITE, EXECUTE) on it, or None."""
+        usable = (right for right in self.rights if right.may_change or not want & WRITE)
+        return next((right for right in usable if may(self.attributes, right.caller, want)), None)
+
+    def caller_for(self, want: int) -> Credentials:
+        """Return on whose behalf to act with these permissions on it. Raises EACCES."""
+        right = self.right_to(want)
+        if right is None:
+            raise os_failure(errno.EACCES)
+        return right.caller
+
+    def callers_for(self, want: int) -> list[Credentials]:
+        """Return all on whose behalf the visitor has these permissions on it."""
+        usable = (right.caller for right in self.rights if right.may_change or not want & WRITE)
+        return [caller for caller in usable if may(self.attributes, caller, want)]
+
+    def replacer(self, old: Attributes) -> Credentials | None:
+        """Return a user who may write to a file of this folder and also remove it, or None."""
+        able = (one for one in self.callers_for(CHANGE) if may(old, one, WRITE))
+        return next((one for one in able if not sticky_forbids(self.attributes, old, one)), None)
+
+    def remover(self) -> Credentials:
+        """Return on whose behalf to rename or remove it. Raises EACCES."""
+        parent = self.parent
+        if parent is None:
+            raise os_failure(errno.EACCES)
+        return parent.caller_for(CHANGE)
+
+    def below(self, name: bytes, attributes: Attributes) -> Node | None:
+        """Return an entry of this folder under the rights that count here, or None."""
+        rights = tuple(one for one in self.rights if may(self.attributes, one.caller, EXECUTE))
+        if not rights or name.startswith(HIDDEN):
+            return None
+        return Node((*self.way, Step(name, attributes)), rights)
+
+
+async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U]]) -> U:
+    """Try one right after the other while permissions are missing. Raises EACCES for none."""
+    if not choices:
+        raise os_failure(errno.EACCES)
+    for choice in choices[:-1]:
+        try:
+            return await attempt(choice)
+        except Failure as failure:
+            if not is_errno(failure, errno.EACCES, errno.EPERM):
+                raise
+    return await attempt(choices[-1])
+
+
+def check_name(name: bytes) -> None:
+    """Raise EINVAL or ENAMETOOLONG unless a visitor may give a file that name."""
+    if len(name) > NAME_MAX_BYTES:
+        raise os_failure(errno.ENAMETOOLONG)
+    is_reserved = name in (b"", b".", b"..", history.NAME) or name.startswith(HIDDEN)
+    if is_reserved or b"/" in name or b"\0" in name:
+        raise os_failure(errno.EINVAL, "a name")
+
+
+def spellings(name: bytes) -> list[bytes]:
+    """Return a name, and then its other Unicode forms (NFC, NFD), which look the same."""
+    if name.isascii():
+        return [name]
+    text = name.decode(errors="surrogateescape")
+    forms = unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)
+    others = (form.encode(errors="surrogateescape") for form in forms)
+    return list(dict.fromkeys((name, *(one for one in others if len(one) <= NAME_MAX_BYTES))))
+
+
+class Finder:
+    """Finds files for one visitor. Every method raises ENOENT for what he cannot reach."""
+
+    def __init__(self, client: Client, ways: AncestryFinder, rights_on: RightsOn) -> None:
+        self._client, self._ways, self._rights_on = client, ways, rights_on
+
+    async def by_id(self, inode: int) -> Node:
+        """Return the file with that inode, by any of its names."""
+        async with aclosing(self.all_by_id(inode)) as nodes:
+            async for node in nodes:
+                return node
+        raise os_failure(errno.ENOENT)
+
+    async def all_by_id(self, inode: int) -> AsyncGenerator[Node, None]:
+        """Yield a file once for each of its names that the visitor reaches."""
+        if 0 < inode < history.HISTORY:
+            async with aclosing(self._ways.to(inode)) as ways:
+                async for way in ways:
+                    if (node := await self._reached(way)) is not None:
+                        yield node
+
+    async def successor(self, inode: int) -> Node | None:
+        """Return the file that has the name now which that inode has lost, or None.
+
+        Only folders that the visitor may list count. The trash has to remember the name.
+        """
+        if not 0 < inode < history.HISTORY:
+            return None
+        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        for directory, name in reversed(lost.names):
+            async with aclosing(self._ways.to(directory)) as ways:
+                way = await anext(ways, None)
+            folder = None if way is None else await self._reached(way)
+            if name and folder is not None and folder.right_to(READ | EXECUTE):
+                found = await self.child(folder, name)
+                if found is not None and found.inode != inode:
+                    return found
+        return None
+
+    async def by_path(self, path: bytes) -> Node:
+        """Return the file at a path from the root. Only the visitor's own rights count."""
+        if len(path) >= PATH_MAX_BYTES:
+            raise os_failure(errno.ENAMETOOLONG)
+        way: Ancestry = (Step(b"", await self._client.attributes(self._client.root_inode)),)
+        for name in filter(None, path.split(b"/")):
+            found = await self.alike(way[-1].attributes.inode, name)
+            if found is None:
+                raise os_failure(errno.ENOENT)
+            way = (*way, found)
+        node = await self._reached(way, own=True)
+        if node is None:
+            raise os_failure(errno.ENOENT)
+        return node
+
+    async def child(self, folder: Node, name: bytes) -> Node | None:
+        """Return an entry of a folder; None if there is none. Raises EACCES."""
+        folder.caller_for(EXECUTE)
+        found = await self._entry(folder.inode, name)
+        return None if found is None else folder.below(name, found)
+
+    async def alike(self, directory: int, name: bytes) -> Step | None:
+        """Return the entry of that name, in any of its `spellings`. It checks no permissions."""
+        for spelling in spellings(name):
+            if (found := await self._entry(directory, spelling)) is not None:
+                return Step(spelling, found)
+        return None
+
+    async def _entry(self, directory: int, name: bytes) -> Attributes | None:
+        if name in (b".", b".."):
+            return None
+        try:
+            found = await self._client.lookup(directory, name)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
+                return None
+            raise
+        self._ways.remember(found.inode, directory, name)
+        return found
+
+    async def _reached(self, way: Ancestry, *, own: bool = False) -> Node | None:
+        if any(step.name.startswith(HIDDEN) for step in way):
+            return None
+        inodes = [step.attributes.inode for step in way]
+        rights = tuple(
+            right
+            for right in await self._rights_on(way)
+            if right.top in inodes
+            and not (own and right.loan)
+            and all(may(step.attributes, right.caller, EXECUTE) for step in way[:-1])
+        )
+        if not rights:
+            return None
+        memory_budget.take(len(way) * memory_budget.ENTRY_BYTES)
+        return Node(way, rights)

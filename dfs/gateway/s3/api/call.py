@@ -1,0 +1,270 @@
+"""One request in progress: who sends it, what it asks for, and whether that is permitted."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
+from urllib.parse import quote
+
+from dfs.gateway.s3.api.payload import Payload
+from dfs.gateway.s3.auth import authorization
+from dfs.gateway.s3.auth.keys import Identity, Keys, canonical_id
+from dfs.gateway.s3.auth.policy_context import Asked, Context, of_tags, said_of_object
+from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.http import Request, number_in
+from dfs.gateway.s3.store.buckets import Bucket, Buckets
+from dfs.gateway.s3.store.cipher import Secret
+from dfs.gateway.s3.store.documents import Documents
+from dfs.gateway.s3.store.files import Files
+from dfs.gateway.s3.store.notifications import Notice, Notices
+from dfs.gateway.s3.store.objects import Objects
+from dfs.gateway.s3.store.record import Found, Grant, Record
+from dfs.gateway.s3.store.uploads import Uploads
+from dfs.gateway.s3.store.versions import Versions
+from dfs.runtime import Env
+
+_BLOCK = "PublicAccessBlockConfiguration"
+_OF_VERSIONS = frozenset(
+    f"s3:{name}"
+    for name in (
+        "GetObject",
+        "GetObjectAcl",
+        "GetObjectTagging",
+        "GetObjectAttributes",
+        "PutObjectAcl",
+        "PutObjectTagging",
+        "DeleteObject",
+        "DeleteObjectTagging",
+    )
+)
+
+# Headers of a request for a new object -> the action that policies can forbid separately.
+_BESIDE = {
+    "x-amz-acl": "s3:PutObjectAcl",
+    "x-amz-grant-": "s3:PutObjectAcl",
+    "x-amz-tagging": "s3:PutObjectTagging",
+    "x-amz-object-lock-mode": "s3:PutObjectRetention",
+    "x-amz-object-lock-retain-until-date": "s3:PutObjectRetention",
+    "x-amz-object-lock-legal-hold": "s3:PutObjectLegalHold",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """The parts of a gateway that answer requests, one of each."""
+
+    env: Env
+    keys: Keys
+    buckets: Buckets
+    objects: Objects
+    uploads: Uploads
+    versions: Versions
+    secrets: Documents[Secret]
+    notices: Notices
+    remarks: PolicyWarnings
+
+
+@dataclass(slots=True)
+class Call:
+    """One request. `bucket_name` and `key` are "" if it concerns none."""
+
+    parts: Parts
+    request: Request
+    identity: Identity
+    operation: str
+    bucket_name: str
+    key: str
+    payload: Payload
+    files: Files
+    _bucket: Bucket | None = field(default=None)
+    version: str | None = None  # the version of the object, if the URL does not tell it
+    said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
+    found: Found | None = None  # the object that is read, once it is found
+
+    @property
+    def bucket(self) -> Bucket:
+        """The bucket. Call `open_bucket` first."""
+        assert self._bucket is not None
+        return self._bucket
+
+    async def open_bucket(self, owner_header: str = "x-amz-expected-bucket-owner") -> None:
+        """Find the bucket.
+
+        Raises S3Error NoSuchBucket, or AccessDenied if the header names another owner.
+        """
+        self.take_bucket(await self.parts.buckets.find(self.bucket_name), owner_header)
+
+    def take_bucket(
+        self, bucket: Bucket, owner_header: str = "x-amz-expected-bucket-owner"
+    ) -> None:
+        """Set the bucket, and check the owner like `open_bucket`."""
+        self._bucket = bucket
+        self.files.owner = None if bucket.as_mounted else bucket.owner
+        expected = self.header(owner_header)
+        if expected and expected != canonical_id(bucket.owner):
+            raise S3Error("AccessDenied", "the bucket belongs to somebody else than expected")
+
+    def notice(self, kind: str, key: str = "") -> AbstractAsyncContextManager[Notice]:
+        """A context for a change of an object, which notifies webhooks."""
+        return self.parts.notices.of(self.bucket, self.request, kind, key or self.key)
+
+    def query(self, name: str, default: str = "") -> str:
+        return self.request.query.get(name, default)
+
+    def number(self, name: str, default: int | None = None) -> int:
+        """A number in the query. Raises S3Error InvalidArgument if it is not a number."""
+        told = self.request.query.get(name)
+        found = default if told is None else number_in(told)
+        if found is None:
+            raise S3Error(
+                "InvalidArgument", f"{name} is {told!r}, and should be a number of 1 to 18 digits"
+            )
+        return found
+
+    def header(self, name: str, default: str = "") -> str:
+        return self.request.headers.get(name, default)
+
+    @property
+    def version_id(self) -> str:
+        """The requested version; "" for the current one."""
+        return self.query("versionId") if self.version is None else self.version
+
+    @property
+    def address(self) -> str:
+        """The object's URL, with the name that the client uses for the gateway."""
+        bucket, scheme = self.bucket_name, "https" if self.request.is_secure else "http"
+        in_path = self.request.path in (f"/{bucket}", f"/{bucket}/", f"/{bucket}/{self.key}")
+        path = f"{bucket}/{self.key}" if in_path else self.key
+        return f"{scheme}://{self.header('host')}/{quote(path, errors='surrogateescape')}"
+
+    # -- permissions
+
+    def must(self, action: str, permission: str = "") -> None:
+        """Raise S3Error AccessDenied unless the caller may do this with the bucket.
+
+        `permission` is the one that an access control list can grant. Without it only the owner may
+        do this, and users to whom a policy allows it.
+        """
+        if not self.may(action, permission):
+            raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
+
+    def may(self, action: str, permission: str = "", more: Context | None = None) -> bool:
+        """Whether the caller may do this with the bucket. `more`: further values for conditions."""
+        acl = self.bucket.acl or () if permission else ()
+        key = "" if "Bucket" in action else self.key
+        return self._may(action, permission, acl, (self.bucket.owner,), key, more)
+
+    def must_be_free_to_say(self) -> None:
+        """Raise S3Error AccessDenied if a policy forbids what the headers ask for beside the
+        object."""
+        for name in said_of_object(self.request.headers):
+            for begin, action in _BESIDE.items():
+                if name.startswith(begin):
+                    self.must_not_be_denied(action)
+
+    def must_not_be_denied(self, action: str, more: Context | None = None) -> None:
+        """Raise S3Error AccessDenied if a policy forbids this for the new object."""
+        if not self._is_root(action, self.key, more) and (
+            self._verdict(action, self.key, more) is False
+        ):
+            raise S3Error("AccessDenied", f"{action} of {self.key!r} is not permitted")
+
+    def must_object(
+        self, action: str, permission: str, found: Found | None, more: Context | None = None
+    ) -> Found:
+        """Return the object if the caller may do this with it.
+
+        Raises S3Error, also if `found` is None.
+        """
+        if found is None:
+            if self.may("s3:ListBucket", "READ", {"s3:prefix": (self.key,)}):
+                code = "NoSuchVersion" if self.version_id else "NoSuchKey"
+                told = {"x-amz-delete-marker": "false"}
+                raise S3Error(code, f"there is no object {self.key!r}", told)
+            raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
+        context = {**of_tags(found.record.tags, "existing"), **(more or {})}
+        owners = self.bucket.owner, self.owner_of(found)
+        # Access control lists grant no rights for tags.
+        acl = () if action.endswith("Tagging") else found.record.acl or ()
+        if not self._may(action, permission, acl, owners, found.key, context):
+            raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
+        return found
+
+    def owner_of(self, found: Found) -> int:
+        """The owner of the object, by S3's rules."""
+        return self.owner_among(found.attributes.uid, found.record)
+
+    def owner_among(self, writer: int, record: Record) -> int:
+        """The owner of an object that `writer` writes: the writer, or the bucket's owner."""
+        bucket = self.bucket
+        is_given = Grant(f"uid:{bucket.owner}", "FULL_CONTROL") in (record.acl or ())
+        is_theirs = bucket.ownership == "BucketOwnerEnforced"
+        is_theirs = is_theirs or (bucket.ownership == "BucketOwnerPreferred" and is_given)
+        return bucket.owner if is_theirs else writer
+
+    def _may(
+        self,
+        action: str,
+        permission: str,
+        acl: tuple[Grant, ...],
+        owners: tuple[int, ...],
+        key: str,
+        more: Context | None = None,
+    ) -> bool:
+        identity, bucket = self.identity, self.bucket
+        is_somebody = not identity.is_anonymous
+        action = self._named(action)
+        if self._is_root(action, key, more):
+            return True
+        verdict = self._verdict(action, key, more)
+        if verdict is not None:
+            return verdict
+        if is_somebody and identity.uid in owners:
+            return True
+        if bucket.ownership == "BucketOwnerEnforced":
+            acl = ()
+        if bucket.settings.get(_BLOCK, {}).get("IgnorePublicAcls") == "true":
+            acl = authorization.without_public(acl)
+        if permission and authorization.grants(acl, identity, permission):
+            return True
+        return bucket.as_mounted and is_somebody and permission in ("READ", "WRITE")
+
+    def _is_root(self, action: str, key: str, more: Context | None) -> bool:
+        """Whether the caller is root.
+
+        As on a mount, nothing is forbidden to root, not even by a Deny.
+        """
+        if self.identity.is_anonymous or self.identity.uid != 0:
+            return False
+        remarks = self.parts.remarks
+        if not remarks.has_met_root and self._verdict(action, key, more) is False:
+            remarks.root_passes(action, f"{self.bucket.name}/{key}" if key else self.bucket.name)
+        return True
+
+    def _verdict(self, action: str, key: str, more: Context | None) -> bool | None:
+        """The decision of the bucket's policy; None if it does not say."""
+        bucket = self.bucket
+        if bucket.policy is None:
+            return None
+        self.parts.remarks.policy_judges(self.request, bucket.policy, bucket.name)
+        resource = f"{bucket.name}/{key}" if key else bucket.name
+        context = {**self._context(), **(more or {})}
+        verdict = authorization.decide(bucket.policy, self.identity, action, resource, context)
+        restricted = bucket.settings.get(_BLOCK, {}).get("RestrictPublicBuckets") == "true"
+        if verdict and restricted and authorization.is_public_policy(bucket.policy):
+            return None
+        return verdict
+
+    def _named(self, action: str) -> str:
+        """The action's name. If the request names a version, some actions have another name."""
+        is_other = self.version_id and action in _OF_VERSIONS
+        return action.replace("Object", "ObjectVersion", 1) if is_other else action
+
+    def _context(self) -> Context:
+        """The values that conditions of policies can test."""
+        said = said_of_object(self.request.headers) if self.said is None else self.said
+        now_ns = self.parts.env.clock.wall_ns()
+        return Asked(
+            self.request, self.identity, self.operation, self.version_id, now_ns, said
+        ).context()

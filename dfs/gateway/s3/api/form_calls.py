@@ -1,0 +1,101 @@
+"""The call that web pages use to upload: PostObject."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from urllib.parse import urlencode
+
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.api import forms, headers
+from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.object_calls import describe, sealed, store, tags_in
+from dfs.gateway.s3.auth.keys import ANYBODY
+from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.http import Response
+from dfs.gateway.s3.store import encryption
+from dfs.gateway.s3.store.record import Found, Record
+from dfs.runtime import Buffer
+
+_KEPT = ("host", "origin", "referer", "user-agent")
+_AS_HEADERS = (*headers.KEPT, "x-amz-tagging")
+
+
+async def post_object(call: Call) -> Response:
+    """PostObject. The user is the one who has signed the form's policy."""
+    form = await forms.read(call.header("content-type"), call.payload.pieces())
+    if not form.fields.get("key"):
+        raise S3Error("InvalidArgument", "a form has a field named key")
+    form.fields["key"] = form.fields["key"].replace("${filename}", form.filename)
+    call.identity = ANYBODY
+    allowed = forms.Allowed()
+    access_key = forms.access_key_of(form.fields)
+    if access_key:
+        key = await call.parts.keys.find(access_key)
+        if key is None:
+            raise S3Error("InvalidAccessKeyId", "there is no such access key")
+        forms.check_signature(form.fields, key.secret)
+        now_s = call.parts.env.clock.wall_ns() / 1e9
+        allowed = forms.check_policy(form.fields, call.bucket.name, now_s)
+        call.identity = await call.parts.keys.identity(access_key, key)
+    call.files = call.parts.objects.files(call.identity)
+    call.take_bucket(call.bucket)
+    call.key = form.fields["key"]
+    call.request.who = call.identity.name or "-"
+    sent = call.request.headers
+    call.request.headers = {name: sent[name] for name in _KEPT if name in sent}
+    call.request.headers |= _as_headers(form.fields)
+    call.must("s3:PutObject", "WRITE")
+    found = await _put(call, form, allowed)
+    return _answer(call, form, found)
+
+
+def _as_headers(fields: dict[str, str]) -> dict[str, str]:
+    """The form's description of its object, as the headers that other uploads use."""
+    told = {name: value for name, value in fields.items() if name in _AS_HEADERS}
+    prefixes = headers.META, encryption.HEADER
+    told |= {name: value for name, value in fields.items() if name.startswith(prefixes)}
+    if "acl" in fields:
+        told["x-amz-acl"] = fields["acl"]
+    if fields.get("tagging"):
+        told["x-amz-tagging"] = urlencode(tags_in(fields["tagging"].encode()))
+    return told
+
+
+async def _put(call: Call, form: forms.Form, allowed: forms.Allowed) -> Found:
+    fields = form.fields
+    record = await describe(call)
+    kinds = [kind for kind in KINDS if HEADER + kind in fields]
+    sums = Sums(kinds)
+
+    async def summed() -> AsyncIterator[Buffer]:
+        async for piece in form.data(allowed.least_bytes, allowed.most_bytes):
+            sums.update(piece)
+            yield piece
+        for kind, value in sums.encoded().items():
+            if fields[HEADER + kind] != value:
+                raise S3Error("BadDigest", f"the {kind} of what came is {value}")
+
+    def complete() -> Record:
+        record.etag, record.sums = encryption.etag_of(record.sealed, sums.md5), sums.encoded()
+        return record
+
+    return await store(call, await sealed(call, record, summed()), complete, "Post")
+
+
+def _answer(call: Call, form: forms.Form, found: Found) -> Response:
+    """The answer that the form asks for: a redirect, a document, or nothing."""
+    fields, etag = form.fields, f'"{found.etag}"'
+    told = {"ETag": etag, "Location": call.address}
+    told |= encryption.shown(call, found.sealed)
+    target = fields.get("success_action_redirect") or fields.get("redirect")
+    if target:
+        about = urlencode({"bucket": call.bucket.name, "key": call.key, "etag": etag})
+        told["Location"] = f"{target}{'&' if '?' in target else '?'}{about}"
+        return Response(303, told)
+    status = fields.get("success_action_status", "204")
+    if status == "201":
+        answer = {**told, "Bucket": call.bucket.name, "Key": call.key}
+        told["Content-Type"] = "application/xml"
+        return Response(201, told, xml.write("PostResponse", answer, namespace=False))
+    return Response(200 if status == "200" else 204, told)

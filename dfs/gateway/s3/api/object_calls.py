@@ -1,0 +1,547 @@
+"""The calls for single objects: reading, writing, copying, and what is stored beside the bytes."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+from urllib.parse import unquote, unquote_plus
+
+from dfs.errors import Failure
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.api import headers
+from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.auth import acls, authorization
+from dfs.gateway.s3.auth.policy_context import of_tags
+from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.http import Pieces, Response, number_in
+from dfs.gateway.s3.store import encryption, lifecycle, locks, non_utf8_keys
+from dfs.gateway.s3.store.cipher import Sealer
+from dfs.gateway.s3.store.notifications import Notice
+from dfs.gateway.s3.store.objects import Rules
+from dfs.gateway.s3.store.record import Found, Record, decode, stamp_of
+from dfs.gateway.s3.store.restored import opened, to_read
+from dfs.gateway.s3.store.versions import NULL
+from dfs.gateway.s3.times import http_time, iso_time
+from dfs.messages.common import Attributes
+from dfs.runtime import Buffer
+
+Handler = Callable[[Call], Awaitable[Response]]
+
+DOCUMENT_MAX_BYTES = 4 << 20
+TAGS_MAX_BYTES = 64 << 10  # limit for the tags of an object in any encoding
+_RESPONSES = tuple(
+    f"response-{name}"
+    for name in (
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-type",
+        "expires",
+    )
+)
+READ_ATTEMPTS = 10  # attempts to read an object that is being replaced
+# Not supported; ignoring them would be wrong.
+_MISSING = ("x-amz-write-offset-bytes", "x-amz-object-lock-event-hold")
+_CHANGING = (  # headers that justify a copy of an object onto itself
+    "x-amz-tagging-directive",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+    "x-amz-checksum-algorithm",
+    encryption.HEADER,
+)
+
+
+async def find(call: Call, key: str = "", version_id: str = "") -> Found | None:
+    """The object in the requested version, or None. Raises S3Error for a delete marker."""
+    key, version_id = key or call.key, version_id or call.version_id
+    bucket = call.bucket
+    current = await call.parts.objects.find(call.files, bucket, key)
+    if not version_id or (current is not None and version_id == (current.record.id or NULL)):
+        if current is None and bucket.keeps_versions:
+            _check_marker(await call.parts.versions.of_key(bucket, key), key)
+        return current
+    for version in await call.parts.versions.of_key(bucket, key):
+        if version.id == version_id:
+            if version.is_marker:
+                told = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
+                raise S3Error("MethodNotAllowed", "that version is a delete marker", told)
+            return version.found
+    return None
+
+
+def _check_marker(versions: list[Any], key: str) -> None:
+    if versions and versions[0].is_marker:
+        told = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
+        raise S3Error("NoSuchKey", f"{key!r} was deleted", told)
+
+
+# -- reading
+
+
+async def get_object(call: Call) -> Response:
+    """GetObject. The answer is one object to its end, whatever happens to it meanwhile."""
+    for _ in range(READ_ATTEMPTS):
+        found = call.must_object("s3:GetObject", "READ", await find(call))
+        found, sealer = await to_read(call, found)
+        call.found = found
+        response, start, stop = described(call, found)
+        try:
+            small = None if sealer else await call.parts.objects.cached(call.files, found)
+            if small is not None and len(small) == found.size_bytes:
+                response.body = small if stop - start == len(small) else small[start:stop]
+                if await _is_still(call, found):
+                    return response
+            elif found.record.sealed is None and not found.record.is_object:
+                return await _of_present_version(call, found)
+            else:
+                response.pieces = await _plain(call, found, sealer, start, stop)
+                return response
+        except Failure as failure:
+            if failure.errno not in (errno.ENOENT, errno.ESTALE):
+                raise  # otherwise the object was just replaced
+    raise S3Error("SlowDown", "the object is replaced all the time; try again")
+
+
+async def _of_present_version(call: Call, found: Found) -> Response:
+    """The answer for a plain file, which a mount may be writing to."""
+
+    def answer(file: Attributes) -> tuple[Response, int, int]:
+        return described(call, replace(found, attributes=file))
+
+    version = await call.parts.objects.version(call.files, found, lambda file: answer(file)[1:])
+    try:
+        response, start, stop = answer(version.attributes)
+    except BaseException:
+        await version.close()
+        raise
+    response.pieces = version.content(start, stop)
+    return response
+
+
+async def _is_still(call: Call, found: Found) -> bool:
+    """Whether no mount has written to the file since. Otherwise the checksums would be wrong."""
+    if found.record.is_object:
+        return True
+    return stamp_of(await call.files.attributes(found.attributes.inode)) == found.stamp
+
+
+async def _plain(call: Call, found: Found, sealer: Sealer | None, start: int, stop: int) -> Pieces:
+    """The object's decrypted bytes."""
+    content = await call.parts.objects.content(call.files, found, start, stop)
+    return content if sealer is None else sealer.open(content, start)
+
+
+async def head_object(call: Call) -> Response:
+    """HeadObject."""
+    found = call.must_object("s3:GetObject", "READ", await find(call))
+    call.found, _ = await to_read(call, found)
+    return described(call, call.found)[0]
+
+
+def described(call: Call, found: Found) -> tuple[Response, int, int]:
+    """The answer without its body, and the range of bytes that belongs into it."""
+    headers.check_read(call, found)
+    told = headers.shown(call, found) | lifecycle.shown_expiry(call.bucket.settings, found)
+    for name, value in call.request.query.items():
+        if name in _RESPONSES:
+            if call.identity.is_anonymous:
+                text = "only signed requests may say how the answer is described"
+                raise S3Error("InvalidRequest", text)
+            told[name.removeprefix("response-").title()] = value
+    size = found.size_bytes
+    part = call.query("partNumber")
+    chosen = _part(found, part, told) if part else None
+    if chosen is None and call.header("range") and headers.is_still(call, found):
+        chosen = headers.range_of(call.header("range"), size)
+    if chosen is None:
+        return Response(200, told, length_bytes=size), 0, size
+    start, stop = chosen
+    if start == stop:  # a part may be empty, a range may not
+        return Response(200, told, length_bytes=0), start, stop
+    if part and found.record.part_sums[int(part) - 1 :]:
+        kind = next(iter(found.record.sums))
+        told[HEADER + kind] = found.record.part_sums[int(part) - 1]
+        told[f"{HEADER}type"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
+    elif not part:
+        for name in [name for name in told if name.startswith(HEADER)]:
+            del told[name]  # that is the checksum of the whole object
+    told["Content-Range"] = f"bytes {start}-{stop - 1}/{size}"
+    return Response(206, told, length_bytes=stop - start), start, stop
+
+
+def _part(found: Found, number: str, told: dict[str, str]) -> tuple[int, int] | None:
+    """The range of bytes that was this part of the upload."""
+    count = found.record.part_count if found.is_as_written else 0
+    if not 0 < (number_in(number) or 0) <= max(1, count):
+        raise S3Error("InvalidPart", f"the object has {max(1, count)} parts")
+    if not count:
+        return None
+    told["x-amz-mp-parts-count"] = str(count)
+    return found.record.part(int(number))
+
+
+async def get_attributes(call: Call) -> Response:
+    """GetObjectAttributes."""
+    found = call.must_object("s3:GetObject", "READ", await find(call))
+    call.must_object("s3:GetObjectAttributes", "READ", found)
+    found, _ = await to_read(call, found)
+    asked = {name.strip() for name in call.header("x-amz-object-attributes").split(",")}
+    sums = {f"Checksum{kind.upper()}": value for kind, value in found.sums.items()}
+    if sums:
+        sums["ChecksumType"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
+    known: dict[str, Any] = {
+        "ETag": found.etag,
+        "Checksum": sums or None,
+        "ObjectParts": _parts(call, found.record) if found.record.parts else None,
+        "StorageClass": "STANDARD",
+        "ObjectSize": found.size_bytes,
+    }
+    if not asked <= known.keys():
+        raise S3Error("InvalidArgument", f"x-amz-object-attributes are {', '.join(known)}")
+    told = {"Last-Modified": http_time(found.attributes.mtime_ns)} | _version(call, found)
+    body = {name: value for name, value in known.items() if name in asked}
+    return document("GetObjectAttributesResponse", body, told)
+
+
+def _parts(call: Call, record: Record) -> dict[str, Any]:
+    """A page of the parts in which the object was uploaded."""
+    limit = number_in(call.header("x-amz-max-parts", "1000"))
+    after = number_in(call.header("x-amz-part-number-marker", "0"))
+    if limit is None or after is None:
+        raise S3Error("InvalidArgument", "max-parts and part-number-marker are numbers")
+    limit = min(limit, 1000)
+    last = min(record.part_count, after + limit)
+    kind = next(iter(record.sums), "")
+    shown = []
+    for number in range(after + 1, last + 1):
+        start, stop = record.part(number)
+        part: dict[str, Any] = {"PartNumber": number, "Size": stop - start}
+        if number <= len(record.part_sums):
+            part[f"Checksum{kind.upper()}"] = record.part_sums[number - 1]
+        shown.append(part)
+    return {
+        "PartsCount": record.part_count,
+        "PartNumberMarker": after,
+        "NextPartNumberMarker": last,
+        "MaxParts": limit,
+        "IsTruncated": last < record.part_count,
+        "Part": shown,
+    }
+
+
+# -- writing
+
+
+async def put_object(call: Call) -> Response:
+    """PutObject."""
+    call.must("s3:PutObject", "WRITE")
+    payload, described = call.payload, await describe(call)
+
+    def complete() -> Record:
+        described.etag = encryption.etag_of(described.sealed, payload.md5)
+        described.sums = payload.sums
+        return described
+
+    found = await store(call, await sealed(call, described, payload.pieces()), complete, "Put")
+    told = {"ETag": f'"{found.etag}"', **headers.sums_of(found), **_version(call, found)}
+    told |= encryption.shown(call, found.sealed)
+    return Response(200, told | lifecycle.shown_expiry(call.bucket.settings, found))
+
+
+async def describe(call: Call) -> Record:
+    """The record for the object that the request makes. Raises S3Error."""
+    call.must_be_free_to_say()
+    for name in _MISSING:
+        if call.header(name):
+            raise S3Error("NotImplemented", f"{name} asks for what there is not")
+    record = headers.described(call)
+    record.acl = await acls.of_headers(call, call.identity.uid, call.bucket.owner)
+    record.lock = locks.of_headers(call)
+    return record
+
+
+async def sealed(call: Call, record: Record, data: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
+    """The bytes to write for a new object. If they are encrypted, the record tells how."""
+    sealer = await encryption.for_new(call)
+    if sealer is None:
+        return data
+    record.sealed = sealer.sealed
+    return sealer.seal(data)
+
+
+async def store(
+    call: Call, data: AsyncIterator[Buffer], complete: Callable[[], Record], how: str
+) -> Found:
+    """Put the object. The replaced version is kept if the bucket keeps versions."""
+    async with call.notice(f"ObjectCreated:{how}") as notice:
+        found = await call.parts.objects.put(
+            call.files, call.bucket, call.key, data, complete, rules_of(call, notice)
+        )
+        await drop_null(call)
+        return found
+
+
+async def drop_null(call: Call) -> None:
+    """Remove older null versions after a put, if the bucket no longer keeps versions."""
+    if call.bucket.versioning == "Suspended":
+        await call.parts.versions.drop_null(call.bucket, call.key)
+
+
+class _Keeper:
+    """Keeps the replaced version, by the bucket's settings at that moment."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+
+    async def is_needed(self) -> bool:
+        return (await self._call.parts.buckets.find(self._call.bucket.name)).keeps_versions
+
+    async def prepare(self, current: Found | None, new: Found) -> None:
+        """Prepare the replacement. The new version's id is made here, so that it is the newest."""
+        call, versions = self._call, self._call.parts.versions
+        bucket = await call.parts.buckets.find(call.bucket.name)
+        if current is not None and not current.record.is_object:
+            await versions.keep(bucket, current)
+        new.record.id = versions.new_id() if bucket.versioning == "Enabled" else ""
+        await call.files.set_record(new.attributes.inode, new.record.encode())
+
+
+def rules_of(call: Call, notice: Notice) -> Rules:
+    """The checks and steps before a new object replaces an old one."""
+    check = partial(headers.check_write, call) if headers.has_write_condition(call) else None
+    taker = call.bucket.owner if call.bucket.ownership == "BucketOwnerPreferred" else None
+    return Rules(check, _Keeper(call), notice, taker, still=call.request.still)
+
+
+def _version(call: Call, found: Found) -> dict[str, str]:
+    return {"x-amz-version-id": found.record.id} if found.record.id else {}
+
+
+async def source_of(call: Call) -> Source:
+    """The source of a copy, in any bucket. Raises S3Error."""
+    told = call.header("x-amz-copy-source").partition("?")
+    path = unquote_plus(told[0], errors="surrogateescape").removeprefix("/")
+    bucket_name, _, key = path.partition("/")
+    if not bucket_name or not key:
+        raise S3Error("InvalidArgument", "x-amz-copy-source is BUCKET/KEY")
+    version_id = unquote(told[2].removeprefix("versionId="))
+    origin = Call(
+        call.parts,
+        call.request,
+        call.identity,
+        "GetObject",
+        bucket_name,
+        key,
+        call.payload,
+        call.files.anew(),
+    )
+    origin.version = version_id
+    await origin.open_bucket("x-amz-source-expected-bucket-owner")
+    origin.key = key = await non_utf8_keys.meant(origin.files, origin.bucket, key)
+    found = origin.must_object("s3:GetObject", "READ", await find(origin, key, version_id))
+    if found.record.tags and _copies_tags(call):
+        origin.must_object("s3:GetObjectTagging", "READ", found)
+        call.must_not_be_denied("s3:PutObjectTagging", of_tags(found.record.tags))
+    headers.check_read(call, found, "x-amz-copy-source-")
+    return Source(*await opened(call, found, "copy-source-"))
+
+
+def _copies_tags(call: Call) -> bool:
+    directive = call.header("x-amz-tagging-directive", "COPY").upper()
+    return call.operation == "CopyObject" and directive != "REPLACE"
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The source of a copy, and what decrypts it."""
+
+    found: Found
+    sealer: Sealer | None
+
+    async def pieces(self, call: Call, start: int, stop: int) -> AsyncGenerator[Buffer, None]:
+        """Its decrypted bytes."""
+        async with aclosing(await _plain(call, self.found, self.sealer, start, stop)) as pieces:
+            async for piece in pieces:
+                yield piece
+                await call.request.still()  # clients give up after a minute without a sign
+
+    def is_as_good(self, new: Sealer | None) -> bool:
+        """Whether its stored bytes can be used for a copy with this encryption."""
+        old = self.sealer
+        if old is None or new is None:
+            return old is new
+        return (old.sealed.kind, old.secret) == (new.sealed.kind, new.secret)
+
+
+def reads_on(copy: Handler) -> Handler:
+    """Repeat a copy whose source was replaced just before it was opened."""
+
+    async def copy_again(call: Call) -> Response:
+        for _ in range(READ_ATTEMPTS):
+            try:
+                return await copy(call)
+            except Failure as failure:
+                if failure.errno not in (errno.ENOENT, errno.ESTALE):
+                    raise
+        raise S3Error("SlowDown", "the source is replaced all the time; try again")
+
+    return copy_again
+
+
+@reads_on
+async def copy_object(call: Call) -> Response:
+    """CopyObject. Chunks are shared, unless the copy needs another encryption or checksum."""
+    call.must("s3:PutObject", "WRITE")
+    origin, record = await source_of(call), await describe(call)
+    source = origin.found
+    replaces = call.header("x-amz-metadata-directive", "COPY").upper() == "REPLACE"
+    is_same = (source.key, source.directory) == (call.key, await _directory(call))
+    changes = replaces or source.record.id or any(call.header(name) for name in _CHANGING)
+    new, kind = await encryption.for_new(call), wanted_kind(call)
+    if is_same and not changes and origin.is_as_good(new):
+        text = "a copy onto itself has to change something: metadata, say"
+        raise S3Error("InvalidRequest", text)
+    old = decode(source.record.encode())
+    if not replaces:
+        record.headers, record.meta = old.headers, old.meta
+    if _copies_tags(call):
+        record.tags = old.tags
+    record.etag, record.sums, record.composite = source.etag, source.sums, old.composite
+    if origin.is_as_good(new) and (not kind or (kind in source.sums and not old.composite)):
+        record.sealed = source.sealed
+        async with call.notice("ObjectCreated:Copy") as notice:
+            found = await call.parts.objects.copy(
+                call.files, source, call.bucket, call.key, record, rules_of(call, notice)
+            )
+            await drop_null(call)
+    else:
+        found = await _copied_anew(call, origin, record, new, kind)
+    told = _version(call, found) | encryption.shown(call, found.sealed)
+    if source.record.id:
+        told["x-amz-copy-source-version-id"] = source.record.id
+    sums = {f"Checksum{kind.upper()}": value for kind, value in found.sums.items()}
+    modified = iso_time(call.parts.env.clock.wall_ns())
+    answer = {"LastModified": modified, "ETag": f'"{found.etag}"', **sums}
+    return document("CopyObjectResult", answer, told)
+
+
+async def _copied_anew(
+    call: Call, origin: Source, record: Record, new: Sealer | None, kind: str
+) -> Found:
+    """Copy the bytes, because the copy needs another encryption, or a checksum of this `kind`."""
+    sums = Sums((kind,) if kind else ())
+    record.sealed = None if new is None else new.sealed
+
+    async def hashed(data: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
+        async for piece in data:
+            sums.update(piece)
+            yield piece
+
+    def complete() -> Record:
+        record.etag = encryption.etag_of(record.sealed, sums.md5)
+        if kind:
+            record.sums, record.composite = sums.encoded(), False
+        return record
+
+    async with aclosing(origin.pieces(call, 0, origin.found.size_bytes)) as data:
+        written = hashed(data) if new is None else new.seal(hashed(data))
+        return await store(call, written, complete, "Copy")
+
+
+def wanted_kind(call: Call) -> str:
+    """The kind of checksum that the new object should have; "" for no wish. Raises S3Error."""
+    kind = call.header("x-amz-checksum-algorithm").lower()
+    if kind and kind not in KINDS:
+        raise S3Error("InvalidRequest", f"checksums are {', '.join(KINDS)}")
+    return kind
+
+
+async def _directory(call: Call) -> int:
+    found = await call.parts.objects.find(call.files, call.bucket, call.key)
+    return 0 if found is None else found.directory
+
+
+# -- what is stored beside the bytes
+
+
+async def get_acl(call: Call) -> Response:
+    """GetObjectAcl."""
+    found = call.must_object("s3:GetObjectAcl", "READ_ACP", await find(call))
+    owner = call.owner_of(found)
+    acl = found.record.acl
+    if acl is None or call.bucket.ownership == "BucketOwnerEnforced":
+        acl = authorization.canned("private", owner, call.bucket.owner)
+    body = await acls.document(call, owner, acl)
+    return Response(200, {"Content-Type": "application/xml"}, body)
+
+
+async def put_acl(call: Call) -> Response:
+    """PutObjectAcl."""
+    found = call.must_object("s3:PutObjectAcl", "WRITE_ACP", await find(call))
+    owner = found.attributes.uid
+    acl = await acls.of_headers(call, owner, call.bucket.owner)
+    if acl is None:
+        named, acl = await acls.of_document(call, await call.payload.whole(DOCUMENT_MAX_BYTES))
+        if named != owner:
+            raise S3Error("AccessDenied", "an ACL does not change the owner")
+    granted = acl
+
+    def change(record: Record) -> None:
+        record.acl = granted
+
+    await call.parts.objects.describe_anew(call.files, found, change)
+    return Response(200, _version(call, found))
+
+
+async def get_tagging(call: Call) -> Response:
+    """GetObjectTagging."""
+    found = call.must_object("s3:GetObjectTagging", "READ", await find(call))
+    return document("Tagging", tag_set(found.record.tags), _version(call, found))
+
+
+def tag_set(tags: dict[str, str]) -> dict[str, Any]:
+    """Tags in the form for documents."""
+    return {"TagSet": {"Tag": [{"Key": k, "Value": v} for k, v in sorted(tags.items())]}}
+
+
+@xml.expected("Tagging")
+def tags_in(body: bytes, most: int = headers.TAGS_MAX) -> dict[str, str]:
+    """The tags in a document. Raises S3Error."""
+    pairs = [
+        (str(tag.get("Key", "")), str(tag.get("Value", "")))
+        for tag in xml.items((xml.read(body, "Tagging").get("TagSet") or {}).get("Tag"))
+    ]
+    return headers.checked_tags(pairs, most)
+
+
+async def put_tagging(call: Call) -> Response:
+    """PutObjectTagging."""
+    # The limit protects against large bodies, since anybody may send them.
+    tags = tags_in(await call.payload.whole(TAGS_MAX_BYTES))
+    found = call.must_object("s3:PutObjectTagging", "WRITE", await find(call), of_tags(tags))
+    return await _tag(call, found, tags, 200)
+
+
+async def _tag(call: Call, found: Found, tags: dict[str, str], status: int) -> Response:
+    def change(record: Record) -> None:
+        record.tags = tags
+
+    await call.parts.objects.describe_anew(call.files, found, change)
+    return Response(status, _version(call, found))
+
+
+async def delete_tagging(call: Call) -> Response:
+    """DeleteObjectTagging."""
+    found = call.must_object("s3:DeleteObjectTagging", "WRITE", await find(call))
+    return await _tag(call, found, {}, 204)
+
+
+def document(root: str, value: dict[str, Any], told: dict[str, str] | None = None) -> Response:
+    """An answer with a document."""
+    return Response(200, {"Content-Type": "application/xml"} | (told or {}), xml.write(root, value))

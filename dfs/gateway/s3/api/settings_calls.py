@@ -1,0 +1,457 @@
+"""The calls about buckets and their configurations.
+
+Most configurations are documents that are checked, stored with the bucket, and returned unchanged.
+Other modules apply them (`access`, `cors`, `lifecycle`).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.api import cors
+from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_set, tags_in
+from dfs.gateway.s3.auth import acls, authorization
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.http import Response
+from dfs.gateway.s3.store import encryption, events, lifecycle, locks
+from dfs.gateway.s3.store.buckets import Bucket
+
+REGION = "us-east-1"  # region of buckets whose creator has named none
+_LOCATION = "LocationConstraint"
+_REGION = re.compile("[A-Za-z0-9-]{1,63}")
+POLICY_MAX_BYTES = 20 << 10
+BUCKET_TAGS_MAX = 50
+_OWNERSHIP = ("BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter")
+
+
+async def create(call: Call) -> Response:
+    """CreateBucket."""
+    if call.identity.is_anonymous:
+        raise S3Error("AccessDenied", "only who has a key can have buckets")
+    region = _region_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    uid = call.identity.uid
+    told = await acls.of_headers(call, uid, uid)
+    acl = told or authorization.canned("private", uid, uid)
+    has_locks = call.header("x-amz-bucket-object-lock-enabled").lower() == "true"
+    ownership = call.header("x-amz-object-ownership")
+    if ownership and ownership not in _OWNERSHIP:
+        raise S3Error("InvalidArgument", f"ownership is {', '.join(_OWNERSHIP)}")
+    if ownership == "BucketOwnerEnforced" and len(acl) > 1:
+        text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
+        raise S3Error("InvalidBucketAclWithObjectOwnership", text)
+    bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
+    if ownership or region:
+
+        def change(bucket: Bucket) -> None:
+            bucket.ownership = ownership or bucket.ownership
+            if region:
+                bucket.settings.setdefault(_LOCATION, region)
+
+        await call.parts.buckets.change(bucket.name, change)
+    return Response(200, {"Location": f"/{bucket.name}"})
+
+
+def _region_in(body: bytes) -> str:
+    """The region in a request; "" for none or an invalid one."""
+    told = xml.read(body, "CreateBucketConfiguration").get(_LOCATION) if body else None
+    return told if isinstance(told, str) and _REGION.fullmatch(told) else ""
+
+
+async def head(call: Call) -> Response:
+    """HeadBucket."""
+    call.must("s3:ListBucket", "READ")
+    return Response(200, {"x-amz-bucket-region": call.bucket.settings.get(_LOCATION, REGION)})
+
+
+async def delete(call: Call) -> Response:
+    """DeleteBucket."""
+    call.must("s3:DeleteBucket")
+    async for key in call.parts.versions.keys(call.bucket, b""):
+        if await call.parts.versions.of_key(call.bucket, key):
+            raise S3Error("BucketNotEmpty", f"there are old versions of {key!r}")
+    if call.bucket.as_mounted:  # its directory stays
+        for upload in await call.parts.uploads.all(call.bucket):
+            await call.parts.uploads.forget(call.bucket, upload)
+    await call.parts.buckets.delete(call.bucket)
+    return Response(204)
+
+
+async def location(call: Call) -> Response:
+    """GetBucketLocation: the region that the creator has named.
+
+    It is empty for Amazon's first region.
+    """
+    call.must("s3:GetBucketLocation")
+    region = call.bucket.settings.get(_LOCATION, REGION)
+    told = "" if region == REGION else region
+    body = f'<{_LOCATION} xmlns="{xml.NAMESPACE}">{told}</{_LOCATION}>'
+    return Response(200, {"Content-Type": "application/xml"}, xml.DECLARATION + body.encode())
+
+
+# -- versioning, access
+
+
+async def get_versioning(call: Call) -> Response:
+    """GetBucketVersioning."""
+    call.must("s3:GetBucketVersioning")
+    return document("VersioningConfiguration", {"Status": call.bucket.versioning or None})
+
+
+async def put_versioning(call: Call) -> Response:
+    """PutBucketVersioning."""
+    call.must("s3:PutBucketVersioning")
+    body = xml.read(await call.payload.whole(DOCUMENT_MAX_BYTES), "VersioningConfiguration")
+    status = body.get("Status")
+    if status not in ("Enabled", "Suspended"):
+        raise S3Error("MalformedXML", "the Status of versioning is Enabled or Suspended")
+    if body.get("MfaDelete") == "Enabled":
+        raise S3Error("NotImplemented", "there are no MFA devices here")
+    if call.bucket.locks and status != "Enabled":
+        raise S3Error("InvalidBucketState", "a bucket with object lock keeps versions")
+
+    def change(bucket: Bucket) -> None:
+        bucket.versioning = status
+
+    await call.parts.buckets.change(call.bucket.name, change)
+    return Response(200)
+
+
+async def get_acl(call: Call) -> Response:
+    """GetBucketAcl."""
+    call.must("s3:GetBucketAcl", "READ_ACP")
+    bucket = call.bucket
+    acl = bucket.acl
+    if acl is None:
+        acl = authorization.canned("private", bucket.owner, bucket.owner)
+    body = await acls.document(call, bucket.owner, acl)
+    return Response(200, {"Content-Type": "application/xml"}, body)
+
+
+async def put_acl(call: Call) -> Response:
+    """PutBucketAcl."""
+    call.must("s3:PutBucketAcl", "WRITE_ACP")
+    owner = call.bucket.owner
+    acl = await acls.of_headers(call, owner, owner)
+    if acl is None:
+        named, acl = await acls.of_document(call, await call.payload.whole(DOCUMENT_MAX_BYTES))
+        if named != owner:
+            raise S3Error("AccessDenied", "an ACL does not change the owner")
+    granted = acl
+
+    def change(bucket: Bucket) -> None:
+        bucket.acl = granted
+
+    await call.parts.buckets.change(call.bucket.name, change)
+    return Response(200)
+
+
+async def get_policy(call: Call) -> Response:
+    """GetBucketPolicy."""
+    call.must("s3:GetBucketPolicy")
+    if call.bucket.policy is None:
+        raise S3Error("NoSuchBucketPolicy", "The bucket policy does not exist")
+    body = json.dumps(call.bucket.policy).encode()
+    return Response(200, {"Content-Type": "application/json"}, body)
+
+
+async def put_policy(call: Call) -> Response:
+    """PutBucketPolicy."""
+    if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
+        call.must("s3:PutBucketPolicy")  # the owner can always correct the policy
+    body = await call.payload.whole(POLICY_MAX_BYTES)
+    try:
+        policy = json.loads(body)
+    except json.JSONDecodeError as error:
+        raise S3Error("MalformedPolicy", f"Policies must be valid JSON: {_fault(error)}") from None
+    except (ValueError, RecursionError):
+        raise S3Error("MalformedPolicy", "Policies must be valid JSON") from None
+    authorization.check_policy(policy, call.bucket.name)
+    block = call.bucket.settings.get("PublicAccessBlockConfiguration", {})
+    if block.get("BlockPublicPolicy") == "true" and authorization.is_public_policy(policy):
+        raise S3Error("AccessDenied", "the bucket takes no public policies")
+    return await _with_policy(call, policy)
+
+
+def _fault(error: json.JSONDecodeError) -> str:
+    """Say where the text is wrong. Python before 3.13 points behind a trailing comma."""
+    comma = error.doc.rfind(",", 0, error.pos + 1)
+    after = error.doc[comma + 1 :].lstrip()
+    if comma >= 0 and after.startswith(("]", "}")) and len(error.doc) - len(after) >= error.pos:
+        error = json.JSONDecodeError(f"remove the comma before {after[0]}", error.doc, comma)
+    return f"line {error.lineno}, column {error.colno}: {error.msg}"
+
+
+async def delete_policy(call: Call) -> Response:
+    """DeleteBucketPolicy."""
+    if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
+        call.must("s3:DeleteBucketPolicy")
+    return await _with_policy(call, None)
+
+
+async def _with_policy(call: Call, policy: dict[str, Any] | None) -> Response:
+    def change(bucket: Bucket) -> None:
+        bucket.policy = policy
+
+    await call.parts.buckets.change(call.bucket.name, change)
+    return Response(204)
+
+
+async def get_policy_status(call: Call) -> Response:
+    """GetBucketPolicyStatus."""
+    call.must("s3:GetBucketPolicyStatus")
+    policy = call.bucket.policy
+    is_public = authorization.is_public(call.bucket.acl or ())
+    is_public = is_public or (policy is not None and authorization.is_public_policy(policy))
+    return document("PolicyStatus", {"IsPublic": is_public})
+
+
+async def get_ownership(call: Call) -> Response:
+    """GetBucketOwnershipControls."""
+    call.must("s3:GetBucketOwnershipControls")
+    if not call.bucket.ownership:
+        text = "The bucket ownership controls were not found"
+        raise S3Error("OwnershipControlsNotFoundError", text)
+    return document("OwnershipControls", {"Rule": {"ObjectOwnership": call.bucket.ownership}})
+
+
+async def put_ownership(call: Call) -> Response:
+    """PutBucketOwnershipControls."""
+    call.must("s3:PutBucketOwnershipControls")
+    body = xml.read(await call.payload.whole(DOCUMENT_MAX_BYTES), "OwnershipControls")
+    with xml.expected("OwnershipControls"):
+        wanted = body["Rule"]["ObjectOwnership"]
+    if wanted not in _OWNERSHIP:
+        raise S3Error("MalformedXML", f"ObjectOwnership is {', '.join(_OWNERSHIP)}")
+    others = [g for g in call.bucket.acl or () if g.who != f"uid:{call.bucket.owner}"]
+    if wanted == "BucketOwnerEnforced" and others:
+        text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
+        raise S3Error("InvalidBucketAclWithObjectOwnership", text)
+    return await _own(call, wanted)
+
+
+async def delete_ownership(call: Call) -> Response:
+    """DeleteBucketOwnershipControls."""
+    call.must("s3:PutBucketOwnershipControls")
+    await _own(call, "")
+    return Response(204)
+
+
+async def _own(call: Call, ownership: str) -> Response:
+    def change(bucket: Bucket) -> None:
+        bucket.ownership = ownership
+
+    await call.parts.buckets.change(call.bucket.name, change)
+    return Response(200)
+
+
+async def get_tagging(call: Call) -> Response:
+    """GetBucketTagging."""
+    call.must("s3:GetBucketTagging")
+    tags = call.bucket.settings.get("Tagging")
+    if not tags:
+        raise S3Error("NoSuchTagSet", "The TagSet does not exist")
+    return document("Tagging", tag_set(tags))
+
+
+async def put_tagging(call: Call) -> Response:
+    """PutBucketTagging."""
+    call.must("s3:PutBucketTagging")
+    tags = tags_in(await call.payload.whole(DOCUMENT_MAX_BYTES), BUCKET_TAGS_MAX)
+    await _set(call, "Tagging", tags)
+    return Response(204)
+
+
+async def delete_tagging(call: Call) -> Response:
+    """DeleteBucketTagging."""
+    call.must("s3:PutBucketTagging")
+    await _set(call, "Tagging", None)
+    return Response(204)
+
+
+async def _set(call: Call, name: str, value: Any) -> None:
+    def change(bucket: Bucket) -> None:
+        bucket.settings[name] = value
+        if value is None:
+            del bucket.settings[name]
+
+    await call.parts.buckets.change(call.bucket.name, change)
+
+
+# -- configurations that are stored unchanged
+
+
+def _block(body: bytes) -> dict[str, Any]:
+    names = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
+    told = xml.read(body, "PublicAccessBlockConfiguration")
+    return {name: str(told.get(name, "false")).lower() for name in names}
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """A configuration: its root element, its check, and the error if there is none."""
+
+    root: str
+    parse: Callable[[bytes], dict[str, Any]]
+    action: str  # the name after s3:Get and s3:Put
+    missing: tuple[str, str]
+    deletes_with: str = ""
+
+    async def get(self, call: Call) -> Response:
+        """Return the configuration."""
+        call.must(f"s3:Get{self.action}")
+        value = call.bucket.settings.get(self.root)
+        if value is None:
+            raise S3Error(*self.missing)
+        return document(self.root, value)
+
+    async def put(self, call: Call) -> Response:
+        """Check and store the configuration."""
+        call.must(f"s3:Put{self.action}")
+        await _set(call, self.root, self.parse(await call.payload.whole(DOCUMENT_MAX_BYTES)))
+        return Response(200)
+
+    async def delete(self, call: Call) -> Response:
+        """Remove the configuration."""
+        call.must(f"s3:Put{self.action}")
+        await _set(call, self.root, None)
+        return Response(204)
+
+
+CORS = Kept(
+    cors.CONFIGURATION,
+    cors.configuration_in,
+    "BucketCORS",
+    ("NoSuchCORSConfiguration", "The CORS configuration does not exist"),
+)
+ENCRYPTION = Kept(
+    encryption.CONFIGURATION,
+    encryption.configuration_in,
+    "EncryptionConfiguration",
+    (
+        "ServerSideEncryptionConfigurationNotFoundError",
+        "The server side encryption configuration was not found",
+    ),
+)
+LIFECYCLE = Kept(
+    lifecycle.CONFIGURATION,
+    lifecycle.configuration_in,
+    "LifecycleConfiguration",
+    ("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"),
+)
+# Programs wait until they can read this back.
+_LEAST = "x-amz-transition-default-minimum-object-size"
+_LEAST_DEFAULT = "all_storage_classes_128K"
+
+
+async def get_lifecycle(call: Call) -> Response:
+    """GetBucketLifecycleConfiguration."""
+    response = await LIFECYCLE.get(call)
+    response.headers[_LEAST] = call.bucket.settings.get(_LEAST, _LEAST_DEFAULT)
+    return response
+
+
+async def put_lifecycle(call: Call) -> Response:
+    """PutBucketLifecycleConfiguration."""
+    response, least = await LIFECYCLE.put(call), call.header(_LEAST, _LEAST_DEFAULT)
+    await _set(call, _LEAST, least)
+    response.headers[_LEAST] = least
+    return response
+
+
+PUBLIC_ACCESS = Kept(
+    "PublicAccessBlockConfiguration",
+    _block,
+    "BucketPublicAccessBlock",
+    ("NoSuchPublicAccessBlockConfiguration", "The public access block does not exist"),
+)
+
+
+async def get_notification(call: Call) -> Response:
+    """GetBucketNotificationConfiguration."""
+    call.must("s3:GetBucketNotification")
+    return document(events.CONFIGURATION, call.bucket.settings.get(events.CONFIGURATION, {}))
+
+
+async def put_notification(call: Call) -> Response:
+    """PutBucketNotificationConfiguration."""
+    call.must("s3:PutBucketNotification")
+    value = events.configuration_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    for name in events.webhooks_in(value):
+        if await call.parts.notices.webhooks.read(name) is None:
+            text = f"there is no webhook {name!r}: root adds one with `dfs s3 webhook add`"
+            raise S3Error("InvalidArgument", text)
+    await _set(call, events.CONFIGURATION, value or None)
+    return Response(200)
+
+
+async def get_lock(call: Call) -> Response:
+    """GetObjectLockConfiguration."""
+    call.must("s3:GetBucketObjectLockConfiguration")
+    if not call.bucket.locks:
+        text = "Object Lock configuration does not exist for this bucket"
+        raise S3Error("ObjectLockConfigurationNotFoundError", text)
+    value = call.bucket.settings.get(locks.CONFIGURATION, {"ObjectLockEnabled": "Enabled"})
+    return document(locks.CONFIGURATION, value)
+
+
+async def put_lock(call: Call) -> Response:
+    """PutObjectLockConfiguration."""
+    call.must("s3:PutBucketObjectLockConfiguration")
+    value = locks.configuration_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    if call.bucket.versioning != "Enabled":
+        raise S3Error("InvalidBucketState", "objects can be locked where versions are kept")
+
+    def change(bucket: Bucket) -> None:
+        bucket.locks = True
+        bucket.settings[locks.CONFIGURATION] = value
+
+    await call.parts.buckets.change(call.bucket.name, change)
+    return Response(200)
+
+
+def fixed(root: str, value: dict[str, Any], action: str) -> Callable[[Call], Any]:
+    """Answers with a configuration that all buckets have."""
+
+    async def get(call: Call) -> Response:
+        call.must(action)
+        return document(root, value)
+
+    return get
+
+
+def without(code: str, what: str, action: str) -> Callable[[Call], Any]:
+    """Answers for a configuration that no bucket has.
+
+    Programs that read all settings expect this error.
+    """
+
+    async def get(call: Call) -> Response:
+        call.must(action)
+        raise S3Error(code, f"the bucket has no {what} configuration")
+
+    return get
+
+
+def removed(action: str) -> Callable[[Call], Any]:
+    """Answers a request to remove such a configuration."""
+
+    async def remove(call: Call) -> Response:
+        call.must(action)
+        return Response(204)
+
+    return remove
+
+
+def refused(code: str, sentence: str) -> Callable[[Call], Any]:
+    """Refuses what the gateway does not support."""
+
+    async def refuse(call: Call) -> Response:
+        raise S3Error(code, sentence)
+
+    return refuse

@@ -1,0 +1,177 @@
+"""Permissions by S3's rules: access control lists, bucket policies, public access blocks.
+
+Pure. These rules can only restrict. They cannot grant what the file system refuses to the user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from dfs.gateway.s3.auth import policy_conditions
+from dfs.gateway.s3.auth.keys import Identity, canonical_id
+from dfs.gateway.s3.auth.policy_conditions import items, matches
+from dfs.gateway.s3.auth.policy_context import Context
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store.record import Grant
+
+EVERYBODY, USERS = "all", "users"
+PERMISSIONS = ("READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL")
+CANNED = (
+    "private",
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
+)
+
+Policy = Mapping[str, Any]
+
+
+def canned(name: str, owner: int, bucket_owner: int) -> tuple[Grant, ...]:
+    """The grants of a canned access control list. Raises S3Error InvalidArgument."""
+    if name not in CANNED:
+        raise S3Error("InvalidArgument", f"{name!r} is none of {', '.join(CANNED)}")
+    grants = [Grant(f"uid:{owner}", "FULL_CONTROL")]
+    if name.startswith("public-read"):
+        grants.append(Grant(EVERYBODY, "READ"))
+    if name == "public-read-write":
+        grants.append(Grant(EVERYBODY, "WRITE"))
+    if name == "authenticated-read":
+        grants.append(Grant(USERS, "READ"))
+    if name.startswith("bucket-owner-") and bucket_owner != owner:
+        permission = "READ" if name == "bucket-owner-read" else "FULL_CONTROL"
+        grants.append(Grant(f"uid:{bucket_owner}", permission))
+    return tuple(grants)
+
+
+def grants(acl: Iterable[Grant], identity: Identity, permission: str) -> bool:
+    """Whether the list grants the permission to the user."""
+    return any(
+        _is_meant(grant.who, identity) and grant.permission in (permission, "FULL_CONTROL")
+        for grant in acl
+    )
+
+
+def _is_meant(who: str, identity: Identity) -> bool:
+    if who == EVERYBODY:
+        return True
+    if identity.is_anonymous:
+        return False
+    return who in (USERS, f"uid:{identity.uid}")
+
+
+def is_public(acl: Iterable[Grant]) -> bool:
+    """Whether the list grants anything to users who are not named."""
+    return any(grant.who in (EVERYBODY, USERS) for grant in acl)
+
+
+def without_public(acl: Iterable[Grant]) -> tuple[Grant, ...]:
+    """The grants to named users."""
+    return tuple(grant for grant in acl if grant.who not in (EVERYBODY, USERS))
+
+
+# -- policies
+
+
+def check_policy(policy: Any, bucket: str) -> None:
+    """Check a new policy. Raises S3Error MalformedPolicy."""
+    if not isinstance(policy, dict):
+        raise S3Error("MalformedPolicy", "a policy is a JSON object")
+    statements = items(policy.get("Statement"))
+    if not statements:
+        raise S3Error("MalformedPolicy", "a policy has statements")
+    for statement in statements:
+        if not isinstance(statement, dict) or statement.get("Effect") not in ("Allow", "Deny"):
+            raise S3Error("MalformedPolicy", "the Effect of a statement is Allow or Deny")
+        if not ("Principal" in statement or "NotPrincipal" in statement):
+            raise S3Error("MalformedPolicy", "a statement of a bucket's policy has a Principal")
+        if "NotPrincipal" in statement and statement["Effect"] == "Allow":
+            raise S3Error("MalformedPolicy", "NotPrincipal is for a Deny")
+        if not ("Action" in statement or "NotAction" in statement):
+            raise S3Error("MalformedPolicy", "a statement has an Action")
+        for resource in items(statement.get("Resource", statement.get("NotResource"))):
+            name = str(resource).removeprefix("arn:aws:s3:::").partition("/")[0]
+            if not matches(name, bucket):
+                raise S3Error("MalformedPolicy", f"{resource} is not of this bucket")
+        policy_conditions.check(statement.get("Condition", {}))
+
+
+def decide(
+    policy: Policy, identity: Identity, action: str, resource: str, context: Context
+) -> bool | None:
+    """The decision of a policy: True for allowed, False for denied, None if it does not say.
+
+    `action` is a name like `s3:GetObject`. `resource` is the bucket, or bucket/key.
+    """
+    allowed: bool | None = None
+    for statement in items(policy.get("Statement")):
+        if not _applies(statement, identity, action, resource, context):
+            continue
+        if statement.get("Effect") == "Deny":
+            return False
+        allowed = True
+    return allowed
+
+
+def is_public_policy(policy: Policy) -> bool:
+    """Whether the policy allows anything to everybody, from anywhere."""
+    return any(
+        statement.get("Effect") == "Allow"
+        and "*" in principals(statement.get("Principal"))
+        and not policy_conditions.are_narrow(statement.get("Condition", {}))
+        for statement in items(policy.get("Statement"))
+    )
+
+
+def _applies(
+    statement: Policy, identity: Identity, action: str, resource: str, context: Context
+) -> bool:
+    if "NotPrincipal" in statement:
+        if _is_principal(statement["NotPrincipal"], identity):
+            return False
+    elif not _is_principal(statement.get("Principal"), identity):
+        return False
+    if not _includes(statement, "Action", lambda wanted: matches(wanted, action, fold=True)):
+        return False
+    arn = f"arn:aws:s3:::{resource}"
+    has_resource = "Resource" in statement or "NotResource" in statement
+    if has_resource and not _includes(statement, "Resource", lambda wanted: matches(wanted, arn)):
+        return False
+    return policy_conditions.hold(statement.get("Condition", {}), context)
+
+
+def _includes(statement: Policy, name: str, is_meant: Callable[[str], bool]) -> bool:
+    if f"Not{name}" in statement:
+        return not any(map(is_meant, map(str, items(statement[f"Not{name}"]))))
+    return any(map(is_meant, map(str, items(statement.get(name)))))
+
+
+def principals(value: Any) -> list[str]:
+    """The principals of a statement, as it writes them."""
+    if isinstance(value, dict):
+        return [str(one) for named in value.values() for one in items(named)]
+    return [str(one) for one in items(value)]
+
+
+def _is_principal(value: Any, identity: Identity) -> bool:
+    """Whether the value names the user.
+
+    It may be `*`, or a canonical id, uid or name, alone or at the end of an ARN.
+    """
+    for principal in principals(value):
+        if principal == "*":
+            return True
+        if identity.is_anonymous:
+            continue
+        known = (canonical_id(identity.uid), str(identity.uid), identity.name, identity.access_key)
+        if any(name in known for name in names_of(principal)):
+            return True
+    return False
+
+
+def names_of(principal: str) -> list[str]:
+    """The names in a principal by which a user may be known."""
+    account, _, last = principal.removeprefix("arn:aws:iam::").partition(":")
+    return [name for name in (account, last.removeprefix("user/")) if name]

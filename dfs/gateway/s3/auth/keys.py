@@ -1,0 +1,157 @@
+"""Access keys, the users who have them, and the identity behind a request."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import lru_cache
+
+import msgspec
+
+from dfs.client import Client
+from dfs.gateway.s3.http import number_in
+from dfs.gateway.s3.store.documents import Documents
+from dfs.messages.common import Credentials
+from dfs.runtime import Env
+
+NOBODY, NO_UID = 65534, 2**32 - 1
+KEY_BYTES, SECRET_BYTES = 10, 30
+_KEY = re.compile(r"[A-Za-z0-9]{16,128}")
+
+
+class Key(msgspec.Struct, omit_defaults=True):
+    """One access key. Only root can read the document, which contains the secret."""
+
+    secret: str
+    uid: int
+    gid: int
+    groups: tuple[int, ...] = ()
+    created_ns: int = 0
+    enabled: bool = True
+    suspended: bool = False  # it is disabled only as long as its holder's account is
+
+
+class User(msgspec.Struct, omit_defaults=True):
+    """The name and address that are shown for a user: a copy, if he has an account."""
+
+    name: str
+    email: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """The user on whose behalf a request is carried out. Without an access key it is anonymous."""
+
+    credentials: Credentials
+    access_key: str = ""
+    name: str = ""
+
+    @property
+    def is_anonymous(self) -> bool:
+        return not self.access_key
+
+    @property
+    def uid(self) -> int:
+        return self.credentials.uid
+
+
+ANYBODY = Identity(Credentials(NOBODY, NOBODY))
+
+
+def canonical_id(uid: int) -> str:
+    """The user's id in S3: 64 hexadecimal digits."""
+    return f"{uid:064x}"
+
+
+def uid_of(canonical: str) -> int | None:
+    """The uid for a canonical id; None if it is not valid."""
+    if not re.fullmatch(r"[0-9a-f]{64}", canonical) or int(canonical, 16) >= 2**32:
+        return None
+    return int(canonical, 16)
+
+
+@lru_cache(maxsize=1024)
+def _identity(access_key: str, uid: int, gid: int, groups: tuple[int, ...], name: str) -> Identity:
+    return Identity(Credentials(uid, gid, groups), access_key, name)
+
+
+class Keys:
+    """All access keys and users of a cluster."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env = env
+        self.documents = Documents(env, client, Key, "keys")
+        self.users = Documents(env, client, User, "users")
+
+    async def create(self, key: Key, user: User | None, access_key: str = "") -> str | None:
+        """Create an access key. Returns its name, or None if that is taken.
+
+        An empty secret is replaced by a random one. Without a `user` the holder's name stays as it
+        is.
+        """
+        access_key = access_key or self._env.random.token(KEY_BYTES).hex().upper()
+        assert _KEY.fullmatch(access_key), access_key
+        key.secret = key.secret or self._env.random.token(SECRET_BYTES).hex()
+        if not await self.documents.add(access_key, key):
+            return None
+        if user is None:
+            await self.users.add(str(key.uid), User(f"uid-{key.uid}"))
+        else:
+            await self.name(key.uid, user)
+        return access_key
+
+    async def name(self, uid: int, user: User) -> None:
+        """Set the name and the address of a user."""
+        if await self.users.read(str(uid)) != user and not await self.users.add(str(uid), user):
+            await self.users.change(str(uid), lambda _: user)
+
+    async def find(self, access_key: str) -> Key | None:
+        """The key, or None. A disabled key counts as missing."""
+        key = await self.documents.read(access_key) if _KEY.fullmatch(access_key) else None
+        return key if key is not None and key.enabled else None
+
+    def known(self, access_key: str) -> Key | None:
+        """Like `find`, if the answer is known without asking the masters, else None."""
+        key = self.documents.known(access_key)
+        return key if key is not None and key.enabled else None
+
+    def known_identity(self, access_key: str, key: Key) -> Identity | None:
+        """Like `identity`, if the answer is known without asking the masters, else None."""
+        user = self.users.known(str(key.uid))
+        if user is None:
+            return None
+        return _identity(access_key, key.uid, key.gid, key.groups, user.name)
+
+    async def identity(self, access_key: str, key: Key) -> Identity:
+        """The identity of the key's holder."""
+        name = await self.name_of(key.uid)
+        return _identity(access_key, key.uid, key.gid, key.groups, name)
+
+    async def name_of(self, uid: int) -> str:
+        """The name that is shown for the user."""
+        user = await self.users.read(str(uid))
+        return f"uid-{uid}" if user is None else user.name
+
+    async def uids_of(self, name: str) -> list[int]:
+        """The uids of the users that a name may mean: a uid, canonical id, access key
+        or user name."""
+        found = [uid_of(name), number_in(name)]
+        key = await self.documents.read(name) if _KEY.fullmatch(name) else None
+        found.append(None if key is None else key.uid)
+        for uid in await self.users.names():
+            user = await self.users.read(uid)
+            found.append(int(uid) if user is not None and user.name == name else None)
+        return sorted({uid for uid in found if uid is not None and uid < NO_UID})
+
+    async def uid_by_email(self, email: str) -> int | None:
+        """The uid of the user with that address."""
+        for name in await self.users.names():
+            user = await self.users.read(name)
+            if user is not None and email and user.email.lower() == email.lower():
+                return int(name)
+        return None
+
+
+def is_key_name(name: str) -> bool:
+    """Whether this is a valid name for an access key."""
+    return _KEY.fullmatch(name) is not None

@@ -1,0 +1,190 @@
+"""The values that conditions of policies can test: Amazon's keys, and their values for a request.
+
+A policy with another key is refused, since nobody would notice that its condition is never
+fulfilled. Keys are in lower case here. A key without values counts as missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from urllib.parse import parse_qsl, unquote
+
+from dfs.gateway.s3.auth.keys import Identity, canonical_id
+from dfs.gateway.s3.http import Request
+from dfs.gateway.s3.times import seconds_of
+
+Context = Mapping[str, tuple[str, ...]]
+
+DAY_S = 24 * 3600
+_LOCK = "x-amz-object-lock-"
+_TAGS = "x-amz-tagging"
+_OF_OBJECT = (  # headers that describe a new object
+    "x-amz-acl",
+    "x-amz-grant-read",
+    "x-amz-grant-write",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write-acp",
+    "x-amz-grant-full-control",
+    f"{_LOCK}mode",
+    f"{_LOCK}legal-hold",
+    f"{_LOCK}retain-until-date",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+)
+_OF_REQUEST = (
+    "if-match",
+    "if-none-match",
+    "x-amz-content-sha256",
+    "x-amz-metadata-directive",
+    "x-amz-object-ownership",
+)
+_IN_QUERY = ("prefix", "delimiter", "max-keys")
+_MAKES_OBJECTS = ("PutObject", "PostObject", "CopyObject", "CompleteMultipartUpload")
+_NAMED = frozenset(f"s3:{name}" for name in (*_OF_OBJECT, *_OF_REQUEST, *_IN_QUERY)) | {
+    "aws:currenttime",
+    "aws:epochtime",
+    "aws:principaltype",
+    "aws:referer",
+    "aws:securetransport",
+    "aws:sourceip",
+    "aws:useragent",
+    "aws:userid",
+    "aws:username",
+    "s3:authtype",
+    "s3:object-lock-legal-hold",
+    "s3:object-lock-mode",
+    "s3:object-lock-remaining-retention-days",
+    "s3:object-lock-retain-until-date",
+    "s3:objectcreationoperation",
+    "s3:requestobjecttagkeys",
+    "s3:signatureage",
+    "s3:signatureversion",
+    "s3:tlsversion",
+    "s3:versionid",
+    "s3:x-amz-copy-source",
+}
+# These concern Amazon's own networks, organizations and services; no request has them.
+_NOBODYS = frozenset(
+    f"aws:{name}"
+    for name in (
+        "federatedprovider",
+        "multifactorauthage",
+        "multifactorauthpresent",
+        "principalisawsservice",
+        "principalorgid",
+        "principalorgpaths",
+        "principalservicename",
+        "sourceaccount",
+        "sourcearn",
+        "sourceorgid",
+        "sourceorgpaths",
+        "sourcevpc",
+        "sourcevpce",
+        "viaawsservice",
+        "vpcsourceip",
+    )
+)
+_WITH_TAG = ("s3:existingobjecttag/", "s3:requestobjecttag/")
+
+
+def is_known(key: str) -> bool:
+    """Whether conditions may test this key."""
+    key = key.lower()
+    return key in _NAMED or key in _NOBODYS or key.startswith(_WITH_TAG)
+
+
+def said_of_object(headers: Mapping[str, str]) -> dict[str, str]:
+    """The headers that describe the new object. For an upload only the first request has them."""
+    return {name: headers[name] for name in (*_OF_OBJECT, _TAGS) if headers.get(name)}
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """A request with its circumstances. `said` has the headers from `said_of_object`."""
+
+    request: Request
+    identity: Identity
+    operation: str
+    version_id: str
+    now_ns: int
+    said: Mapping[str, str]
+
+    def context(self) -> Context:
+        """All keys with their values."""
+        headers, query, said = self.request.headers, self.request.query, self.said
+        found = self._circumstances() | self._signature()
+        found |= {f"s3:{name}": said.get(name, "") for name in _OF_OBJECT}
+        found |= {f"s3:{name}": headers.get(name, "") for name in _OF_REQUEST}
+        source = unquote(headers.get("x-amz-copy-source", "").partition("?")[0])
+        found["s3:x-amz-copy-source"] = source.removeprefix("/")
+        context = dict[str, tuple[str, ...]]()
+        context |= {key: (value,) for key, value in found.items() if value}
+        context |= {f"s3:{name}": (query[name],) for name in _IN_QUERY if name in query}
+        context |= of_tags(dict(parse_qsl(said.get(_TAGS, ""), keep_blank_values=True)))
+        names = "mode", "retain-until-date", "legal-hold"
+        context |= of_lock(self.now_ns, *(said.get(_LOCK + name, "") for name in names))
+        return context
+
+    def _circumstances(self) -> dict[str, str]:
+        request, identity, now_s = self.request, self.identity, str(self.now_ns // 10**9)
+        is_anonymous = identity.is_anonymous
+        return {
+            "aws:currenttime": now_s,
+            "aws:epochtime": now_s,
+            "aws:principaltype": "Anonymous" if is_anonymous else "User",
+            "aws:referer": request.headers.get("referer", ""),
+            "aws:securetransport": "true" if request.is_secure else "false",
+            "aws:sourceip": request.address,
+            "aws:useragent": request.headers.get("user-agent", ""),
+            "aws:userid": "anonymous" if is_anonymous else canonical_id(identity.uid),
+            "aws:username": identity.name,
+            "s3:objectcreationoperation": str(self.operation in _MAKES_OBJECTS).lower(),
+            "s3:tlsversion": request.tls_version,
+            "s3:versionid": self.version_id,
+        }
+
+    def _signature(self) -> dict[str, str]:
+        """How the request was signed, and how many milliseconds ago."""
+        if self.identity.is_anonymous:
+            return {}
+        headers, query = self.request.headers, self.request.query
+        if self.operation == "PostObject":
+            return {"s3:authtype": "POST"}
+        in_header = headers.get("authorization", "")
+        is_new = in_header.startswith("AWS4") or "X-Amz-Signature" in query
+        at = query.get("X-Amz-Date") or headers.get("x-amz-date", "")
+        return {
+            "s3:authtype": "REST-HEADER" if in_header else "REST-QUERY-STRING",
+            "s3:signatureversion": "AWS4-HMAC-SHA256" if is_new else "AWS",
+            "s3:signatureage": self._age_ms(at) if is_new else "",
+        }
+
+    def _age_ms(self, at: str) -> str:
+        try:
+            return str(int(self.now_ns / 1e6 - datetime.fromisoformat(at).timestamp() * 1000))
+        except ValueError:
+            return ""
+
+
+def of_tags(tags: Mapping[str, str], whose: str = "request") -> Context:
+    """The tags that a request gives to an object. With `existing` those that the object has."""
+    found = {f"s3:{whose}objecttag/{key.lower()}": (value,) for key, value in tags.items()}
+    return found if whose == "existing" else found | {"s3:requestobjecttagkeys": tuple(tags)}
+
+
+def of_lock(now_ns: int, mode: str = "", until: str = "", hold: str = "") -> Context:
+    """The lock that a request wants for an object. A begun day counts as a day."""
+    seconds = seconds_of(until)
+    days = None if seconds is None else -((now_ns // 10**9 - seconds) // DAY_S)
+    found = {
+        "s3:object-lock-mode": mode,
+        "s3:object-lock-retain-until-date": until,
+        "s3:object-lock-remaining-retention-days": "" if days is None else str(days),
+        "s3:object-lock-legal-hold": hold,
+    }
+    return {key: (value,) for key, value in found.items() if value}

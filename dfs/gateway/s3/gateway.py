@@ -1,0 +1,231 @@
+"""Answers requests: finds out who sends them, what they ask for, and whether that is permitted.
+
+Between requests a gateway keeps only what it could find out again. So any number of gateways can
+serve a cluster, and each of them any request.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import NamedTuple
+
+from dfs.client import Client
+from dfs.daemon.memory_budget import OverloadedError
+from dfs.errors import Failure
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.api import cors, routing
+from dfs.gateway.s3.api.call import Call, Parts
+from dfs.gateway.s3.api.payload import Payload
+from dfs.gateway.s3.api.response_cache import ReadyAnswers, stamps
+from dfs.gateway.s3.auth import sigv2, sigv4
+from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Key, Keys
+from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
+from dfs.gateway.s3.auth.sigv4 import ChunkSigner
+from dfs.gateway.s3.errors import S3Error, of_failure
+from dfs.gateway.s3.http import Request, Response
+from dfs.gateway.s3.meter import GatewayMeter
+from dfs.gateway.s3.store import non_utf8_keys
+from dfs.gateway.s3.store.buckets import Buckets
+from dfs.gateway.s3.store.cipher import Secret
+from dfs.gateway.s3.store.documents import Documents
+from dfs.gateway.s3.store.notifications import Notices
+from dfs.gateway.s3.store.objects import Objects
+from dfs.gateway.s3.store.uploads import Uploads
+from dfs.gateway.s3.store.versions import Versions
+from dfs.gateway.s3.times import http_time
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+ID_BYTES = 8
+_IN_URLS = (
+    "x-amz-meta-",
+    "x-amz-acl",
+    "x-amz-grant-",
+    "x-amz-tagging",
+    "x-amz-server-side-encryption",
+    "x-amz-object-lock-",
+)
+
+# Operations on an existing object; also PutObjectAcl and the like.
+_OF_WHAT_IS_THERE = ("GetObject", "HeadObject", "DeleteObject", "PutObject")
+
+
+class Again(NamedTuple):
+    """An earlier answer that can be repeated, with its text for the access log."""
+
+    data: bytes
+    body_bytes: int
+    about: str
+    id: str
+
+
+class Gateway:
+    """One gateway with an open client. A host below one of the `domains` names a bucket."""
+
+    def __init__(self, env: Env, client: Client, domains: tuple[str, ...] = ()) -> None:
+        self._env, self._domains = env, domains
+        buckets, objects = Buckets(env, client), Objects(env, client)
+        uploads = Uploads(env, client, buckets, objects)
+        versions = Versions(env, client, buckets, objects)
+        secrets = Documents(env, client, Secret, "state")
+        keys = Keys(env, client)
+        notices, remarks = Notices(env, client), PolicyWarnings(env.name)
+        self.parts = Parts(
+            env, keys, buckets, objects, uploads, versions, secrets, notices, remarks
+        )
+        self.ready_answers = ReadyAnswers(self.parts, client)
+        self.meter = GatewayMeter()
+        self._no_payload = Payload.none(env)
+
+    def answer_again(self, head: bytes) -> Again | None:
+        """The earlier answer to the same request, if it is still right; None if `answer` has to
+        find out."""
+        began = self._env.clock.monotonic()
+        found = self.ready_answers.find(head)
+        if found is None:
+            return None
+        known, body = found
+        id_ = self._env.random.token(ID_BYTES).hex().upper()
+        begin = known.begin(id_, self._env.clock.wall_ns())
+        self.meter.answered(known.operation, 200, self._env.clock.monotonic() - began)
+        return Again(begin + body, len(body), known.about, id_)
+
+    async def answer(self, request: Request) -> Response:
+        """Answer a request. Errors become answers, too."""
+        request.id = self._env.random.token(ID_BYTES).hex().upper()
+        began = self._env.clock.monotonic()
+        operation, response = await self._find_out(request)
+        response.headers |= stamps(request.id, http_time(self._env.clock.wall_ns()))
+        self.meter.answered(operation, response.status, self._env.clock.monotonic() - began)
+        return response
+
+    async def _find_out(self, request: Request) -> tuple[str, Response]:
+        """The operation and its answer."""
+        operation, call, key = "?", None, ""
+        try:
+            bucket, key = routing.place_of(request, self._domains)
+            if request.method == "OPTIONS":
+                response = await self._preflight(request, bucket)
+            else:
+                request.for_pages = await self._for_pages(request, bucket)
+                operation, handler = routing.operation_of(request, bucket, key)
+                call = await self._call(request, operation, bucket, key)
+                response = await handler(call)
+        except S3Error as error:
+            response = _refusal(request, error)
+        except Failure as failure:
+            level = logging.WARNING if isinstance(failure, OverloadedError) else logging.INFO
+            log.log(level, "%s: %s %s: %s", self._env.name, request.method, request.path, failure)
+            response = _refusal(request, of_failure(failure))
+        except OSError:
+            raise  # the client has disconnected
+        except Exception:  # a bug in one answer must not end the others
+            log.exception("%s: answering %s %s", self._env.name, request.method, request.target)
+            response = _refusal(request, S3Error("InternalError", "this program failed to answer"))
+        response.headers = request.for_pages | response.headers
+        if call is not None and call.key == key:
+            self.ready_answers.meet(call)
+        return operation, response
+
+    async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
+        identity, signer = await self.identify(request)
+        request.who, request.operation = identity.name or "-", operation
+        payload = Payload(self._env, request, signer) if request.method in ("PUT", "POST") else None
+        call = Call(
+            self.parts,
+            request,
+            identity,
+            operation,
+            bucket,
+            key,
+            payload or self._no_payload,
+            self.parts.objects.files(identity),
+        )
+        if bucket and operation != "CreateBucket":
+            await call.open_bucket()
+        if operation.startswith(_OF_WHAT_IS_THERE) and operation != "PutObject":
+            call.key = await non_utf8_keys.meant(call.files, call.bucket, key)
+        return call
+
+    async def identify(self, request: Request) -> tuple[Identity, ChunkSigner | None]:
+        """The user who has signed the request. Raises S3Error."""
+        now_s = self._env.clock.wall_ns() / 1e9
+        older = sigv2.claim_of(request)
+        if older is not None:
+            key = await self._key(older.access_key)
+            bucket, _ = routing.place_of(request, self._domains)
+            named_by_host = bucket if routing.is_in_host(request, self._domains) else ""
+            sigv2.check(request, older, key.secret, named_by_host, now_s)
+            return await self.parts.keys.identity(older.access_key, key), None
+        claim = sigv4.claim_of(request)
+        if claim is None:
+            return ANYBODY, None
+        key = await self._key(claim.access_key)
+        sigv4.check(request, claim, key.secret, now_s)
+        if claim.expires_s is not None:
+            _take_from_url(request)
+        else:  # without this header the signature covers an empty body
+            request.headers.setdefault("x-amz-content-sha256", sigv4.EMPTY_HASH)
+        body = request.headers.get("x-amz-content-sha256")
+        is_signed = body in (sigv4.SIGNED_CHUNKS, sigv4.SIGNED_CHUNKS_TRAILER)
+        signer = ChunkSigner(claim, key.secret) if is_signed else None
+        return await self.parts.keys.identity(claim.access_key, key), signer
+
+    async def _key(self, access_key: str) -> Key:
+        key = await self.parts.keys.find(access_key)
+        if key is None:
+            text = "The access key Id you provided does not exist in our records"
+            raise S3Error("InvalidAccessKeyId", text)
+        return key
+
+    # -- pages from other origins
+
+    async def _preflight(self, request: Request, name: str) -> Response:
+        """Answer a browser that asks whether a page may do something."""
+        method = request.headers.get("access-control-request-method", "")
+        if not request.headers.get("origin") or not method:
+            raise S3Error(
+                "InvalidRequest", "Insufficient information. Origin request header needed"
+            )
+        bucket = await self.parts.buckets.find(name)
+        wanted = request.headers.get("access-control-request-headers", "")
+        told = cors.allowed(bucket, request, method, wanted)
+        if not told:
+            raise S3Error("AccessDenied", "This CORS request is not allowed")
+        return Response(200, told)
+
+    async def _for_pages(self, request: Request, name: str) -> dict[str, str]:
+        """The headers that let a page from another origin read the answer, even if it is an error.
+
+        They depend only on the bucket's rules. So a page can read, for example, that its URL has
+        expired.
+        """
+        if not name or not request.headers.get("origin"):
+            return {}
+        try:
+            bucket = await self.parts.buckets.find(name)
+        except (S3Error, Failure):
+            return {}  # no such bucket, or not yet; the operation itself finds out
+        method = request.headers.get("access-control-request-method") or request.method
+        return cors.allowed(bucket, request, method)
+
+
+def _take_from_url(request: Request) -> None:
+    """Take headers from the URL. Some programs describe the object there when they sign a URL."""
+    for name, value in request.query.items():
+        if name.lower().startswith(_IN_URLS):
+            request.headers.setdefault(name.lower(), value)
+
+
+def _refusal(request: Request, error: S3Error) -> Response:
+    told = {"Content-Type": "application/xml"} | error.headers
+    if error.status == 304:
+        return Response(304, error.headers)
+    document = {
+        "Code": error.code,
+        "Message": error.message,
+        "Resource": request.path,
+        "RequestId": request.id,
+    }
+    return Response(error.status, told, xml.write("Error", document, namespace=False))

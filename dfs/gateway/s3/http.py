@@ -1,0 +1,92 @@
+"""What S3 adds to HTTP: its errors, and answers that begin before their work is done.
+
+The names of `dfs.http.connection` are here, too, for programs that import them from this module.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import h11
+
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.errors import S3Error
+from dfs.http import connection
+from dfs.http.connection import DRAINED_BYTES as DRAINED_BYTES
+from dfs.http.connection import FIRST_BYTES as FIRST_BYTES
+from dfs.http.connection import HEAD_BYTES as HEAD_BYTES
+from dfs.http.connection import HEAD_MAX_BYTES as HEAD_MAX_BYTES
+from dfs.http.connection import IDLE_S as IDLE_S
+from dfs.http.connection import LINGER_S as LINGER_S
+from dfs.http.connection import PIECE_BYTES as PIECE_BYTES
+from dfs.http.connection import RECEIVE_BYTES as RECEIVE_BYTES
+from dfs.http.connection import Body as Body
+from dfs.http.connection import Pieces as Pieces
+from dfs.http.connection import Request as Request
+from dfs.http.connection import Response as Response
+from dfs.http.connection import about_of as about_of
+from dfs.http.connection import chunk
+from dfs.http.connection import head_of as head_of
+from dfs.http.connection import nothing as nothing
+from dfs.http.connection import number_in as number_in
+from dfs.http.connection import plain_head as plain_head
+
+STILL_S = 10.0  # seconds without an answer, after which the client is told to wait
+
+
+class Connection(connection.Connection):
+    """The connection of a client that speaks S3."""
+
+    refusal = S3Error
+    _request: Request | None = None
+    _is_begun = False  # the head of the answer is sent
+    _spoke_s = 0.0
+
+    def _requested(
+        self,
+        method: str,
+        target: str,
+        headers: dict[str, str],
+        reader: h11.Connection | None,
+        *,
+        is_new: bool = True,
+    ) -> Request:
+        request = self._request = super()._requested(method, target, headers, reader, is_new=is_new)
+        request.still, self._spoke_s = self.still, self._env.clock.monotonic()
+        return request
+
+    async def still(self) -> None:
+        """Have the client wait for a long operation, as Amazon does.
+
+        The answer begins, and continues with white space. So it has to be a document with the
+        status 200, even if the document tells an error.
+        """
+        now_s = self._env.clock.monotonic()
+        if now_s < self._spoke_s + STILL_S or not self._takes_chunks:
+            return
+        self._spoke_s = now_s
+        # The client has left; the work goes on, since the client will ask again.
+        with suppress(OSError):
+            if not self._is_begun:
+                self._is_begun = True
+                await self.send(self._early_head(), chunk(xml.DECLARATION))
+            await self.send(chunk(b" "))
+
+    def _early_head(self) -> bytes:
+        told = {"Content-Type": "application/xml", "Transfer-Encoding": "chunked"}
+        if self._request is not None:
+            told |= {"x-amz-request-id": self._request.id} | self._request.for_pages
+        return head_of(Response(200, told), None, keeps=self._keeps)
+
+    async def answer(self, response: Response) -> None:
+        """Send an answer, or the rest of one that is begun. Raises OSError."""
+        self._request = None  # an idle connection holds nothing of it
+        if not self._is_begun:
+            await super().answer(response)
+            return
+        self._is_begun = False  # the next request may be refused before it is read
+        if self._body is not None and not self._body.can_finish:
+            self._keeps = False
+        body = response.body.removeprefix(xml.DECLARATION)
+        await self.send(chunk(body), chunk(b""))
+        response.sent_bytes = len(body)

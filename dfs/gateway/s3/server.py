@@ -1,0 +1,61 @@
+"""The HTTP server of the S3 gateway."""
+
+from __future__ import annotations
+
+import logging
+
+from dfs.gateway.s3 import http, xml
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.gateway import Gateway
+from dfs.http import server
+from dfs.http.connection import Connection, Refusal, Request, Response
+from dfs.http.proxies import Arrival, Proxies
+from dfs.http.server import CONNECTIONS_MAX as CONNECTIONS_MAX
+from dfs.http.server import HANDSHAKE_S as HANDSHAKE_S
+from dfs.http.server import WATCH_S as WATCH_S
+from dfs.http.tls import Certificate
+from dfs.runtime import Env
+
+
+class Server(server.Server):
+    """Passes the requests of one address to a gateway."""
+
+    connection = http.Connection
+    access_log = logging.getLogger("dfs.s3.server")  # configurations of logging name it
+
+    def __init__(
+        self,
+        env: Env,
+        gateway: Gateway,
+        certificate: Certificate | None = None,
+        connections_max: int = CONNECTIONS_MAX,
+        proxies: Proxies | None = None,
+    ) -> None:
+        super().__init__(env, certificate, connections_max, proxies)
+        self._gateway = gateway
+
+    async def _answer(self, request: Request) -> Response:
+        return await self._gateway.answer(request)
+
+    def _refused(self, error: Refusal) -> Response:
+        document = {"Code": error.code, "Message": error.message}
+        status = S3Error(error.code, error.message).status
+        return Response(status, {}, xml.write("Error", document, namespace=False))
+
+    async def _answer_again(self, connection: Connection, arrival: Arrival, number: int) -> None:
+        """Answer requests that can be answered at once, up to the first other one."""
+        stream = connection.stream
+        while (again := self._gateway.answer_again(head := await connection.heard())) is not None:
+            self._idle.pop(number, None)
+            sent_bytes = 0
+            try:
+                await connection.answer_at_once(again.data)
+                sent_bytes = again.body_bytes
+            finally:
+                shown = self._proxies.shown(arrival, head)
+                self._note(f"{shown} {again.about}", sent_bytes, again.id)
+            self._idle[number] = stream, self._env.clock.monotonic()
+
+    def _note(self, about: str, sent_bytes: int, id_: str) -> None:
+        self._gateway.meter.sent_bytes += sent_bytes
+        super()._note(about, sent_bytes, id_)

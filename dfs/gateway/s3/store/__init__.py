@@ -1,0 +1,1 @@
+"""Buckets, objects, versions and multipart uploads, as files of the cluster."""

@@ -1,0 +1,333 @@
+"""Buckets: directories with a name in S3, and their settings.
+
+New buckets are made below `/s3`. Any other directory can be made a bucket, too. The user who makes
+a bucket owns it and its directory. On a mount the directory is open only to users who may read
+everything in the bucket (`admission`). It is closed before a change that takes permissions away,
+and opened after one that grants them.
+
+If the directory of a bucket is removed on a mount, the bucket is gone. If the bucket kept versions,
+its owner gets these back by creating it again. Otherwise its name is free. If a directory of that
+name is restored below `/s3` from a backup, it belongs to the bucket again.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import re
+import stat
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+import msgspec
+
+from dfs.client import Client
+from dfs.errors import Failure
+from dfs.gateway.s3.api.payload import DECODED
+from dfs.gateway.s3.auth.authorization import is_public_policy
+from dfs.gateway.s3.auth.keys import Identity, Keys
+from dfs.gateway.s3.auth.mount_access import Admitted, by_policy, now_into, permissions
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store import directories
+from dfs.gateway.s3.store import record as records
+from dfs.gateway.s3.store.documents import Documents
+from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.record import Grant
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.operations import SetXattr
+from dfs.namespace import acls
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+MEND_S = 3600.0
+DAY_NS = 24 * 3600 * 10**9
+TOP = b"s3"
+CLOSED = 0o700
+_NAME = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+_ODD_DOTS = re.compile(r"\.[.-]|-\.")
+_ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")
+
+
+class Bucket(msgspec.Struct, omit_defaults=True):
+    """One bucket. `settings` has its configurations, by their names in S3."""
+
+    name: str
+    directory: int  # the inode number of its directory
+    owner: int  # a uid
+    created_ns: int
+    as_mounted: bool = False  # made from an existing directory, whose permissions decide
+    acl: tuple[Grant, ...] | None = None
+    versioning: str = ""  # "", Enabled or Suspended
+    locks: bool = False  # objects may be locked
+    ownership: str = ""  # "", BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter
+    policy: dict[str, Any] | None = None
+    settings: dict[str, Any] = {}
+    born_ns: int = 0  # birth time of the directory; another cluster may use the same inode number
+
+    @property
+    def keeps_versions(self) -> bool:
+        """Whether there may be old versions."""
+        return bool(self.versioning)
+
+
+class Buckets:
+    """All buckets of a cluster."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env, self._client = env, client
+        self._files = Files(env, client, ROOT, umask=0, lasts=True)
+        self._keys = Keys(env, client)
+        self.documents = Documents(env, client, Bucket, "buckets", "settings", decoded=DECODED)
+
+    async def find(self, name: str) -> Bucket:
+        """The bucket. Raises S3Error NoSuchBucket."""
+        bucket = await self._known(name)
+        if bucket is None:
+            raise S3Error("NoSuchBucket", f"there is no bucket {name!r}")
+        return bucket
+
+    async def _known(self, name: str) -> Bucket | None:
+        """The bucket, if its directory exists."""
+        bucket = await self.documents.read(name)
+        if bucket is None or await self._has_directory(bucket):
+            return bucket
+        restored = None if bucket.as_mounted else await self._directory_of(name)
+        if restored is None or restored.uid != bucket.owner:
+            return None
+        return await self._move(bucket, restored.inode)
+
+    async def _has_directory(self, bucket: Bucket) -> bool:
+        try:
+            found = await self._client.attributes(bucket.directory)
+        except Failure as failure:
+            if failure.errno != errno.ENOENT:
+                raise
+            return False
+        if not stat.S_ISDIR(found.mode) or not found.nlink:
+            return False
+        if bucket.born_ns:
+            return found.btime_ns == bucket.born_ns
+        # Earlier versions of dfs have not stored the birth time.
+        return found.btime_ns < bucket.created_ns + DAY_NS
+
+    async def _directory_of(self, name: str) -> Attributes | None:
+        """The directory below `/s3` that has this name."""
+        top = await self._files.child(self._client.root_inode, TOP)
+        found = None if top is None else await self._files.child(top.inode, name.encode())
+        return found if found is not None and stat.S_ISDIR(found.mode) else None
+
+    async def _move(self, bucket: Bucket, directory: int) -> Bucket:
+        """Have the bucket use another directory from now on."""
+        gone = bucket.directory, bucket.born_ns
+        born_ns = (await self._client.attributes(directory)).btime_ns
+
+        def change(known: Bucket) -> None:
+            if (known.directory, known.born_ns) == gone:
+                known.directory, known.born_ns = directory, born_ns
+
+        return await self.change(bucket.name, change)
+
+    async def owned_by(self, identity: Identity) -> list[Bucket]:
+        """The buckets of a user, by name; all buckets for root."""
+        found = []
+        for name in await self.documents.names():
+            bucket = await self._known(name)
+            if bucket is not None and identity.uid in (0, bucket.owner):
+                self.documents.claim(name)
+                found.append(bucket)
+        return found
+
+    async def create(
+        self, name: str, identity: Identity, acl: tuple[Grant, ...], *, locks: bool = False
+    ) -> Bucket:
+        """Create a bucket with a new directory. Raises S3Error if there is one already."""
+        check_name(name)
+        bucket = await self._known(name)
+        if bucket is not None:
+            if bucket.owner == identity.uid and (bucket.acl, bucket.locks) == (acl, locks):
+                return bucket  # like in Amazon's first region
+            if bucket.owner == identity.uid:
+                raise S3Error("BucketAlreadyExists", f"{name!r} is yours already, and different")
+            raise S3Error("BucketAlreadyExists", f"somebody else has a bucket {name!r}")
+        gone = await self.documents.read(name)
+        if gone is not None and gone.keeps_versions:
+            if identity.uid not in (0, gone.owner):
+                raise S3Error("BucketAlreadyExists", f"somebody else has old versions in {name!r}")
+            owner = msgspec.structs.replace(identity.credentials, uid=gone.owner)
+            return await self._move(gone, await self._make_directory(name, owner))
+        directory = await self._make_directory(name, identity.credentials)
+        bucket = Bucket(name, directory, identity.uid, self._env.clock.wall_ns(), acl=acl)
+        if locks:
+            bucket.locks, bucket.versioning = True, "Enabled"
+        return await self._add(bucket)
+
+    async def _make_directory(self, name: str, owner: Credentials) -> int:
+        """Create a directory that belongs to the user from the first moment.
+
+        An empty one of the same user is used if it exists: an interrupted creation may have left
+        it.
+        """
+        files = self._files.anew()
+        top = (await files.have_directory(self._client.root_inode, TOP, 0o755)).inode
+        hidden = HIDDEN + b"-" + self._env.random.token(8).hex().encode()
+        made = await files.make_directory(top, hidden, CLOSED)
+        await files.give(made.inode, owner.uid, owner.gid)
+        try:
+            await files.give_name(top, hidden, top, name.encode(), exclusive=True)
+            return made.inode
+        except Failure as failure:
+            await files.remove_directory(top, hidden)
+            if failure.errno != errno.EEXIST:
+                raise
+        found = await files.child(top, name.encode())
+        if found is not None and stat.S_ISDIR(found.mode) and found.uid == owner.uid:
+            page, _ = await self._client.entries_after(found.inode, b"", 1, b"")
+            if not page:
+                return found.inode
+        raise S3Error("BucketAlreadyExists", f"there is something named {name!r} already")
+
+    async def adopt(self, name: str, directory: int, owner: int) -> Bucket:
+        """Make a bucket from an existing directory."""
+        check_name(name)
+        now_ns = self._env.clock.wall_ns()
+        return await self._add(Bucket(name, directory, owner, now_ns, as_mounted=True))
+
+    async def _add(self, bucket: Bucket) -> Bucket:
+        known = await self.documents.read(bucket.name)
+        if known is not None and not known.keeps_versions and not await self._has_directory(known):
+            await self._forget(known)
+        bucket.born_ns = (await self._client.attributes(bucket.directory)).btime_ns
+        if not await self.documents.add(bucket.name, bucket):
+            raise S3Error("BucketAlreadyExists", f"there is a bucket {bucket.name!r}")
+        await self._open(bucket)
+        return bucket
+
+    async def change(self, name: str, change: Callable[[Bucket], None]) -> Bucket:
+        """Change the bucket's settings. Raises S3Error NoSuchBucket."""
+
+        def changed(bucket: Bucket) -> Bucket:
+            copy = msgspec.structs.replace(bucket, settings=dict(bucket.settings))
+            change(copy)
+            return copy
+
+        before = await self.documents.read(name)
+        if before is not None:
+            await self._let_in(changed(before), only_less=True)
+        bucket = await self.documents.change(name, changed)
+        if bucket is None:
+            raise S3Error("NoSuchBucket", f"there is no bucket {name!r}")
+        await self._open(bucket)
+        return bucket
+
+    async def keep_closed(self) -> NoReturn:
+        """Call `mend` regularly. Gateways of earlier versions may still run beside this one."""
+        while True:
+            try:
+                await self.mend()
+            except (Failure, S3Error) as error:
+                text = "%s: buckets may be open to more users of mounts than they should: %s"
+                log.warning(text, self._env.name, error)
+            await self._env.clock.sleep(MEND_S)
+
+    async def mend(self) -> None:
+        """Correct the permissions of all buckets' directories, and store missing birth times.
+
+        Earlier versions let too many users in, and did not store the birth time.
+        """
+        for name in await self.documents.names():
+            bucket = await self._known(name)
+            if bucket is not None and bucket.born_ns:
+                await self._open(bucket)
+            elif bucket is not None:
+                await self._move(bucket, bucket.directory)
+
+    async def _open(self, bucket: Bucket) -> None:
+        """Give the directory the permissions that follow from the bucket.
+
+        Repeats this if the bucket changes meanwhile.
+        """
+        known: Bucket | None = bucket
+        while known is not None:
+            bucket = known
+            await self._let_in(bucket)
+            known = await self.documents.read(bucket.name)
+            if known == bucket:
+                return
+
+    async def _let_in(self, bucket: Bucket, *, only_less: bool = False) -> None:
+        if bucket.as_mounted:
+            return
+        before = now_into(await self._client.attributes(bucket.directory))
+        after = await self._admitted(bucket)
+        if only_less:
+            after = before.also(after)
+        if before != after:
+            await self._set_list(bucket.directory, acls.ACCESS, after.packed())
+            below = after.below(bucket.owner)
+            if before.below(bucket.owner) != below:
+                await self._open_below(bucket.directory, below)
+            await self._client.commit()
+
+    async def _admitted(self, bucket: Bucket) -> Admitted:
+        policy = bucket.policy or {}
+        block = bucket.settings.get("PublicAccessBlockConfiguration", {})
+        if block.get("RestrictPublicBuckets") == "true" and is_public_policy(policy):
+            policy = {}  # like for requests
+        permitted = by_policy(policy, bucket.name)
+        everybody, users = permitted.pop("*", set()), dict[int, set[str]]()
+        for name, actions in permitted.items():
+            for uid in await self._keys.uids_of(name):
+                users[uid] = users.get(uid, everybody) | actions
+        users.pop(bucket.owner, None)
+        others = permissions(everybody)
+        named = {uid: permissions(actions) for uid, actions in users.items()}
+        return Admitted(others, {uid: may for uid, may in named.items() if may != others})
+
+    async def _open_below(self, directory: int, admitted: Admitted) -> None:
+        """Give directories that were made for objects the permissions that new ones would get."""
+        packed = admitted.packed()
+        await self._set_list(directory, acls.DEFAULT, packed if admitted.users else b"")
+        async for entry in directories.entries(self._files, directory):
+            if stat.S_ISDIR(entry.attributes.mode) and records.decode(entry.xattr).implicit:
+                await self._set_list(entry.attributes.inode, acls.ACCESS, packed)
+                await self._open_below(entry.attributes.inode, admitted)
+
+    async def _set_list(self, directory: int, name: bytes, packed: bytes) -> None:
+        await self._client.perform(SetXattr(directory, name, packed, 0, ROOT))
+
+    async def delete(self, bucket: Bucket) -> None:
+        """Delete a bucket. Raises S3Error BucketNotEmpty.
+
+        A directory that existed before the bucket stays.
+        """
+        if not bucket.as_mounted:
+            await self._remove_directory(bucket)
+        await self._forget(bucket)
+
+    async def _forget(self, bucket: Bucket) -> None:
+        made = bucket.directory, bucket.created_ns
+        await self.documents.remove_meant(
+            bucket.name, lambda found: (found.directory, found.created_ns) == made
+        )
+
+    async def _remove_directory(self, bucket: Bucket) -> None:
+        top = await self._files.have_directory(self._client.root_inode, TOP, 0o755)
+        found = await self._files.child(top.inode, bucket.name.encode())
+        if found is None or found.inode != bucket.directory:
+            return  # the directory was moved, and stays where it is
+        files = self._files.anew()
+        first = await directories.first_file(files, found.inode)
+        if first is not None:
+            shown = first.decode("utf-8", "replace")
+            raise S3Error("BucketNotEmpty", f"there is still {shown!r} in {bucket.name!r}")
+        await directories.clear(files, found.inode)
+        if not await self._files.remove_directory(top.inode, bucket.name.encode()):
+            raise S3Error("BucketNotEmpty", f"something was put into {bucket.name!r} just now")
+
+
+def check_name(name: str) -> None:
+    """Check a name by Amazon's rules. Raises S3Error InvalidBucketName."""
+    if not _NAME.fullmatch(name) or _ODD_DOTS.search(name) or _ADDRESS.fullmatch(name):
+        text = "a bucket's name has 3 to 63 characters: a-z, 0-9, - and ., no address"
+        raise S3Error("InvalidBucketName", text)

@@ -1,0 +1,30 @@
+"""The documents of S3 gateways (`dfs.files.documents`).
+
+They are below `/.dfs-s3`, which only root may enter:
+    state/secret         the secret with which objects are encrypted (`encryption`)
+    state/expiry         the gateway that carries out the lifecycle rules (`expiry`)
+    state/delivery       the gateway that notifies webhooks (`notices`)
+    events/TIME…         changes of which webhooks have to be notified
+    webhooks/NAME        a webhook
+    keys/KEY             an access key (`keys`)
+    users/UID            the name that is shown for a user; an account's is copied (`accounts`)
+    buckets/NAME/settings    a bucket (`buckets`)
+    buckets/NAME/uploads/ID/…    a multipart upload (`uploads`)
+    buckets/NAME/versions/…      old versions (`versions`)
+"""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from dfs.files import documents
+from dfs.gateway.s3.errors import S3Error
+
+T = TypeVar("T")
+
+
+class Documents(documents.Documents[T]):
+    """Documents whose errors are those of S3."""
+
+    def _too_busy(self) -> Exception:
+        return S3Error("OperationAborted", documents.BUSY)

@@ -1,0 +1,89 @@
+"""The OpenAPI 3.1 document, made from the table of calls and the types that check requests."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from dfs.gateway.web.api.schemas import Error
+from dfs.gateway.web.call import API, Call, Route
+from dfs.http.connection import Response
+
+Json = dict[str, Any]
+
+_SEGMENT = re.compile(r"\{(\w+)\*?\}")
+_REFERENCE = "#/components/schemas/{name}"
+_SCHEMES = {
+    "token": {"type": "http", "scheme": "bearer"},
+    "basic": {"type": "http", "scheme": "basic", "description": "A token as the password."},
+}
+
+
+def route_for(table: Callable[[], Iterable[Route]]) -> Route:
+    """Return the route that serves the document of a table."""
+    encoded = cache(lambda: msgspec.json.encode(document(table())))
+
+    async def serve(call: Call) -> Response:
+        return Response(200, {"Content-Type": "application/json"}, encoded())
+
+    return Route("GET", f"{API}/openapi.json", serve, "This document", Json, is_open=True)
+
+
+def document(table: Iterable[Route]) -> Json:
+    """Return the description of the routes that have a summary."""
+    routes = [route for route in table if route.summary]
+    used = (kind for one in routes for kind in (one.answer, one.body, *one.query.values()))
+    kinds = [kind for kind in dict.fromkeys((Error, *used)) if kind not in (None, bytes)]
+    found, components = msgspec.json.schema_components(kinds, ref_template=_REFERENCE)
+    schemas, paths = dict(zip(kinds, found, strict=True)), dict[str, Json]()
+    for route in routes:
+        path = paths.setdefault(_SEGMENT.sub(r"{\1}", route.path), {})
+        path.setdefault(route.method.lower(), _operation(route, schemas))
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "dfs", "version": "1"},
+        "paths": paths,
+        "components": {"schemas": components, "securitySchemes": _SCHEMES},
+    }
+
+
+def _operation(route: Route, schemas: dict[Any, Json]) -> Json:
+    words = re.findall(r"[a-z_]+", route.path.removeprefix(API))
+    found: Json = {
+        "operationId": "_".join([route.method.lower(), *words]),
+        "summary": route.summary,
+        "parameters": _parameters(route, schemas),
+        "responses": _responses(route, schemas),
+        "security": [] if route.is_open else [{name: []} for name in _SCHEMES],
+    }
+    if route.body is not None:
+        required = route.needs_body and route.body is not bytes
+        found["requestBody"] = {"required": required, "content": _content(route.body, schemas)}
+    return found
+
+
+def _parameters(route: Route, schemas: dict[Any, Json]) -> list[Json]:
+    segment = {"in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
+    return [
+        *({"name": name, **segment} for name in _SEGMENT.findall(route.path)),
+        *({"name": name, "in": "query", "schema": schemas[of]} for name, of in route.query.items()),
+    ]
+
+
+def _responses(route: Route, schemas: dict[Any, Json]) -> Json:
+    found: Json = {"default": {"description": "Refused", "content": _content(Error, schemas)}}
+    if route.answer is None:
+        return {"204": {"description": "Done"}} | found
+    content = {"*/*": {}} if route.answer is bytes else _content(route.answer, schemas)
+    done = {"description": "Done", "content": content}
+    return {str(route.status): done, "2XX": done} | found
+
+
+def _content(kind: Any, schemas: dict[Any, Json]) -> Json:
+    if kind is bytes:
+        return {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
+    return {"application/json": {"schema": schemas[kind]}}

@@ -1,0 +1,135 @@
+"""The JSON of files and errors, which all calls share. Other shapes stand with their calls.
+
+Ids are strings. Times are RFC 3339 in UTC. A name that is not UTF-8 is shown with U+FFFD; its file
+is reached by id, or by a percent-encoded path.
+"""
+
+from __future__ import annotations
+
+import mimetypes
+import stat
+from datetime import UTC, datetime, timedelta
+from typing import Literal
+
+from msgspec import Struct
+
+from dfs.daemon import memory_budget
+from dfs.files.user_files import CHANGE
+from dfs.gateway.common.rights import Node
+from dfs.messages.common import Attributes
+from dfs.namespace.permissions import EXECUTE, READ, WRITE
+
+Kind = Literal["file", "folder", "link", "special"]
+May = Literal["read", "write", "remove", "share"]
+
+_KINDS: dict[int, Kind] = {stat.S_IFREG: "file", stat.S_IFDIR: "folder", stat.S_IFLNK: "link"}
+_TYPES = mimetypes.MimeTypes().types_map[True] | {  # Python's own table: the same on all machines
+    ".md": "text/markdown",
+    ".webp": "image/webp",
+    ".ogg": "audio/ogg",
+    ".flac": "audio/flac",
+    ".m4a": "audio/mp4",
+    ".m4v": "video/mp4",
+    ".mkv": "video/x-matroska",
+    ".ogv": "video/ogg",
+}
+_EPOCH = datetime.fromtimestamp(0, UTC)
+
+
+class Error(Struct, omit_defaults=True):
+    """Why a request was refused. `code` is for programs. `file_id` is told with `replaced`."""
+
+    code: str
+    message: str
+    help: str
+    file_id: str | None = None
+
+
+class File(Struct):
+    """A file or a folder. `path` begins with a slash, unless the file is only lent to the visitor.
+
+    A folder's `etag` also says when it was seen, so it differs in each answer.
+    `may`: read it; write to it, or into the folder; rename or remove it; share it.
+    """
+
+    file_id: str
+    parent_folder_id: str | None
+    file_name: str
+    path: str
+    kind: Kind
+    size: int
+    created_at: datetime
+    modified_at: datetime
+    owner: str
+    may: list[May]
+    etag: str
+    type: str
+
+
+def text_of(name: bytes) -> str:
+    """Return a name or a path as JSON can have it."""
+    return name.decode(errors="replace")
+
+
+def time_of(time_ns: int) -> datetime:
+    """Return a time as JSON has it."""
+    return _EPOCH + timedelta(microseconds=time_ns // 1000)
+
+
+def etag_of(attributes: Attributes, now_ns: int = 0) -> str:
+    """Return what changes with a file's bytes, with the quotes of the header ETag.
+
+    No attribute of a folder tells of changes deep inside it. So its tag has the time at which it
+    was seen, `now_ns`, and its own ctime (`dfs.gateway.web.conditions`).
+    """
+    if stat.S_ISDIR(attributes.mode):
+        return f'"{attributes.inode:x}-{max(0, attributes.ctime_ns):x}-{now_ns:x}"'
+    return f'"{attributes.inode:x}-{attributes.data_version:x}"'
+
+
+def kind_of(mode: int) -> Kind:
+    """Return the kind of a file with that mode."""
+    return _KINDS.get(stat.S_IFMT(mode), "special")
+
+
+def type_of(name: bytes) -> str:
+    """Return the media type that a name stands for."""
+    _, dot, ending = name.rpartition(b".")
+    return _TYPES.get(text_of(dot + ending).lower(), "application/octet-stream")
+
+
+def claimed_for(path: bytes) -> int:
+    """Return the memory for describing a file: as text of up to four bytes a letter, and JSON."""
+    return 2 * memory_budget.ENTRY_BYTES + 10 * len(path)
+
+
+def shown(node: Node, owner: str, now_ns: int = 0) -> File:
+    """Return a file as JSON has it. `owner` is the name of its uid (`Accounts.shown`)."""
+    path = node.path
+    memory_budget.take(claimed_for(path))
+    found, parent, kind = node.attributes, node.parent, kind_of(node.attributes.mode)
+    return File(
+        str(found.inode),
+        None if parent is None else str(parent.inode),
+        text_of(node.name),
+        text_of(path),
+        kind,
+        0 if node.is_folder else found.size_bytes,
+        time_of(found.btime_ns),
+        time_of(found.mtime_ns),
+        owner,
+        _may(node, parent),
+        etag_of(found, now_ns),
+        type_of(node.name) if kind == "file" else "",
+    )
+
+
+def _may(node: Node, parent: Node | None) -> list[May]:
+    reads = node.right_to(READ | EXECUTE if node.is_folder else READ)
+    allowed: dict[May, object] = {
+        "read": reads,
+        "write": node.right_to(CHANGE if node.is_folder else WRITE),
+        "remove": parent and parent.right_to(CHANGE),
+        "share": reads and not reads.loan and reads.may_change,
+    }
+    return [what for what, is_allowed in allowed.items() if is_allowed]

@@ -1,0 +1,63 @@
+"""Short forms of three calls for scripts, outside of /api/v1."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web.api import content
+from dfs.gateway.web.api.files import described
+from dfs.gateway.web.api.schemas import File
+from dfs.gateway.web.call import Call, Route, bytes_of
+from dfs.gateway.web.errors import invalid
+from dfs.gateway.web.multipart import Form
+from dfs.http.connection import Response
+
+
+async def _node(call: Call) -> Node:
+    query = call.request.query
+    if "file_id" in query:
+        return await call.node(query["file_id"])
+    if "path" in query:
+        return await call.finder.by_path(bytes_of(query["path"]))
+    raise invalid("No file is named.", "Add ?file_id= or ?path=.")
+
+
+async def _folder(call: Call, told: Mapping[str, str]) -> Node:
+    if "parent_folder_id" in told:
+        return await call.node(told["parent_folder_id"])
+    if "folder" not in told and call.principal.top:
+        return await call.node(str(call.principal.top))
+    path = told.get("folder", call.principal.account.home)
+    if not path:
+        raise invalid("No folder is named.", "Add ?parent_folder_id= or ?folder=.")
+    return await call.finder.by_path(bytes_of(path))
+
+
+async def metadata(call: Call) -> File:
+    return await described(call, await _node(call))
+
+
+async def download(call: Call) -> Response:
+    return await content.send(call, await _node(call))
+
+
+async def upload(call: Call) -> Response:
+    body, told = call.request.body, call.request.query
+    kind = call.request.headers.get("content-type", "")
+    if kind.lower().startswith("multipart/form-data"):
+        body = form = Form(body, kind)
+        told = await form.begin() | told
+    if "file_name" not in told:
+        raise invalid("The file has no name.", "Add ?file_name=, or send a form with a file.")
+    wish = content.Options.of(told).wish(call, bytes_of(told["file_name"]))
+    return await content.receive(call, await _folder(call, told), wish, body)
+
+
+_FILE = {"file_id": str, "path": str}
+_NEW = {"file_name": str, "parent_folder_id": str, "folder": str, **content.SAVING}
+ROUTES = (
+    Route("POST", "/upload", upload, "Save the body, or a form's file", File, bytes, _NEW, 201),
+    Route("GET", "/download", download, "A file's bytes", bytes, query=_FILE | content.INLINE),
+    Route("GET", "/metadata", metadata, "What a file is", File, query=_FILE),
+)

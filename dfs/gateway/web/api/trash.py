@@ -1,0 +1,212 @@
+"""Deleting, the trash, and the earlier versions of a file."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Literal
+
+from msgspec import Struct
+
+from dfs.daemon import memory_budget
+from dfs.gateway.common.history import InTrash, Version, right_to_history
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import earlier_files as kept
+from dfs.gateway.web.api.content import CONTENT, INLINE
+from dfs.gateway.web.api.files import FILE, IN, described
+from dfs.gateway.web.api.schemas import File, claimed_for
+from dfs.gateway.web.call import API, Call, Route, bytes_of
+from dfs.gateway.web.conditions import Conditions
+from dfs.gateway.web.download import send_open
+from dfs.gateway.web.earlier_files import Kept
+from dfs.gateway.web.errors import not_found
+from dfs.gateway.web.folders import by_meant_name, must_be_folder
+from dfs.gateway.web.job_steps import Work
+from dfs.gateway.web.share_rights import reached
+from dfs.http.connection import Response
+from dfs.messages.trash import LEVEL, FindLosses, FindLossesOf, GetKeep, How, Losses, LossesOf
+
+LISTED, LISTED_MAX = 1000, 5000
+LOOKED_AT_MAX = 100_000  # lost names, for one listing
+LOOK_S = 10.0
+LOST_PAGE_BYTES = 1 << 20  # of memory for one answer of the masters
+
+
+class Deleted(Struct):
+    """`kept_id` is null if the folder keeps nothing, or the visitor may not see its trash."""
+
+    kept_id: str | None
+
+
+class Keeping(Struct):
+    """For how many days a folder keeps what is deleted or replaced. With 0 it is lost at once."""
+
+    days: int
+
+
+class Trash(Struct):
+    """What was deleted, the newest first. Unless it is `complete`, ask for a smaller folder."""
+
+    kept: list[Kept]
+    complete: bool
+
+
+class Versions(Struct):
+    """The earlier files of a name, the newest first."""
+
+    versions: list[Kept]
+
+
+class Restore(Struct):
+    """By default a version replaces the present file, and a deleted file needs a free name."""
+
+    to: str | None = None
+    on_conflict: Literal["fail", "keep_both", "replace"] | None = None
+
+
+async def delete(call: Call) -> Deleted:
+    folder = call.request.query.get("folder")
+    return await _delete(call, await by_meant_name(call, await call.node(), folder))
+
+
+async def delete_at_path(call: Call) -> Deleted:
+    return await _delete(call, await call.finder.by_path(bytes_of(call.segments["path"])))
+
+
+async def _delete(call: Call, node: Node) -> Deleted:
+    conditions = Conditions.of(call.request.headers)
+    conditions.check(node.attributes)
+    is_exact = conditions.is_of_version
+    since_ns = conditions.seen_ns(node.attributes) if is_exact and node.is_folder else 0
+    with Work(call) as work:
+        return Deleted((await work.delete(node, unchanged=is_exact, since_ns=since_ns)).kept_id)
+
+
+async def keep(call: Call) -> Keeping:
+    folder = must_be_folder(await call.node())
+    return Keeping((await call.parts.client.cluster_call(GetKeep(folder.inode))).days)
+
+
+async def trash(call: Call) -> Trash:
+    limit, top = call.number("limit", LISTED, LISTED_MAX), await _top(call)
+    found, complete = list[tuple[Node, InTrash]](), False
+    with call.parts.env.clock.move_on_after(LOOK_S):
+        seen, is_whole = set[int](), True
+        if top is not None:
+            is_whole = await _collect(call, _losing_below(call, top), seen, found)
+        if "under" not in call.request.query:
+            uid = call.principal.account.uid
+            is_whole &= await _collect(call, _losing_to(call, uid), seen, found, uid)
+        complete = is_whole
+    newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
+    memory_budget.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
+    told = [await kept.described(call, *one) for one in newest]
+    return Trash(told, complete and len(found) <= limit)
+
+
+async def _top(call: Call) -> Node | None:
+    principal, under = call.principal, call.request.query.get("under")
+    if under is not None:
+        return kept.history_of(call, await call.node(under)).folder
+    if principal.account.role == "guest":
+        return None
+    if principal.top:
+        return await call.finder.by_id(principal.top)
+    return await call.finder.by_path(bytes_of(principal.account.home))
+
+
+async def _collect(
+    call: Call,
+    folders: AsyncGenerator[int, None],
+    seen: set[int],
+    found: list[tuple[Node, InTrash]],
+    by: int | None = None,
+) -> bool:
+    """Add the names that were removed in these folders, as far as the visitor may see them.
+
+    Returns whether these are all.
+    """
+    memory_budget.take(LOST_PAGE_BYTES)
+    async with aclosing(folders):
+        async for inode in folders:
+            folder = None if inode in seen else await reached(call.finder.by_id(inode))
+            seen.add(inode)
+            if folder is None or right_to_history(folder) is None:
+                continue
+            async with aclosing(kept.history_of(call, folder).lost()) as names:
+                async for one in names:
+                    if len(found) >= LOOKED_AT_MAX:
+                        return False
+                    if one.lost.how == How.REMOVED and by in (None, one.lost.uid):
+                        memory_budget.take(memory_budget.ENTRY_BYTES)
+                        found.append((folder, one))
+    return True
+
+
+async def _losing_below(call: Call, top: Node) -> AsyncGenerator[int, None]:
+    """Yield the folders at and below one that have lost names."""
+    asked: FindLosses | None = FindLosses(top.inode)
+    while asked is not None:
+        page: Losses = await call.parts.client.cluster_call(asked)
+        asked = FindLosses(top.inode, page.after) if page.after else None
+        for inode in page.directories:
+            yield inode
+
+
+async def _losing_to(call: Call, uid: int) -> AsyncGenerator[int, None]:
+    """Yield the folders in which a user has removed names."""
+    client = call.parts.client
+    asked = FindLossesOf(uid) if client.shared.sessions.level >= LEVEL else None
+    while asked is not None:
+        page: LossesOf = await client.cluster_call(asked)
+        asked = FindLossesOf(uid, page.after) if page.after else None
+        for inode in page.directories:
+            yield inode
+
+
+async def versions(call: Call) -> Versions:
+    node = await call.node()
+    folder = node.parent
+    if folder is None or node.is_folder or right_to_history(folder) is None:
+        return Versions([])
+    history = kept.history_of(call, folder)
+    lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
+    memory_budget.take(claimed_for(node.path) * (len(lost) + len(frozen)))
+    told = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
+    earlier = [one for one in told if one.kind == "file"]
+    return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
+
+
+async def download(call: Call) -> Response:
+    history, version = await kept.find(call, call.segments["kept_id"])
+    caller, file = await history.open(version)
+    return await send_open(call, call.files(caller), file, version.name)
+
+
+async def restore(call: Call) -> File:
+    id, has_body = call.segments["kept_id"], call.request.body.length_bytes != 0
+    asked = await call.json(Restore) if has_body else Restore()
+    history, version = await kept.find(call, id)
+    to = None if asked.to is None else await call.node(asked.to)
+    is_deleted = isinstance(version, InTrash) and version.lost.how == How.REMOVED
+    on_conflict = asked.on_conflict or ("fail" if is_deleted or to else "replace")
+    with Work(call, on_conflict) as work:
+        result = await work.restore(id, history, version, to)
+    if result is None or result.new_file_id is None:
+        raise not_found()
+    return await described(call, await call.node(result.new_file_id))
+
+
+_KEPT, _WHERE = API + "/kept/{kept_id}", {"under": str, "limit": int}
+ROUTES = (
+    Route("DELETE", FILE, delete, "Put a file or a folder into the trash", Deleted, query=IN),
+    Route("DELETE", CONTENT, delete_at_path, "Delete by path", Deleted),
+    Route("GET", f"{FILE}/keep", keep, "For how long a folder keeps what is deleted", Keeping),
+    Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
+    Route("GET", f"{FILE}/versions", versions, "The earlier versions of a file", Versions),
+    Route("GET", f"{_KEPT}/download", download, "An earlier file's bytes", bytes, query=INLINE),
+    Route(
+        "POST", f"{_KEPT}/restore", restore, "Bring a file back", File, Restore, needs_body=False
+    ),
+)

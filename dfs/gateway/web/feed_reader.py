@@ -1,0 +1,110 @@
+"""Reads the feed of changes for all requests of one gateway. It checks no permissions.
+
+Requests that wait come to share their pages. So however many they are, the masters are asked for
+one page in `POLL_S` (more only if pages are full), and not at all while none waits.
+Places come from the masters' index and need no lease. So changes outside of the folder that a
+visitor watches do not disturb the mount that makes them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from dataclasses import dataclass, field
+
+import trio
+
+from dfs.client import Client
+from dfs.client.feed import Cursor
+from dfs.files.user_files import HIDDEN
+from dfs.gateway.common.ancestors import DEPTH_MAX
+from dfs.messages.feed import Changed, GetChanges
+from dfs.messages.names import GetNames, Names
+from dfs.runtime import Env
+
+POLL_S = 0.3
+PAGES_KEPT = 16
+
+Name = tuple[int, bytes]  # a directory and a name in it
+
+
+@dataclass
+class Page:
+    """Names that have changed, or whose inodes have, each with that inode. `end` follows them."""
+
+    end: Cursor
+    is_full: bool
+    changed: dict[Name, int] = field(default_factory=dict)
+    above: dict[int, int] = field(default_factory=dict)  # the parents of directories; 0: none
+
+
+class Feed:
+    """The cluster's changes, in pages."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._clock, self._client = env.clock, client
+        self._pages: OrderedDict[Cursor, Page] = OrderedDict()
+        self._polling, self._reading = trio.Lock(), trio.Lock()
+        self._end, self._polled_s = Cursor(0, 0), -math.inf
+
+    async def end(self) -> Cursor:
+        """Return the present cursor. The first call turns the feed on."""
+        told: Changed = await self._client.cluster_call(GetChanges())
+        self._end = Cursor(told.feed, told.number)
+        return self._end
+
+    async def wait_past(self, cursor: Cursor) -> Cursor:
+        """Wait until there may be changes after the cursor. Returns from where to read them.
+
+        That is an earlier cursor if a page that is at hand has them.
+        """
+        while self._start_around(cursor) is None:
+            await self._clock.sleep(POLL_S)
+            async with self._polling:
+                if self._clock.monotonic() - self._polled_s >= POLL_S:
+                    await self.end()
+                    self._polled_s = self._clock.monotonic()
+            if self._end.feed != cursor.feed or self._end.number > cursor.number:
+                break
+        async with self._reading:
+            return self._start_around(cursor) or cursor
+
+    def _start_around(self, cursor: Cursor) -> Cursor | None:
+        pages = reversed(self._pages.items())
+        return next((start for start, page in pages if start <= cursor < page.end), None)
+
+    async def after(self, cursor: Cursor) -> Page:
+        """Return the next changes. Raises STALE_VERSION for a cursor that is too old."""
+        async with self._reading:
+            page = self._pages.get(cursor) or await self._read(cursor)
+            if page.end != cursor:
+                self._pages[cursor] = page
+            if len(self._pages) > PAGES_KEPT:
+                self._pages.popitem(last=False)
+            return page
+
+    async def is_below(self, page: Page, directory: int, top: int) -> bool:
+        """Return whether a directory of the page is `top`, or below it."""
+        for _ in range(DEPTH_MAX):
+            if directory in (top, 0, self._client.root_inode):
+                break
+            if directory not in page.above:
+                names = await self._names(directory)
+                page.above[directory] = names[0][0] if names else 0
+            directory = page.above[directory]
+        return directory == top
+
+    async def _read(self, cursor: Cursor) -> Page:
+        told: Changed = await self._client.cluster_call(GetChanges(*cursor))
+        changed = {(one.directory, one.name): one.inode for one in told.changes if one.name}
+        named = {one.inode for one in told.changes if one.name and not one.gone}
+        for one in told.changes:
+            is_named = one.inode in named and one.attributes and one.attributes.nlink == 1
+            if not (one.name or one.gone or is_named):
+                changed |= dict.fromkeys(await self._names(one.inode), one.inode)
+        shown = {name: inode for name, inode in changed.items() if not name[1].startswith(HIDDEN)}
+        return Page(Cursor(told.feed, told.number), told.has_more, shown)
+
+    async def _names(self, inode: int) -> tuple[Name, ...]:
+        told: Names = await self._client.cluster_call(GetNames(inode))
+        return told.names

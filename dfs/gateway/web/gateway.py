@@ -1,0 +1,136 @@
+"""Answers one request: finds its route and its visitor, calls the handler, adds the headers.
+
+Every answer has the headers of `ALWAYS`, and a policy that lets nothing run unless its handler has
+chosen another one.
+"""
+
+from __future__ import annotations
+
+import logging
+from email.utils import formatdate
+
+from dfs.client import Client
+from dfs.errors import Failure
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.common.metrics import Meter
+from dfs.gateway.web import authentication, errors
+from dfs.gateway.web.api.schemas import Error
+from dfs.gateway.web.call import Call, access_log, json_response
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.parts import Parts
+from dfs.gateway.web.routes import ROUTES, Router
+from dfs.http import server
+from dfs.http.connection import Refusal, Request, Response
+from dfs.http.proxies import Proxies
+from dfs.http.tls import Certificate
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+METRICS = "dfs_web"
+ALWAYS = {
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "private, no-cache",
+}
+# Pages of other sites may use tokens. With `*` a browser sends no cookie.
+FOR_TOKENS = {"Access-Control-Allow-Origin": "*", "Access-Control-Expose-Headers": "*"}
+PREFLIGHT = FOR_TOKENS | {
+    "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
+    "Access-Control-Allow-Headers": "Authorization, *",
+    "Access-Control-Max-Age": "7200",
+}
+
+
+class Gateway:
+    """The answers of one process."""
+
+    def __init__(
+        self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
+    ) -> None:
+        self._env, self._router = env, Router(ROUTES)
+        self.parts = Parts(env, client, machine, url)
+        self.meter = Meter(METRICS)
+
+    async def answer(self, request: Request) -> Response:
+        """Return the answer. Raises only OSError, if the client has left."""
+        try:
+            response = await self._answer(request)
+        except Refusal as refusal:
+            response = refused(errors.of_refusal(refusal))
+        except Failure as failure:
+            if errors.is_for_the_log(failure):
+                log.warning("%s: %s: %s", self._env.name, request.operation, failure.message)
+            response = refused(errors.of_failure(failure))
+        except OSError:
+            raise
+        except Exception:  # a bug in one answer must not end the others
+            log.exception("%s: answering %s", self._env.name, request.operation)
+            response = refused(errors.internal())
+        shared = FOR_TOKENS if authentication.secret_of(request) is not None else {}
+        response.headers = ALWAYS | shared | response.headers
+        return response
+
+    async def _answer(self, request: Request) -> Response:
+        if request.method == "OPTIONS" and "access-control-request-method" in request.headers:
+            return Response(204, PREFLIGHT)
+        route, segments = self._router.find(request)
+        request.operation = f"{route.method} {route.path}"
+        principal = await authentication.principal_of(self.parts, request)
+        if principal is not None:
+            request.who = str(principal.account.uid)
+        elif not route.is_open:
+            raise authentication.unknown()
+        answer = await route.handler(Call(self.parts, request, segments, principal))
+        if isinstance(answer, Response):
+            return answer
+        return Response(204) if answer is None else json_response(answer, route.status)
+
+
+def refused(error: WebError) -> Response:
+    """Return the answer that tells an error."""
+    told = Error(error.code, error.message, error.help, error.file_id)
+    return json_response(told, error.status, **error.headers)
+
+
+class Server(server.Server):
+    """Passes the requests of one address to a gateway."""
+
+    access_log = access_log
+
+    def __init__(
+        self,
+        env: Env,
+        gateway: Gateway,
+        certificate: Certificate | None = None,
+        proxies: Proxies | None = None,
+    ) -> None:
+        super().__init__(env, certificate, proxies=proxies)
+        self._gateway = gateway
+
+    async def _answer(self, request: Request) -> Response:
+        began_s = self._env.clock.monotonic()
+        response = await self._gateway.answer(request)
+        response.headers |= self._date()
+        took_s = self._env.clock.monotonic() - began_s
+        route = " ".join(request.operation.split(" ", 2)[:2])  # names of files follow, for the log
+        self._gateway.meter.answered(route, response.status, took_s)
+        return response
+
+    def _date(self) -> dict[str, str]:
+        return {"Date": formatdate(self._env.clock.wall_ns() // 10**9, usegmt=True)}
+
+    def _note(self, about: str, sent_bytes: int, id_: str) -> None:
+        self._gateway.meter.sent_bytes += sent_bytes
+        super()._note(about, sent_bytes, id_)
+
+    def _refused(self, error: Refusal) -> Response:
+        response = refused(errors.of_refusal(error))
+        response.headers = ALWAYS | self._date() | response.headers
+        return response
+
+    def _about(self, request: Request) -> str:
+        """The route, and not the path: that may contain the secret of a link."""
+        return f"{request.who} {request.operation}"

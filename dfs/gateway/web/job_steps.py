@@ -1,0 +1,381 @@
+"""Deletes, copies, moves and restores one file or tree for a visitor.
+
+Whatever is removed or replaced goes to the trash. A folder may have none, so a file is replaced
+only when the new one stands whole beside it. The copy of a tree has a temporary name until it is
+whole. A move that is no rename removes its source only after the copy is durable and the source is
+found unchanged. Of the visitor's rights the first one is used that suffices for a whole tree.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import NamedTuple
+
+from dfs.client import OpenFile
+from dfs.errors import Failure, os_failure
+from dfs.files import trees
+from dfs.files.copying import Copier
+from dfs.files.trees import Item, Progress
+from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
+from dfs.gateway.common.history import History, InTrash, Version
+from dfs.gateway.common.rights import Node, first_allowed
+from dfs.gateway.web import earlier_files, move_by_copy
+from dfs.gateway.web.api.schemas import text_of
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.folders import numbered
+from dfs.gateway.web.jobs import Claim, OnConflict, Result
+from dfs.messages.common import Credentials
+from dfs.messages.operations import Keep
+from dfs.messages.trash import BringBack, BroughtBack
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
+
+NUMBERED_MAX = 1000  # files of one name that `keep_both` tells apart
+
+
+class JobTarget(NamedTuple):
+    """Where a file shall go. `old` has that name now, and is to be replaced."""
+
+    folder: Node
+    name: bytes
+    old: Node | None = None
+
+
+class Work:
+    """The work on one file or tree. Its steps return None for a file that is skipped.
+
+    It is a context, in which it holds a part of the gateway's budget of names.
+    """
+
+    def __init__(
+        self, call: Call, on_conflict: OnConflict = "fail", progress: Progress | None = None
+    ) -> None:
+        self._call, self._on_conflict, self._progress = call, on_conflict, progress or Progress()
+        self._claim = Claim(call.parts.jobs.budget)
+        self._leftovers = call.parts.uploads.leftovers
+
+    def __enter__(self) -> Work:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._claim.release()
+
+    async def size(self, node: Node) -> None:
+        """Add a tree's bytes to the progress."""
+        names, size_bytes = await first_allowed(_readers(node), partial(self._add_up, node))
+        self._progress.of += names - 1
+        self._progress.bytes += size_bytes
+
+    async def delete(self, node: Node, *, unchanged: bool = False, since_ns: int = 0) -> Result:
+        """Put a file or tree into the trash. Raises ESTALE for what the caller has not seen.
+
+        `unchanged`: only if it is still as in `node`, and nothing in it has changed after
+        `since_ns`.
+        """
+        files, items = await self._survey(node, removes=True)
+        if unchanged and node.is_folder:
+            trees.must_be_older(items, since_ns)
+        self._progress.of += len(items) - 1
+        await trees.remove(files, items, self._progress, unchanged=unchanged)
+        return _result(node, kept_id=await earlier_files.id_of_lost(self._call, node))
+
+    async def copy(self, node: Node, to: Node) -> Result | None:
+        """Copy a file or tree into a folder."""
+        if not _readers(node):
+            raise os_failure(errno.EACCES)
+        place = await self._place(to, node.name, node.is_folder, node)
+        if place is None:
+            return None
+        files, items = await self._survey(node, reads=True)
+        if place.old is not None and stat.S_ISREG(node.attributes.mode):
+            await self._copy_file(files, await files.open(node.inode), place)
+        else:
+            await self._copy(items, files, place)
+        return await self._arrived(_result(node), place)
+
+    async def move(self, node: Node, to: Node) -> Result | None:
+        """Move a file or tree into a folder."""
+        node.remover()
+        source = node.parent
+        if source is None or source.inode == to.inode:
+            return None
+        place = await self._place(to, node.name, node.is_folder, node)
+        if place is None:
+            return None
+        callers = _changers_of_both(source, to)
+        if not callers or not await self._rename(node, callers, place):
+            await self._copy_and_remove(node, place)
+        return await self._arrived(_result(node), place)
+
+    async def restore(
+        self, id: str, history: History, version: Version, to: Node | None
+    ) -> Result | None:
+        """Bring an earlier file back. Who may not do that gets a copy, if he may read it."""
+        to, lost = to or history.folder, version.lost if isinstance(version, InTrash) else None
+        place = await self._place(to, version.name, bool(lost and stat.S_ISDIR(lost.mode)))
+        if place is None:
+            return None
+        callers = _changers_of_both(history.folder, to)
+        is_file = lost is None or stat.S_ISREG(lost.mode)
+        if not isinstance(version, InTrash) or (is_file and not callers):
+            await self._copy_version(history, version, place)
+        elif not (is_file and await self._copy_over(history, version, place)):
+            await self._bring_back(history, version, callers, place)
+        return await self._arrived(Result(id, text_of(version.name)), place)
+
+    # -- places
+
+    async def _place(
+        self, to: Node, name: bytes, is_folder: bool, source: Node | None = None
+    ) -> JobTarget | None:
+        if not to.is_folder:
+            raise os_failure(errno.ENOTDIR)
+        to.caller_for(CHANGE)
+        if source is not None and _is_within(to, source):
+            raise WebError(400, "invalid", "A folder cannot go into itself.", "Choose another one.")
+        alike = await self._call.finder.alike(to.inode, name)
+        old = None if alike is None else to.below(*alike)
+        if old is None:
+            return JobTarget(to, name)
+        if self._on_conflict == "skip":
+            return None
+        if self._on_conflict == "keep_both":
+            return JobTarget(to, await self._free_name(to, name))
+        if source is not None and await move_by_copy.is_rest_of(self._call.parts, source, old):
+            raise _source_stays()
+        is_needed = source is not None and _is_within(source, old)
+        if is_needed or not _is_like(old, is_folder):
+            raise os_failure(errno.EEXIST)
+        if self._on_conflict == "fail":
+            raise _folder_exists() if is_folder else os_failure(errno.EEXIST)
+        return JobTarget(to, old.name, old)
+
+    async def _free_name(self, to: Node, name: bytes) -> bytes:
+        for number in range(2, NUMBERED_MAX):
+            other = numbered(name, number)
+            if await self._call.finder.alike(to.inode, other) is None:
+                return other
+        raise os_failure(errno.EEXIST)
+
+    def _writer(self, place: JobTarget) -> Files:
+        """Return the files as a user who may change the folder; if possible, the old file, too."""
+        caller = None if place.old is None else place.folder.replacer(place.old.attributes)
+        return self._call.files(caller or place.folder.caller_for(CHANGE))
+
+    async def _beside(self, place: JobTarget) -> JobTarget:
+        """Return a free place from which `_take_over` can go on. Raises EACCES and EPERM."""
+        if place.old is None:
+            return place
+        await self._survey(place.old, removes=True)  # its room stays claimed for `_take_over`
+        return JobTarget(place.folder, await self._free_name(place.folder, place.name))
+
+    async def _take_over(self, beside: JobTarget, place: JobTarget) -> None:
+        """Replace the old file by the one beside it. If that fails, the new one stays there."""
+        old, folder = place.old, place.folder.inode
+        if old is None:
+            return
+        if old.is_folder:
+            files, items = await self._survey(old, removes=True, again=True)
+            await trees.remove(files, items, Progress())
+        expects = None if old.is_folder else stamp_of(old.attributes)
+        await self._writer(place).give_name(
+            folder, beside.name, folder, place.name, expects=expects, exclusive=old.is_folder
+        )
+
+    async def _arrived(self, result: Result, place: JobTarget) -> Result:
+        new = await self._call.finder.child(place.folder, place.name)
+        result.new_file_id, result.new_file_name = _id(new), text_of(place.name)
+        if place.old is not None:
+            result.kept_id = await earlier_files.id_of_lost(self._call, place.old)
+        return result
+
+    # -- the ways of getting there
+
+    async def _add_up(self, node: Node, caller: Credentials) -> tuple[int, int]:
+        """Return the names and the bytes of a tree. Only its folders are held in memory."""
+        self._claim.release()
+        names = size_bytes = 0
+        walk = trees.walk(self._call.files(caller), item_of(node), self._progress)
+        async with aclosing(walk) as items:
+            async for item in items:
+                names += 1
+                if item.is_folder:
+                    self._claim.add()
+                elif stat.S_ISREG(item.attributes.mode) and not item.is_hidden:
+                    size_bytes += item.attributes.size_bytes
+        return names, size_bytes
+
+    async def _survey(
+        self, node: Node, *, reads: bool = False, removes: bool = False, again: bool = False
+    ) -> tuple[Files, list[Item]]:
+        """Return a user who may do that with a whole tree, and its names. Raises EACCES, EPERM.
+
+        `again`: the tree has its room in the budget already, and the work is not to be stopped.
+        """
+        top, held = item_of(node), self._claim.held
+        how = (Progress(),) if again else (self._progress, self._claim.add)
+
+        async def attempt(caller: Credentials) -> tuple[Files, list[Item]]:
+            files = self._call.files(caller)
+            self._claim.release(but=held)
+            if removes:
+                await trees.must_remove(files, [top])
+            items = await trees.survey(files, top, *how)
+            if removes:
+                await trees.must_remove(files, items)
+            if reads:
+                trees.must_read(files, items)
+            return files, items
+
+        return await first_allowed(_removers(node) if removes else _readers(node), attempt)
+
+    async def _rename(self, node: Node, callers: Sequence[Credentials], place: JobTarget) -> bool:
+        """Returns False if the two places have different quotas."""
+        old, held = place.old, self._claim.held
+        first = await self._beside(place) if node.is_folder else place
+        expects = None if old is None or node.is_folder else stamp_of(old.attributes)
+        names = item_of(node).directory, node.name, place.folder.inode, first.name
+
+        async def attempt(caller: Credentials) -> None:
+            files = self._call.files(caller)
+            await files.give_name(*names, expects=expects, exclusive=expects is None)
+
+        try:
+            await first_allowed(callers, attempt)
+        except Failure as failure:
+            if not is_errno(failure, errno.EXDEV):
+                raise
+            self._claim.release(but=held)
+            return False
+        if node.is_folder:
+            await self._take_over(first, place)
+        return True
+
+    async def _copy_and_remove(self, node: Node, place: JobTarget) -> None:
+        files, items = await self._survey(node, reads=True, removes=True)
+        top, made = await self._copy(items, files, place, moves=True)
+        people = self._call.principal.account.uid, files.caller.uid
+        try:
+            if node.is_folder:
+                await move_by_copy.mark(files, made[node.inode], node.inode)
+            await move_by_copy.follow(self._call.parts, people, items, top, made)
+            await trees.remove(files, items, Progress(), unchanged=True)
+        except Failure as failure:
+            raise _source_stays() from failure
+        if node.is_folder:
+            await move_by_copy.unmark(files, made[node.inode])
+
+    async def _copy(
+        self, items: Sequence[Item], source: Files, place: JobTarget, *, moves: bool = False
+    ) -> tuple[Item, dict[int, int]]:
+        """Returns the top of the copy, and the copy of each inode."""
+        self._progress.of += len(items) - 1
+        target = self._writer(place)
+        copier = Copier(source, target, self._progress, self._leftovers.temporary_name, exact=moves)
+        first = await self._beside(place)
+        async with self._leftovers.tree(place.folder.inode) as temporary:
+            await copier.tree(items, place.folder.inode, temporary)
+            if moves:
+                await trees.must_be_unchanged(source, items)
+            await target.show(place.folder.inode, temporary, first.name)
+            await target.commit()
+        await self._take_over(first, place)
+        assert copier.top is not None
+        return copier.top._replace(name=place.name), copier.made
+
+    async def _copy_file(self, reader: Files, source: OpenFile, place: JobTarget) -> None:
+        """Copy an open file, and close it. The copy takes after a file that it replaces."""
+        target = self._writer(place)
+        copier = Copier(reader, target, self._progress, self._leftovers.temporary_name)
+        old = None if place.old is None else place.old.attributes
+        await copier.file(source, place.folder.inode, place.name, replaces=old)
+        await target.commit()
+
+    async def _copy_version(self, history: History, version: Version, place: JobTarget) -> None:
+        reader, source = await history.open(version)
+        await self._copy_file(self._call.files(reader), source, place)
+
+    async def _copy_over(self, history: History, version: Version, place: JobTarget) -> bool:
+        """Replace the present file by a copy. Returns False without one, or if none can be made.
+
+        A copy would take another person's file away from him, unless it may be written to.
+        """
+        old, caller = place.old, self._writer(place).caller
+        if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):
+            return False
+        try:
+            await self._copy_version(history, version, place)
+        except Failure as failure:
+            if not is_errno(failure, errno.EACCES, errno.EOPNOTSUPP):
+                raise
+            return False
+        return True
+
+    async def _bring_back(
+        self, history: History, version: InTrash, callers: Sequence[Credentials], place: JobTarget
+    ) -> None:
+        lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
+        first = await self._beside(place) if is_folder else place
+        names = version.holder, lost.name, lost.id, place.folder.inode, first.name
+        how = place.old is not None and not is_folder, lost.inode, lost.lost_ns, int(Keep.ALONE)
+        asked = [history.limited(BringBack(*names, caller, *how)) for caller in callers]
+        bring_back = partial(self._call.parts.client.cluster_call, may_last=True)
+        answer: BroughtBack = await first_allowed(asked, bring_back)
+        if answer.failed:
+            text = f"The folder is back, but {answer.failed} of its files are still in the trash."
+            raise WebError(
+                409, "incomplete", text, "Check quota and permissions, and restore them."
+            )
+        if is_folder:
+            await self._take_over(first, place)
+
+
+def _folder_exists() -> WebError:
+    help = "Choose another name. To replace it would put all that is in it into the trash."
+    return WebError(409, "folder_exists", "A folder has that name already.", help)
+
+
+def _source_stays() -> WebError:
+    text = "The copy is complete, but what could not be removed stays at the old place."
+    return WebError(409, "source_stays", text, "Compare the two. Do not move it over the copy.")
+
+
+def _result(node: Node, kept_id: str | None = None) -> Result:
+    folder = _id(node.parent)
+    return Result(str(node.inode), text_of(node.name), kept_id=kept_id, from_folder_id=folder)
+
+
+def _id(node: Node | None) -> str | None:
+    return None if node is None else str(node.inode)
+
+
+def _readers(node: Node) -> list[Credentials]:
+    return node.callers_for(READ | EXECUTE if node.is_folder else READ)
+
+
+def _removers(node: Node) -> list[Credentials]:
+    return [] if node.parent is None else node.parent.callers_for(CHANGE)
+
+
+def _is_like(old: Node, is_folder: bool) -> bool:
+    """A folder replaces only a folder, and other files only a regular file."""
+    return old.is_folder if is_folder else stat.S_ISREG(old.attributes.mode)
+
+
+def _is_within(node: Node, top: Node) -> bool:
+    return any(step.attributes.inode == top.inode for step in node.way)
+
+
+def _changers_of_both(one: Node, other: Node) -> list[Credentials]:
+    """Return the users on whose behalf the visitor may change both folders."""
+    return [caller for caller in one.callers_for(CHANGE) if caller in other.callers_for(CHANGE)]
+
+
+def item_of(node: Node) -> Item:
+    """Return a file as the top of a tree. The root's directory is 0."""
+    directory = node.way[-2].attributes.inode if len(node.way) > 1 else 0
+    return Item(directory, node.name, node.attributes)

@@ -1,0 +1,64 @@
+"""What a move has to do besides, if it is no rename: its files get new inodes, step by step.
+
+Shares and tokens follow the files. While the source is removed, the copy of a folder has the
+attribute `COPY_OF` with the source's inode. It stays if the move ends halfway, also when the
+gateway dies. So the rest of the source is never taken for a replacement of the whole copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from dfs.files.trees import Item
+from dfs.files.user_files import Files, attribute_of
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web.parts import Parts
+from dfs.messages.common import ROOT
+from dfs.messages.operations import RemoveXattr, SetXattr
+
+COPY_OF = b"trusted.web.copy_of"
+
+
+async def mark(files: Files, copy: int, source: int) -> None:
+    """Note durably that a folder is the whole copy of one that is about to be removed."""
+    await files.perform(SetXattr(copy, COPY_OF, b"%d" % source, 0, ROOT))
+    await files.commit()
+
+
+async def unmark(files: Files, copy: int) -> None:
+    """Note that the source is gone."""
+    with files.clearing_up():
+        await files.perform(RemoveXattr(copy, COPY_OF, ROOT))
+
+
+async def is_rest_of(parts: Parts, source: Node, copy: Node) -> bool:
+    """Whether a move from the one folder to the other has ended halfway."""
+    return await attribute_of(parts.client, copy.inode, COPY_OF, ROOT) == b"%d" % source.inode
+
+
+async def follow(
+    parts: Parts, uids: Sequence[int], items: Sequence[Item], top: Item, made: Mapping[int, int]
+) -> None:
+    """Let the shares and tokens of these users and of the files' owners lead to the copies.
+
+    `made` has the copy of each inode, and `top` is the copy of the first item.
+    """
+    for uid in dict.fromkeys((*uids, *(item.attributes.uid for item in items))):
+        for share in await parts.shares.given(uid):
+            if (lent := await parts.share_rights.top_of(share)) in made:
+                old = next(item for item in items if item.attributes.inode == lent)
+                folder, name = top[:2] if old is items[0] else (made[old.directory], old.name)
+                place = made[lent], share.folder and folder, name
+                await parts.shares.move(share.id, *place, owner=top.attributes.uid)
+        if top.is_folder:
+            await _follow_tokens(parts, uid, made)
+
+
+async def _follow_tokens(parts: Parts, uid: int, made: Mapping[int, int]) -> None:
+    for name, token in (await parts.tokens.of(uid)).items():
+        if token.directory in made:
+            moved = partial(replace, directory=made[token.directory])
+            await parts.tokens.documents.change(name, moved)

@@ -1,0 +1,61 @@
+"""The pages that are plain HTML, from the Jinja2 templates beside this file, and their forms.
+
+Every value is escaped. The pages need no script.
+"""
+
+from __future__ import annotations
+
+import functools
+from urllib.parse import parse_qsl
+
+import jinja2
+
+from dfs.gateway.web import authentication
+from dfs.gateway.web.assets import PAGE_POLICY, static_url
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.errors import invalid
+from dfs.http.connection import Response
+
+FORM_MAX_BYTES, FIELDS_MAX = 32 << 10, 20
+NEEDS_HTTPS = "Your browser keeps the login only with HTTPS. Open this page with https://."
+
+
+@functools.cache
+def _templates() -> jinja2.Environment:
+    loader = jinja2.PackageLoader("dfs.gateway.web.pages")
+    return jinja2.Environment(
+        loader=loader, autoescape=True, auto_reload=False, trim_blocks=True, lstrip_blocks=True
+    )
+
+
+def render(template: str, status: int = 200, **values: object) -> Response:
+    """Return a page. Browsers do not store it: it may show a secret."""
+    text = _templates().get_template(template).render(static_url=static_url, **values)
+    headers = {
+        "Content-Type": "text/html; charset=utf-8",
+        "Content-Security-Policy": PAGE_POLICY,
+        "Cache-Control": "no-store",
+    }
+    return Response(status, headers, text.encode(errors="replace"))
+
+
+def redirect(to: str, headers: dict[str, str] | None = None) -> Response:
+    """Return the answer that sends a browser to another page."""
+    return Response(303, {"Location": to, **(headers or {})})
+
+
+class Form(dict[str, str]):
+    """The fields of a form. One that is missing is empty."""
+
+    def __missing__(self, name: str) -> str:
+        return ""
+
+
+async def form_of(call: Call) -> Form:
+    """Return what one of our own pages has posted. Raises 403 for those of other sites."""
+    authentication.require_own_page(call.request, call.parts.url)
+    text = (await call.data(FORM_MAX_BYTES)).decode(errors="replace")
+    try:
+        return Form(parse_qsl(text, max_num_fields=FIELDS_MAX))
+    except ValueError:
+        raise invalid("The form has too many fields.", "Load the page again.") from None

@@ -1,0 +1,173 @@
+"""The page of one's own account: space, password, second factor, devices and tokens.
+
+Only a session opens it, never a token. Changes of the password and of the second factor ask for
+the password again.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from functools import partial
+
+import msgspec
+import segno
+
+from dfs.errors import Code, Failure
+from dfs.files.user_files import is_errno
+from dfs.gateway.accounts import second_factor
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.web import authentication, errors
+from dfs.gateway.web.api import access, people
+from dfs.gateway.web.api.schemas import text_of, time_of
+from dfs.gateway.web.call import Call, Route, bytes_of
+from dfs.gateway.web.errors import WebError, invalid
+from dfs.gateway.web.pages import Form, form_of, redirect, render
+from dfs.gateway.web.pages.login import new_password
+from dfs.http.connection import Response
+
+Action = Callable[[Call, Form], Awaitable[Response]]
+
+_DAYS = ("7", "30", "90", "365")
+_DONE = {
+    "password": "Your password is changed. Your other devices are logged out.",
+    "factor": "Your second factor is off.",
+    "session": "That device is logged out.",
+    "token": "The token is removed.",
+}
+
+
+def _is_in(call: Call) -> bool:
+    return call.known is not None and bool(call.known.session)
+
+
+async def show(call: Call) -> Response:
+    if not _is_in(call):
+        return redirect("/login?next=/account")
+    return await _page(call, notice=_DONE.get(call.request.query.get("done", "")))
+
+
+async def _page(call: Call, status: int = 200, **values: object) -> Response:
+    tokens = (await access.list_tokens(call)).tokens
+    return render(
+        "account.html",
+        status,
+        account=call.principal.account,
+        space=(await people.me(call)).space,
+        sessions=(await access.list_sessions(call)).sessions,
+        tokens=[(token, await _folder_shown(call, token.folder_id)) for token in tokens],
+        days=_DAYS,
+        **values,
+    )
+
+
+async def _folder_shown(call: Call, id: str | None) -> str:
+    try:
+        return "" if id is None else text_of((await call.node(id)).path)
+    except Failure as failure:
+        if not is_errno(failure, errno.ENOENT):
+            raise
+        return "a folder that is gone"
+
+
+async def _posted(action: Action, call: Call) -> Response:
+    """Carry out a form's action. A refusal is shown on the page."""
+    if not _is_in(call):
+        return redirect("/login?next=/account")
+    form = await form_of(call)
+    try:
+        return await action(call, form)
+    except WebError as refusal:
+        error = refusal
+    except Failure as failure:
+        if failure.code is not Code.ERRNO:
+            raise
+        error = errors.of_failure(failure)
+    return await _page(call, error.status, problem=f"{error.message} {error.help}")
+
+
+async def _proven(call: Call, form: Form) -> Account:
+    account = await call.parts.proofs.again(call.principal.account, form["password"])
+    if account is None:
+        raise WebError(403, "wrong", "Your present password is wrong.", "Try again.")
+    return account
+
+
+async def change_password(call: Call, form: Form) -> Response:
+    password, parts = new_password(form), call.parts
+    uid = (await _proven(call, form)).uid
+    await parts.accounts.set(uid, password=await parts.passwords.hash(password), invitation="")
+    await parts.sessions.end_all(uid, but=call.principal.session)
+    return redirect("/account?done=password")
+
+
+async def offer_factor(call: Call, form: Form) -> Response:
+    account = await call.parts.factors.offer((await _proven(call, form)).uid)
+    return _offer(call, account) if account else redirect("/login")
+
+
+def _offer(call: Call, account: Account) -> Response:
+    host = authentication.origin_of(call.request).partition("//")[2].rsplit(":", 1)[0][:100]
+    address = second_factor.address_for(account, host)
+    picture = segno.make_qr(address).svg_inline(scale=5, light="#fff", title="QR code")
+    return render("factor.html", picture=picture, address=address, secret=account.factor_offered)
+
+
+async def confirm_factor(call: Call, form: Form) -> Response:
+    """The secret is not shown again: this request has not proven the password."""
+    account = call.principal.account
+    if not account.factor_offered:
+        return redirect("/account")
+    codes = await call.parts.proofs.confirm(account, form["code"])
+    if not codes:
+        return render("factor.html", 403, problem="That code is wrong. Type the next one.")
+    await call.parts.sessions.end_all(account.uid, but=call.principal.session)
+    return render("recovery.html", codes=codes)
+
+
+async def remove_factor(call: Call, form: Form) -> Response:
+    await call.parts.factors.remove((await _proven(call, form)).uid)
+    return redirect("/account?done=factor")
+
+
+async def end_session(call: Call, _form: Form) -> Response:
+    await access.end_session(call)
+    return redirect("/account?done=session")
+
+
+async def make_token(call: Call, form: Form) -> Response:
+    told: dict[str, object] = {"name": form["name"], "scope": form["scope"]}
+    if form["folder"]:
+        told["folder_id"] = str((await call.finder.by_path(bytes_of(form["folder"]))).inode)
+    if form["days"] != "never":
+        days = int(form["days"] if form["days"] in _DAYS else _DAYS[0])
+        told["expires_at"] = time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
+    try:
+        wanted = msgspec.convert(told, access.NewToken)
+    except msgspec.ValidationError:
+        raise invalid("The token lacks a name or a scope.", "Fill in the form.") from None
+    return await _page(call, made=await access.make_token(call, wanted))
+
+
+async def end_token(call: Call, _form: Form) -> Response:
+    await access.end_token(call)
+    return redirect("/account?done=token")
+
+
+_ACTIONS: dict[str, Action] = {
+    "password": change_password,
+    "factor": offer_factor,
+    "factor/confirm": confirm_factor,
+    "factor/remove": remove_factor,
+    "sessions/{session_id}/end": end_session,
+    "tokens": make_token,
+    "tokens/{token_id}/end": end_token,
+}
+ROUTES = (
+    Route("GET", "/account", show, is_open=True),
+    *(
+        Route("POST", f"/account/{path}", partial(_posted, action), is_open=True)
+        for path, action in _ACTIONS.items()
+    ),
+)

@@ -1,0 +1,163 @@
+"""Public links: `/s/TOKEN`, and paths below it. The visitor's own login plays no part.
+
+Whatever is not there for the link gets the same page. A link with a password needs its cookie: a
+time of ending, signed with the token and the password's hash. Only the gateways know both.
+"""
+
+from __future__ import annotations
+
+import errno
+import hmac
+import stat
+from typing import NamedTuple
+from urllib.parse import quote
+
+from dfs.errors import Failure, os_failure
+from dfs.files.encrypted import EncryptedError
+from dfs.files.user_files import is_errno
+from dfs.gateway.accounts.shares import Share
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import authentication, folders
+from dfs.gateway.web.api.content import send
+from dfs.gateway.web.api.schemas import text_of, time_of, type_of
+from dfs.gateway.web.call import Call, Route, bytes_of
+from dfs.gateway.web.download import UNPRINTABLE, headers_for
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, redirect, render
+from dfs.http.connection import Response, number_in
+from dfs.namespace.permissions import READ
+
+COOKIE, LOCAL_COOKIE = "__Secure-dfs-link", "dfs-link"
+COOKIE_S = 12 * 3600
+ROWS = 1000
+_PICTURES = ("image/png", "image/jpeg", "image/gif", "image/webp")
+_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
+
+
+class Row(NamedTuple):
+    """A file or a folder as the page shows it."""
+
+    name: str
+    url: str
+    is_folder: bool
+    size: str
+    day: str
+
+
+async def answer(call: Call) -> Response:
+    try:
+        response = await _answer(call)
+    except EncryptedError:
+        response = render("no_link.html", 409, is_encrypted=True)
+    except Failure as failure:
+        if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
+            raise
+        response = render("no_link.html", 404)
+    response.headers["X-Robots-Tag"] = "noindex, nofollow"
+    return response
+
+
+async def _answer(call: Call) -> Response:
+    share = await call.parts.shares.of_link(call.segments["token"])
+    if share is None:
+        raise os_failure(errno.ENOENT)
+    call.request.who = f"link:{share.id}"
+    finder, top = await call.parts.share_rights.open(share)
+    if call.request.method == "POST":
+        return await _unlock(call, share)
+    if share.password and not _is_unlocked(call, share):
+        problem = NEEDS_HTTPS if "insecure" in call.request.query else ""
+        return render("link_password.html", action=_top_url(call), problem=problem)
+    way = [top]
+    for name in filter(None, bytes_of(call.segments.get("path", "")).split(b"/")):
+        node = await finder.child(folders.must_be_folder(way[-1]), name)
+        if node is None or not _is_shown(node):
+            raise os_failure(errno.ENOENT)
+        way.append(node)
+    if call.request.query.keys() & {"download", "inline"}:
+        return await send(call, way[-1])
+    return await _page(call, share, way)
+
+
+def _is_shown(node: Node) -> bool:
+    return node.is_folder or stat.S_ISREG(node.attributes.mode)
+
+
+def _top_url(call: Call) -> str:
+    return f"/s/{call.segments['token']}"
+
+
+async def _page(call: Call, share: Share, way: list[Node]) -> Response:
+    node, steps = way[-1], [_row(way[0], _top_url(call))]
+    node.caller_for(READ)
+    for step in way[1:]:
+        steps.append(_row_in(steps[-1], step))
+    after = bytes_of(call.request.query.get("after", ""))
+    found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
+    return render(
+        "link.html",
+        above=steps[:-1],
+        here=steps[-1],
+        rows=[_row_in(steps[-1], one) for one in found if _is_shown(one)],
+        after="" if ends else quote(found[-1].name, safe=""),
+        maker=await call.parts.accounts.shown(share.maker),
+        message=share.message,
+        is_picture=type_of(node.name) in _PICTURES,
+        opens=headers_for(node.name, inline=True)["Content-Disposition"].startswith("inline"),
+    )
+
+
+def _row_in(folder: Row, node: Node) -> Row:
+    return _row(node, f"{folder.url}/{quote(node.name, safe='')}")
+
+
+def _row(node: Node, url: str) -> Row:
+    name, found = UNPRINTABLE.sub("_", text_of(node.name)) or "Files", node.attributes
+    size = "" if node.is_folder else _size(found.size_bytes)
+    return Row(name, url, node.is_folder, size, time_of(found.mtime_ns).date().isoformat())
+
+
+def _size(size_bytes: int) -> str:
+    power = (len(str(size_bytes)) - 1) // 3
+    return f"{size_bytes / 1000**power:.{1 if power else 0}f} {_UNITS[power]}"
+
+
+async def _unlock(call: Call, share: Share) -> Response:
+    password, url = (await form_of(call))["password"], _top_url(call)
+    if not share.password:
+        return redirect(url)
+    try:
+        is_right = await call.parts.proofs.of_link(share, password, call.request.address)
+    except WebError as error:
+        problem = f"{error.message} {error.help}"
+        page = render("link_password.html", error.status, action=url, problem=problem)
+        page.headers |= error.headers
+        return page
+    if not is_right:
+        problem = "The password is wrong. Try again."
+        return render("link_password.html", 403, action=url, problem=problem)
+    cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
+    is_local = authentication.is_local_page(call.request)
+    told = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
+    terms = f"HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
+    to = f"{url}?insecure" if authentication.drops_cookies(call.request) else url
+    return redirect(to, {"Set-Cookie": f"{told}; {terms}"})
+
+
+def _cookie(call: Call, share: Share, ends_s: int) -> str:
+    key = (call.segments["token"] + share.password).encode()
+    return f"{ends_s}.{hmac.digest(key, b'%d' % ends_s, 'sha256').hex()}"
+
+
+def _is_unlocked(call: Call, share: Share) -> bool:
+    told = authentication.cookie_in(call.request, COOKIE, LOCAL_COOKIE)
+    ends_s = number_in(told.partition(".")[0]) or 0
+    is_right = told.isascii() and hmac.compare_digest(told, _cookie(call, share, ends_s))
+    return is_right and ends_s * 10**9 > call.parts.env.clock.wall_ns()
+
+
+ROUTES = (
+    Route("GET", "/s/{token}", answer, is_open=True),
+    Route("POST", "/s/{token}", answer, is_open=True),
+    Route("GET", "/s/{token}/{path*}", answer, is_open=True),
+)

@@ -1,0 +1,164 @@
+"""Logging in and out, and accepting an invitation.
+
+After the password, an account with a second factor has half a session, which opens nothing. The
+code replaces it by a whole one with a new cookie.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from urllib.parse import quote
+
+from dfs.gateway.accounts import passwords
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.web import authentication
+from dfs.gateway.web.call import Call, Route
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.pages import NEEDS_HTTPS, Form, form_of, redirect, render
+from dfs.http.connection import Response
+
+log = logging.getLogger(__name__)
+
+_OWN_PATH = re.compile(r"/(?!/)[!-\[\]-~]{0,2000}")  # browsers take a backslash for a slash
+_BROWSERS = {"Edg": "Edge", "Firefox": "Firefox", "Chrome": "Chrome", "Safari": "Safari"}
+_SYSTEMS = ("Android", "iPhone", "iPad", "Windows", "Mac", "Linux")
+
+
+def _next(call: Call) -> str:
+    """The page to which the login leads. It is always one of ours."""
+    wanted = call.request.query.get("next", "")
+    return wanted if _OWN_PATH.fullmatch(wanted) else "/"
+
+
+def _query(call: Call) -> str:
+    return "" if _next(call) == "/" else f"?next={quote(_next(call), safe='')}"
+
+
+def _page(call: Call, template: str, error: WebError | None = None, **values: object) -> Response:
+    problem = f"{error.message} {error.help}" if error else ""
+    page = render(template, 200, problem=problem, query=_query(call), **values)
+    if error is not None:
+        page.status, page.headers = error.status, page.headers | error.headers
+    return page
+
+
+async def show(call: Call) -> Response:
+    is_in = call.known is not None and call.known.session
+    is_insecure = "insecure" in call.request.query
+    if is_in or (is_insecure and await _half_in(call)):
+        return redirect(_next(call))
+    problem = NEEDS_HTTPS if is_insecure else ""
+    return render("login.html", problem=problem, query=_query(call))
+
+
+async def log_in(call: Call) -> Response:
+    form, address = await form_of(call), call.request.address
+    try:
+        account = await call.parts.proofs.by_password(
+            form["name"].strip(), form["password"], address
+        )
+        if account is None:
+            log.info("%s: a login from %s has failed", call.parts.env.name, address)
+            raise WebError(403, "wrong", "The name or the password is wrong.", "Try again.")
+    except WebError as error:
+        return _page(call, "login.html", error, name=form["name"])
+    return await _begin(call, account, is_half=bool(account.factor))
+
+
+async def _begin(call: Call, account: Account, *, is_half: bool) -> Response:
+    await _end(call)
+    request = call.request
+    request.who, device = str(account.uid), _device(request.headers.get("user-agent", ""))
+    cookie = await call.parts.sessions.begin(account.uid, device, request.address, is_half=is_half)
+    if not is_half:
+        await call.parts.proofs.remember(account, request.address)
+    to = f"/login/code{_query(call)}" if is_half else _next(call)
+    if authentication.drops_cookies(request):  # the form says so, unless the cookie does come back
+        to = f"/login?insecure&next={quote(to, safe='')}"
+    return redirect(
+        to, authentication.cookie_header(cookie, is_local=authentication.is_local_page(request))
+    )
+
+
+async def _end(call: Call) -> None:
+    name, documents = (
+        authentication.session_name(call.request, call.parts.url),
+        call.parts.sessions.documents,
+    )
+    if name and await documents.read(name) is not None:
+        await documents.remove(name)
+
+
+def _device(agent: str) -> str:
+    browser = next((name for mark, name in _BROWSERS.items() if mark in agent), "A browser")
+    return next((f"{browser} on {system}" for system in _SYSTEMS if system in agent), browser)
+
+
+async def _half_in(call: Call) -> Account | None:
+    name = authentication.session_name(call.request, call.parts.url)
+    session = await call.parts.sessions.use(name) if name else None
+    return await call.parts.accounts.active(session.uid) if session and session.is_half else None
+
+
+async def ask_code(call: Call) -> Response:
+    return _page(call, "code.html") if await _half_in(call) else redirect(f"/login{_query(call)}")
+
+
+async def take_code(call: Call) -> Response:
+    form, account = await form_of(call), await _half_in(call)
+    if account is None:
+        return redirect(f"/login{_query(call)}")
+    try:
+        if not await call.parts.proofs.by_code(account, form["code"], call.request.address):
+            raise WebError(403, "wrong", "That code is wrong or used.", "Wait for the next one.")
+    except WebError as error:
+        return _page(call, "code.html", error)
+    return await _begin(call, account, is_half=False)
+
+
+async def log_out(call: Call) -> Response:
+    authentication.require_own_page(call.request, call.parts.url)
+    await _end(call)
+    is_local = authentication.is_local_page(call.request)
+    return redirect("/login", authentication.cookie_header("", is_local=is_local))
+
+
+def new_password(form: Form) -> str:
+    """Return the password that a form chooses. Raises 400."""
+    if not passwords.is_acceptable(form["new"]):
+        raise WebError(400, "invalid", passwords.RULE, "Choose another one.")
+    if form["new"] != form["again"]:
+        raise WebError(400, "invalid", "The two passwords differ.", "Type them again.")
+    return form["new"]
+
+
+async def show_invitation(call: Call) -> Response:
+    account = await call.parts.invitations.invited(call.segments["token"])
+    return render("invite.html", 200 if account else 404, name=account and account.name)
+
+
+async def accept_invitation(call: Call) -> Response:
+    form, secret, parts = await form_of(call), call.segments["token"], call.parts
+    account = await parts.invitations.invited(secret)
+    if account is None:
+        return render("invite.html", 404)
+    try:
+        stored = await parts.passwords.hash(new_password(form))
+    except WebError as error:
+        return _page(call, "invite.html", error, name=account.name)
+    if not await parts.invitations.accept(account.uid, secret, stored):
+        return render("invite.html", 404)
+    await parts.sessions.end_all(account.uid)
+    return await _begin(call, account, is_half=bool(account.factor))
+
+
+ROUTES = (
+    Route("GET", "/login", show, is_open=True),
+    Route("POST", "/login", log_in, is_open=True),
+    Route("GET", "/login/code", ask_code, is_open=True),
+    Route("POST", "/login/code", take_code, is_open=True),
+    Route("POST", "/logout", log_out, is_open=True),
+    Route("GET", "/invite/{token}", show_invitation, is_open=True),
+    Route("POST", "/invite/{token}", accept_invitation, is_open=True),
+)

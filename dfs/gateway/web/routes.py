@@ -1,0 +1,92 @@
+"""The table of all calls and pages, and the route that a request takes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from urllib.parse import unquote, unquote_plus
+
+from dfs.gateway.web import assets
+from dfs.gateway.web.api import (
+    access,
+    content,
+    files,
+    jobs,
+    openapi,
+    people,
+    previews,
+    search,
+    shares,
+    shortcuts,
+    sync,
+    trash,
+    uploads,
+)
+from dfs.gateway.web.call import Route
+from dfs.gateway.web.errors import WebError, invalid
+from dfs.gateway.web.pages import account, links, login
+from dfs.http.connection import Request
+
+# The first route that fits is taken.
+ROUTES: tuple[Route, ...] = (
+    # -- uploads
+    *uploads.ROUTES,
+    # -- files
+    *files.ROUTES,
+    *content.ROUTES,
+    *shortcuts.ROUTES,
+    openapi.route_for(lambda: ROUTES),
+    # -- people
+    *people.ROUTES,
+    *access.ROUTES,
+    *login.ROUTES,
+    *account.ROUTES,
+    # -- shares and links
+    *shares.ROUTES,
+    *links.ROUTES,
+    *sync.ROUTES,
+    *search.ROUTES,
+    *previews.ROUTES,
+    # -- jobs, trash, search, news
+    *jobs.ROUTES,
+    *trash.ROUTES,
+    # -- the page of files
+    *assets.ROUTES,
+)
+
+
+class Router:
+    """Finds routes."""
+
+    def __init__(self, routes: Iterable[Route]) -> None:
+        self._routes = [(_pattern(route.path), route) for route in routes]
+
+    def find(self, request: Request) -> tuple[Route, dict[str, str]]:
+        """Return the request's route, and the segments that it names. Raises 400, 404, 405."""
+        path, allowed = request.raw_path, dict[str, list[str]]()
+        method = "GET" if request.method == "HEAD" else request.method
+        for pattern, route in self._routes:
+            found = pattern.fullmatch(path)
+            if found is not None and route.method == method:
+                _refuse_repeated(route, request)
+                segments = found.groupdict().items()
+                return route, {name: unquote(at, errors="surrogateescape") for name, at in segments}
+            if found is not None:
+                allowed.setdefault(route.path, []).append(route.method)
+        if not allowed:
+            raise WebError(404, "not_found", "There is no such page.", "Check the address.")
+        allow = ", ".join(next(iter(allowed.values())))  # of the first path that fits
+        text = f"This address does not take {request.method}."
+        raise WebError(405, "method", text, f"Use {allow}.", headers={"Allow": allow})
+
+
+def _refuse_repeated(route: Route, request: Request) -> None:
+    names = [unquote_plus(pair.partition("=")[0]) for pair in request.raw_query.split("&")]
+    for name in route.query:
+        if names.count(name) > 1:
+            raise invalid(f"The parameter {name} is given more than once.", "Give it once.")
+
+
+def _pattern(path: str) -> re.Pattern[str]:
+    rests = re.sub(r"\{(\w+)\*\}", r"(?P<\1>.*)", path.replace(".", r"\."))
+    return re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", rests))

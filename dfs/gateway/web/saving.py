@@ -1,0 +1,118 @@
+"""Saves a request's body in a folder, as the visitor's rights and conditions allow.
+
+`dfs.files.replacing` does the writing. The file is durable before the answer.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+from dfs.errors import os_failure
+from dfs.files.leftovers import Leftovers
+from dfs.files.replacing import FinalName, NewFile
+from dfs.files.user_files import CHANGE, Files
+from dfs.gateway.common.ancestors import Step
+from dfs.gateway.common.rights import Node, check_name, spellings
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.conditions import SaveOptions
+from dfs.gateway.web.errors import invalid
+from dfs.gateway.web.folders import must_be_folder, numbered
+from dfs.http.connection import FIRST_BYTES, Body
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.operations import SetAttributes
+
+NUMBERS_MAX = 1000  # of files that are kept beside one with the same name
+MODE = 0o666  # of a new file, less the umask
+
+
+def nanoseconds(time: datetime | None) -> int | None:
+    """Return a request's time as files have it. Without a zone it is UTC. Raises 400."""
+    if time is None:
+        return None
+    since = time.replace(tzinfo=time.tzinfo or UTC) - datetime.fromtimestamp(0, UTC)
+    found = since // timedelta(microseconds=1) * 1000
+    if abs(found) >= 2**63:
+        raise invalid("No file can have that time.", "Use a year from 1678 to 2261.")
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """A folder that the visitor may change, and his wish for a file in it."""
+
+    folder: Node
+    files: Files
+    wish: SaveOptions
+    leftovers: Leftovers
+
+    @classmethod
+    def of(cls, call: Call, folder: Node, wish: SaveOptions) -> Destination:
+        """Raises ENOTDIR, EACCES, and EINVAL for the name."""
+        caller = must_be_folder(folder).caller_for(CHANGE)
+        check_name(wish.name)
+        return cls(folder, call.files(caller), wish, call.parts.uploads.leftovers)
+
+    async def save(self, body: Body) -> tuple[Node, bool]:
+        """Write the body as the file. Returns the file, and whether it has replaced one."""
+        replaces, piece = (await self.place()).old is not None, await body.read()
+        is_long = len(piece) != body.length_bytes or len(piece) > FIRST_BYTES
+        namer, folder, offset = self.leftovers.temporary_name, self.folder.inode, 0
+        async with await NewFile.begin(
+            self.files, folder, MODE, replaces=replaces, is_long=is_long, namer=namer
+        ) as new:
+            while len(piece):
+                await new.file.write(offset, piece)
+                offset, piece = offset + len(piece), await body.read()
+            await new.finish()
+            return await self._publish(new)
+
+    async def begin(self) -> NewFile:
+        """Begin the file of an upload in pieces. Raises what `publish` would raise now."""
+        replaces, namer = (await self.place()).old is not None, self.leftovers.new_name
+        folder = self.folder.inode
+        return await NewFile.begin(self.files, folder, MODE, replaces=replaces, namer=namer)
+
+    async def place(self) -> FinalName:
+        """Return the name that the file would get now, and the file that it would replace."""
+        wish, (name, old) = self.wish, await self._alike(self.wish.name)
+        wish.conditions.check(old)
+        if old is None:
+            return FinalName(name, None)
+        if wish.on_conflict == "replace":
+            return FinalName(name, old, wish.conditions.is_of_version, self._replacer(old))
+        for number in range(2, NUMBERS_MAX if wish.on_conflict == "keep_both" else 0):
+            if (await self._alike(other := numbered(name, number)))[1] is None:
+                return FinalName(other, None)
+        raise os_failure(errno.EEXIST)
+
+    async def _alike(self, name: bytes) -> tuple[bytes, Attributes | None]:
+        """Return the file whose name looks like this one, and how that is spelled."""
+        for spelling in spellings(name):
+            if (found := await self.files.child(self.folder.inode, spelling)) is not None:
+                return spelling, found
+        return name, None
+
+    def _replacer(self, old: Attributes) -> Credentials:
+        """Return a user whose right fits the old file, too. Raises EISDIR, EEXIST, EACCES."""
+        if not stat.S_ISREG(old.mode):
+            raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)
+        caller = self.folder.replacer(old)
+        if caller is None:
+            raise os_failure(errno.EACCES)
+        return caller
+
+    async def publish(self, hidden: bytes, new: Attributes) -> tuple[Node, bool]:
+        """Give a whole hidden file its name. Returns the file, and whether it has replaced one."""
+        return await self._publish(NewFile(self.files, self.folder.inode, hidden, new, MODE))
+
+    async def _publish(self, new: NewFile) -> tuple[Node, bool]:
+        files, inode = self.files, new.attributes.inode
+        if self.wish.modified_ns is not None:
+            await files.perform(SetAttributes(inode, ROOT, mtime_ns=self.wish.modified_ns))
+        place = await new.publish(self.place)
+        await files.commit()
+        step = Step(place.name, await files.attributes(inode))
+        return Node((*self.folder.way, step), self.folder.rights), place.old is not None

@@ -1,0 +1,102 @@
+"""Turns shares into rights (`dfs.gateway.common.rights`).
+
+A loan is used on behalf of its maker, as his account is now. So it never gives more than he has,
+and it rests while he is disabled. A token's limits hold for what is lent to its owner, too.
+A share that was made with a token for one directory rests while its file is outside of that.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable
+
+from msgspec.structs import replace
+
+from dfs.client import Client
+from dfs.errors import Failure, os_failure
+from dfs.files.user_files import is_errno
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
+from dfs.gateway.common.rights import Finder, Node, Right
+from dfs.gateway.web.shared_file_replacement import Replacements
+from dfs.runtime import Env
+
+
+class ShareRights:
+    """The rights that shares give."""
+
+    def __init__(
+        self, env: Env, client: Client, ways: AncestryFinder, accounts: Accounts, shares: Shares
+    ) -> None:
+        self._client, self._ways, self._accounts, self._shares = client, ways, accounts, shares
+        self.replacements = Replacements(env, client, accounts, shares)
+
+    async def rights_on(self, principal: Principal, way: Ancestry) -> list[Right]:
+        """Return the rights that the visitor has borrowed on that way."""
+        depths = {step.attributes.inode: depth for depth, step in enumerate(way)}
+        limit = principal.top or self._client.root_inode
+        rights: list[Right] = []
+        for share in await self._shares.received(principal.account) if limit in depths else ():
+            is_near = share.inode in depths or share.folder in depths
+            right = await self._right(share) if is_near else None
+            if (
+                right is not None
+                and right.top in depths
+                and await self._is_within(share, right, way)
+            ):
+                top = max(right.top, limit, key=depths.__getitem__)
+                may_change = right.may_change and principal.may_change
+                caller = replace(right.caller, actor=principal.account.uid)
+                rights.append(right._replace(top=top, caller=caller, may_change=may_change))
+        return rights
+
+    async def open(self, share: Share) -> tuple[Finder, Node]:
+        """Return a finder with this loan alone, and what is lent. Raises ENOENT."""
+        right = await self._right(share)
+        if right is None:
+            raise os_failure(errno.ENOENT)
+
+        async def rights_on(way: Ancestry) -> list[Right]:
+            return [right] if await self._is_within(share, right, way) else []
+
+        finder = Finder(self._client, self._ways, rights_on)
+        return finder, await finder.by_id(right.top)
+
+    async def follow(self, old: Node, new: Node) -> None:
+        """Let the loans by which a visitor has replaced a file lend the new one."""
+        for right in old.rights:
+            if right.loan and right.top == old.inode:
+                await self._shares.move(
+                    right.loan, new.inode, new.way[-2].attributes.inode, new.name
+                )
+
+    async def top_of(self, share: Share) -> int:
+        """Return the inode that is lent now. A file is looked for by its name first."""
+        return (share.folder and await self.replacements.shared_at_name(share)) or share.inode
+
+    async def _is_within(self, share: Share, right: Right, way: Ancestry) -> bool:
+        """Whether the way reaches the share's top through the directory of its token."""
+        token = await self._shares.tokens.by_digest(share.token) if share.token else None
+        if token is None or not token.directory:
+            return token is not None or not share.token
+        inodes = (step.attributes.inode for step in way)
+        return next((i for i in inodes if i in (token.directory, right.top)), 0) == token.directory
+
+    async def _right(self, share: Share) -> Right | None:
+        maker = await self._accounts.active(share.maker)
+        if maker is None or maker.role == "guest":
+            return None
+        top, since_ns = await self.top_of(share), await self._shares.began_ns(share)
+        return Right(top, maker.credentials, share.may_change, share.id, top, since_ns)
+
+
+async def reached(finding: Awaitable[Node]) -> Node | None:
+    """Return what a finder finds; None if it is out of reach."""
+    try:
+        return await finding
+    except Failure as failure:
+        if is_errno(failure, errno.ENOENT):
+            return None
+        raise

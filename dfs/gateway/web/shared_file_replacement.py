@@ -1,0 +1,126 @@
+"""Decides whether the file that has a lent file's name now is that file, saved anew.
+
+Most programs save by making a new file. Such an heir is lent, too, if
+- it belongs to the same owner, or to the share's maker,
+- the name was never free for more than `GAP_S`, and
+- all who could have given it the name may read it.
+
+Requests only read. They learn of gaps from the trash, which forgets. So `settle` regularly notes in
+each share who the heir is, or that the name is lost.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import stat
+from typing import NoReturn
+
+from dfs.client import Client
+from dfs.errors import Failure
+from dfs.files.user_files import CHANGE, is_errno
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.shares import Share, Shares
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.trash import How, ListLost, LostName, LostNames
+from dfs.namespace import acls
+from dfs.namespace.permissions import READ, may
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+GAP_S = 60  # as for the trash, a name that is free for longer begins anew
+GAP_NS = GAP_S * 10**9
+SETTLE_S = 600.0
+STRANGER = 2**32 - 1  # nobody has this uid or gid
+
+
+class Replacements:
+    """The files that shares of single files lend now."""
+
+    def __init__(self, env: Env, client: Client, accounts: Accounts, shares: Shares) -> None:
+        self._env, self._client, self._accounts, self._shares = env, client, accounts, shares
+
+    async def shared_at_name(self, share: Share) -> int | None:
+        """Return the inode that has the share's name, if that is the lent file or its heir."""
+        try:
+            found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
+            is_lent = found.inode == share.inode or await self._is_heir(share, found)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
+                return None
+            raise
+        return found.inode if is_lent else None
+
+    async def run(self) -> NoReturn:
+        """Settle the shares regularly, until cancelled."""
+        while True:
+            try:
+                await self.settle()
+            except Failure as failure:
+                log.warning("%s: shared files are looked for later: %s", self._env.name, failure)
+            await self._env.clock.sleep(self._env.clock.about(SETTLE_S))
+
+    async def settle(self) -> None:
+        """Note the heirs, and the names that stay without one."""
+        shares = [share for share in await self._shares.all() if share.folder]
+        vacant = [one for one in shares if not await self._note_heir(one) and one.has_name]
+        if vacant:
+            await self._env.clock.sleep(GAP_S)
+        for share in vacant:
+            if not await self._note_heir(share):
+                await self._shares.update(share, has_name=False, seen_ns=self._client.now_ns())
+
+    async def _note_heir(self, share: Share) -> bool:
+        """Returns whether a lent file has the name."""
+        now_ns, inode = self._client.now_ns(), await self.shared_at_name(share)
+        if inode is not None and (inode != share.inode or not share.has_name):
+            await self._shares.update(share, inode=inode, seen_ns=now_ns, has_name=True)
+        return inode is not None
+
+    async def _is_heir(self, share: Share, found: Attributes) -> bool:
+        if not stat.S_ISREG(found.mode) or found.uid not in (share.owner, share.maker):
+            return False
+        return not await self._is_exposed(share, found) and await self._follows(share, found)
+
+    async def _follows(self, share: Share, found: Attributes) -> bool:
+        """Whether the name has passed from the lent file to this one without a gap."""
+        asked = ListLost(share.folder, ROOT, bytes.fromhex(share.name))
+        told: LostNames = await self._client.cluster_call(asked)
+        lost = [one for one in told.lost if one.lost_ns >= share.seen_ns and not one.renamed]
+        if not share.has_name and all(one.inode != share.inode for one in lost):
+            return False  # the lent file has not come back since
+        if lost:
+            return lost[-1].since_ns <= share.seen_ns + GAP_NS and _is_next(found, lost[-1])
+        try:
+            old = await self._client.attributes(share.inode)
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT):
+                return True
+            raise
+        return not old.nlink or found.btime_ns <= old.ctime_ns + GAP_NS  # it was renamed by then
+
+    async def _is_exposed(self, share: Share, found: Attributes) -> bool:
+        """Others may rename a file that they may not read. That must not lend it to them."""
+        folder = await self._client.attributes(share.folder)
+        people = await self._people(folder, found)
+        return any(may(folder, one, CHANGE) and not may(found, one, READ) for one in people)
+
+    async def _people(self, *files: Attributes) -> list[Credentials]:
+        """Return somebody of each kind that the permissions of these files tell apart."""
+        named = [entry for file in files for entry in acls.parse(file.acl)]
+        uids = [*(one.uid for one in files), *(one.id for one in named if one.tag == acls.USER)]
+        gids = [*(one.gid for one in files), *(one.id for one in named if one.tag == acls.GROUP)]
+        people = [Credentials(STRANGER, gid) for gid in dict.fromkeys((STRANGER, *gids))]
+        for uid in dict.fromkeys(uids):
+            account = await self._accounts.find(uid)
+            people.append(account.credentials if account else Credentials(uid, files[0].gid))
+        return people
+
+
+def _is_next(found: Attributes, lost: LostName) -> bool:
+    """Whether the file has got the name when another one lost it, or just after that."""
+    if found.btime_ns > lost.lost_ns + GAP_NS:
+        return False
+    is_new = found.btime_ns >= lost.lost_ns - GAP_NS
+    return lost.how == How.REPLACED or is_new or found.ctime_ns <= lost.lost_ns + GAP_NS

@@ -1,0 +1,230 @@
+"""The state of uploads in pieces, which all gateways share.
+
+All pieces go to their places in one hidden file in the file's folder. `web-uploads/ID/meta`
+describes the upload. Beside it an empty file `piece-INDEX` says that a piece is durable, and
+`claim-INDEX-TOKEN` that a request may be writing. A claim counts only if the upload was not closed
+when the claim was committed. So whoever closes an upload and then finds no claim knows that nobody
+writes to the file any more. `doubt-INDEX` says that two requests may have written a piece at the
+same time. Its hash is checked again at the end.
+
+`web-uploaded/ID` keeps the answer of a completed upload for clients that ask again.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import AsyncIterable
+from typing import Literal, NoReturn
+
+import msgspec
+
+from dfs.client import Client
+from dfs.daemon import memory_budget
+from dfs.errors import Failure
+from dfs.files.documents import Documents
+from dfs.files.leftovers import Leftovers
+from dfs.files.user_files import HIDDEN, Files, is_errno
+from dfs.gateway.web.api.schemas import File
+from dfs.gateway.web.conditions import SaveOptions
+from dfs.messages.common import ROOT, Credentials
+from dfs.messages.operations import Rename
+from dfs.namespace.queries import Listed
+from dfs.runtime import Buffer, Env
+
+log = logging.getLogger(__name__)
+
+CHUNK_BYTES = 8 << 20  # doubled until a file has `CHUNKS_MAX` pieces at most
+CHUNKS_MAX = 10_000
+ID_BYTES = 16
+IDLE_S = 5 * 86_400  # without a new piece, until an upload expires
+ANSWER_S = 86_400  # for which the answer of a completed upload is kept
+SWEEP_S = 3600.0
+OPEN, COMPLETED = "web-uploads", "web-uploaded"
+_PIECE, _CLAIM, _DOUBT = b"piece-", b"claim-", b"doubt-"
+
+
+class Upload(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An upload in progress. `closed`: no claims count any more. `sealed`: the file is final."""
+
+    id: str
+    folder: int
+    hidden: bytes
+    inode: int
+    size_bytes: int
+    wish: SaveOptions
+    hashes: dict[int, str] = {}
+    state: Literal["open", "closed", "sealed"] = "open"
+
+    @property
+    def chunk_bytes(self) -> int:
+        found = CHUNK_BYTES
+        while found * CHUNKS_MAX < self.size_bytes:
+            found *= 2
+        return found
+
+    @property
+    def count(self) -> int:
+        return -(-self.size_bytes // self.chunk_bytes)
+
+    def span(self, index: int) -> tuple[int, int]:
+        """Return where a piece begins and ends."""
+        return index * self.chunk_bytes, min(self.size_bytes, (index + 1) * self.chunk_bytes)
+
+
+class Completed(msgspec.Struct, frozen=True):
+    """An upload that has become a file."""
+
+    upload: Upload
+    file: File
+
+
+class Uploads:
+    """All uploads. It checks no rights. An id begins with the uid of whoever has begun it."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env, self._client = env, client
+        self._files = Files(env, client, ROOT, lasts=True)
+        self.open = Documents(env, client, Upload, OPEN, "meta")
+        self.completed = Documents(env, client, Completed, COMPLETED)
+        self.leftovers = Leftovers(env, client)
+
+    def new_id(self, uid: int) -> str:
+        return f"{uid}-{self._env.random.token(ID_BYTES).hex()}"
+
+    async def count_of(self, uid: int) -> int:
+        """Return how many uploads a person has in progress."""
+        return len(await self._listed(await self._below(OPEN), b"%d-" % uid))
+
+    async def needed(self, upload: Upload) -> list[int]:
+        """Return the indexes of the pieces that are missing."""
+        if upload.state != "open":
+            return []
+        listed = await self._listed(await self._below(OPEN, upload.id), _PIECE)
+        there = {int(entry.name.removeprefix(_PIECE)) for entry in listed}
+        return [index for index in range(upload.count) if index not in there]
+
+    async def is_claimed(self, upload: Upload) -> bool:
+        """Whether a request may still be writing."""
+        return bool(await self._listed(await self._below(OPEN, upload.id), _CLAIM))
+
+    async def doubted(self, upload: Upload) -> list[int]:
+        """Return the indexes of the pieces with a hash that two requests may have written."""
+        listed = await self._listed(await self._below(OPEN, upload.id), _DOUBT)
+        return [int(entry.name.removeprefix(_DOUBT)) for entry in listed]
+
+    async def _note_rivals(self, files: Files, state: int, index: int) -> None:
+        """Of two requests that overlap, the later one finds the other's claim or piece."""
+        claims = await self._listed(state, _CLAIM + b"%d-" % index)
+        if len(claims) > 1 or await files.child(state, _PIECE + b"%d" % index) is not None:
+            await files.touch(state, _DOUBT + b"%d" % index)
+            await files.commit()
+
+    async def write(
+        self, upload: Upload, index: int, data: AsyncIterable[Buffer], caller: Credentials
+    ) -> None:
+        """Write a piece, unless it is there, and return when it is durable. Raises ENOENT."""
+        files, piece = self._files.anew(), _PIECE + b"%d" % index
+        state = await self._below(OPEN, upload.id)
+        claim = _CLAIM + b"%d-" % index + files.hidden_name()
+        if await files.child(state, piece) is None:
+            await files.touch(state, claim)
+            try:
+                await files.commit()
+                if index in upload.hashes:
+                    await self._note_rivals(files, state, index)
+                now = await self.open.read(upload.id)
+                if now is not None and now.state == "open":
+                    await self._write(files, upload, index, data, caller)
+                    await files.perform(Rename(state, claim, state, piece, 0, ROOT))
+            finally:
+                with files.clearing_up():
+                    await files.unlink(state, claim)
+        await files.commit()
+
+    async def _write(
+        self,
+        files: Files,
+        upload: Upload,
+        index: int,
+        data: AsyncIterable[Buffer],
+        caller: Credentials,
+    ) -> None:
+        file = await self._client.open_file(upload.inode, caller, write=True)
+        try:
+            offset = upload.span(index)[0]
+            async for piece in data:
+                await file.write(offset, piece)
+                offset += len(piece)
+            await files.finish(file)
+        except BaseException:
+            await files.discard(0, b"", file)
+            raise
+
+    async def has_file(self, upload: Upload) -> bool:
+        """Whether the file still has its hidden name."""
+        found = await self._files.child(upload.folder, upload.hidden)
+        return found is not None and found.inode == upload.inode
+
+    async def drop_file(self, upload: Upload) -> None:
+        """Remove the hidden name."""
+        if await self.has_file(upload):
+            await self._files.unlink(upload.folder, upload.hidden)
+
+    async def forget(self, id: str) -> None:
+        """Remove an upload and its hidden file."""
+        upload = await self.open.read(id)
+        if upload is not None:
+            await self.drop_file(upload)
+        await self.open.remove_all(id)
+
+    async def run(self) -> NoReturn:
+        """Let uploads expire, until cancelled."""
+        while True:
+            try:
+                await self.expire()
+            except Failure as failure:
+                log.warning("%s: abandoned uploads stay for now: %s", self._env.name, failure)
+            await self._env.clock.sleep(self._env.clock.about(SWEEP_S))
+
+    async def expire(self) -> None:
+        """Remove abandoned uploads, old answers and leftovers."""
+        for id in await self._older(OPEN, IDLE_S):
+            try:
+                await self.forget(id)
+            except Failure as failure:  # one folder that cannot be changed must not stop the rest
+                if not is_errno(failure, errno.ENOENT, errno.EPERM):
+                    raise
+        for id in await self._older(COMPLETED, ANSWER_S):
+            await self.completed.remove(id)
+        await self.remove_leftovers(self._env.clock.wall_ns())
+
+    async def remove_leftovers(self, now_ns: int) -> None:
+        """Remove the old hidden files that belong to no upload."""
+        notes = await self.leftovers.due(now_ns)
+        in_use = {upload.hidden async for _, upload in self.open.each()} if notes else set()
+        for note in notes:
+            await self.leftovers.remove(note, in_use)
+
+    async def _older(self, folder: str, age_s: float) -> list[str]:
+        until_ns = self._env.clock.wall_ns() - age_s * 1e9
+        listed = await self._listed(await self._below(folder), b"")
+        return [entry.name.decode() for entry in listed if entry.attributes.mtime_ns < until_ns]
+
+    async def _below(self, *names: str) -> int:
+        """Return a directory of the gateways; 0 if it is missing."""
+        at = self._client.root_inode
+        for name in (HIDDEN, *(name.encode() for name in names)):
+            found = await self._files.child(at, name)
+            if found is None:
+                return 0
+            at = found.inode
+        return at
+
+    async def _listed(self, directory: int, prefix: bytes) -> list[Listed]:
+        found = list[Listed]()
+        if directory:
+            async for entry in self._files.listed(directory, prefix):
+                found.append(entry)
+                memory_budget.keep("upload", len(found) * memory_budget.ENTRY_BYTES)
+        return found

@@ -1,0 +1,21 @@
+"""Who a node says it is."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """The identity that a node tells in the handshake.
+
+    `role` is master, chunkserver, client or cli. `id` is unique within the role if the
+    configuration gives one, otherwise 0. `address` is where the node listens, or "".
+    """
+
+    role: str
+    id: int
+    address: str
+
+    def __str__(self) -> str:
+        return f"{self.role}-{self.id}" if self.id else self.role

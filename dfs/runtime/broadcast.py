@@ -1,0 +1,36 @@
+"""An event that happens repeatedly, and tasks that wait for the next time.
+
+Usually no task waits. Then `tell` costs almost nothing.
+"""
+
+from __future__ import annotations
+
+import trio
+
+
+class Broadcast:
+    """Wakes all waiting tasks at the next `tell`.
+
+    They have to find out themselves what has changed.
+    """
+
+    __slots__ = ("_next",)
+
+    def __init__(self) -> None:
+        self._next: trio.Event | None = None
+
+    def tell(self) -> None:
+        """Wake all tasks that are waiting now."""
+        if self._next is not None:
+            self._next.set()
+            self._next = None
+
+    async def wait(self) -> None:
+        """Wait for the next `tell`."""
+        await self.next().wait()
+
+    def next(self) -> trio.Event:
+        """Return the event that the next `tell` sets."""
+        if self._next is None:
+            self._next = trio.Event()
+        return self._next

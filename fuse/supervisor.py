@@ -1,0 +1,150 @@
+"""`dfs mount --keep`: a process that only replaces the mount's process when that dies.
+
+Programs that used the old mount have lost their open files. Programs that start later find the new
+mount in its place. Unmounting ends both processes, and so does ending the keeper. SIGHUP has both
+open their log file anew, and the mount's process read its configuration again.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import NoReturn
+
+from dfs.daemon import hangups, logs
+from dfs.errors import Failure
+from fuse import mountpoints
+
+log = logging.getLogger(__name__)
+
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.5, 30.0
+LASTED_S = 60.0  # a process that lasted so long did not fail for the same reason as the one before
+LOOK_S = 0.1  # interval at which a pause checks for signals
+ENDING = (signal.SIGTERM, signal.SIGINT)
+PASSED_ON = (*ENDING, signal.SIGHUP)
+
+Serve = Callable[[Callable[[], None]], int]
+
+
+def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
+    """Run one mount process after the other, until one ends without an error. Returns its exit
+    code.
+
+    `serve` is called in each process. It returns the exit code, and calls its argument once the
+    mount answers. `ready` is called in this process when the first mount answers. If the first one
+    never answers, no other is started.
+    """
+    keeper = _Keeper()
+    pause_s, was_ready = FIRST_PAUSE_S, False
+    while True:
+        began = time.monotonic()
+        is_ready, code = keeper.run(serve, _nothing if was_ready else ready)
+        was_ready = was_ready or is_ready
+        if code == 0 or not was_ready:
+            return code
+        if keeper.is_over:
+            _clear(mountpoint)
+            return 0
+        is_left = mountpoints.mounted_at(mountpoint) is not None  # by a killed process
+        pause_s = FIRST_PAUSE_S if time.monotonic() - began > LASTED_S else pause_s
+        text = "%s: its process has ended (%s): another one starts in %.1f s"
+        log.error(text, mountpoint, f"signal {-code}" if code < 0 else f"exit code {code}", pause_s)
+        keeper.rest(pause_s)
+        if keeper.is_over:
+            _clear(mountpoint)
+            return 0
+        if is_left and mountpoints.mounted_at(mountpoint) is None:
+            log.warning("%s: it has been unmounted meanwhile", mountpoint)
+            return 0
+        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+
+
+def _clear(mountpoint: str) -> None:
+    """Remove the mount if no process serves it any more."""
+    with suppress(Failure, OSError):
+        if mountpoints.mounted_at(mountpoint) and mountpoints.describe(mountpoint) is None:
+            mountpoints.unmount(mountpoint, lazy=True)
+
+
+class _Keeper:
+    """Runs one child at a time, and passes on the signals that are to end this process."""
+
+    def __init__(self) -> None:
+        self.is_over = False
+        self._child = 0
+        for number in ENDING:
+            signal.signal(number, self._end)
+        signal.signal(signal.SIGHUP, self._hang_up)
+        hangups.answer()
+
+    def run(self, serve: Serve, ready: Callable[[], None]) -> tuple[bool, int]:
+        """Run a child.
+
+        Returns whether its mount answered, and its exit code (`waitstatus_to_exitcode`).
+        """
+        receive, send = os.pipe()
+        with _held_back():
+            self._child = os.fork()
+            if not self._child:
+                os.close(receive)
+                _be_the_child(serve, send)
+        os.close(send)
+        with os.fdopen(receive, "rb") as news:
+            is_ready = news.read(1) != b""
+        if is_ready:
+            ready()
+        _, status = os.waitpid(self._child, 0)
+        self._child = 0
+        return is_ready, os.waitstatus_to_exitcode(status)
+
+    def rest(self, seconds: float) -> None:
+        """Sleep, but not beyond a signal that ends this process."""
+        until = time.monotonic() + seconds
+        while not self.is_over and time.monotonic() < until:
+            time.sleep(LOOK_S)
+
+    def _end(self, number: int, _: object) -> None:
+        self.is_over = True
+        self._pass_on(number)
+
+    def _hang_up(self, number: int, _: object) -> None:
+        logs.reopen()
+        self._pass_on(number)
+
+    def _pass_on(self, number: int) -> None:
+        if self._child:
+            with suppress(ProcessLookupError):
+                os.kill(self._child, number)
+
+
+@contextmanager
+def _held_back() -> Iterator[None]:
+    """Delay signals until the child's pid is known, so that they can be passed on."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, PASSED_ON)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, PASSED_ON)
+
+
+def _nothing() -> None: ...
+
+
+def _be_the_child(serve: Serve, send: int) -> NoReturn:
+    def ready() -> None:
+        os.write(send, b"!")
+        os.close(send)
+
+    code = 1
+    try:
+        for number in ENDING:
+            signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
+        code = serve(ready)
+    finally:
+        logging.shutdown()
+        os._exit(code)

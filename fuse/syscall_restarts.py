@@ -1,0 +1,241 @@
+"""Has the kernel restart system calls, so that it can forget names of their directories.
+
+To forget a name the kernel takes the lock of its directory. The `unlink` (or `rename`, `mkdir`) of
+a program holds that lock until this mount answers. The answer may have to wait for another client,
+and that client may wait until this kernel has forgotten the name. So an operation that waits, and
+has had no effect, is withdrawn and answered with ESTALE:
+1. The kernel releases the lock, and restarts the system call once. The program does not notice.
+2. Before the kernel takes the lock again, it asks for the directory's attributes, to check
+   permissions. The mount answers once the names are forgotten (`until_forgotten`).
+3. The second attempt is never answered with ESTALE, because the program would see that. This is not
+   needed either: `fuse.kernel_cache` lets the kernel cache no names of the directory for a while.
+
+The kernel does not restart calls of its own threads (an NFS server), nor bind(2) of a socket.
+`docs/leases.md` has the rule, and the reasons.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+
+import trio
+
+from dfs.errors import Failure, os_failure
+from dfs.messages.operations import MakeNode, Operation, RemoveDirectory, Rename, named
+from dfs.runtime import Clock
+from dfs.runtime.broadcast import Broadcast
+from fuse.killed_callers import is_of_kernel
+
+REMEMBERED_S = 60.0  # seconds within which the kernel has restarted an operation
+HELD_S = 5.0  # seconds that its question before the restart waits at most; names expire earlier
+UNKNOWN_HELD_S = 0.02  # the same if the caller is not known, and may hold the lock
+
+Request = list[int]  # a request, identified by the list object; its item is the thread that waits
+Words = tuple[type[Operation], tuple[tuple[int, tuple[bytes, ...]], ...]]
+
+
+class Attempt:
+    """An operation that a program waits for, and the directories that the kernel has
+    locked for it."""
+
+    __slots__ = ("_restarts", "directories", "thread", "words")
+
+    def __init__(
+        self, restarts: Restarts, thread: int, words: Words, directories: frozenset[int]
+    ) -> None:
+        self._restarts, self.thread, self.words = restarts, thread, words
+        self.directories = directories
+
+    def conflicts(self) -> bool:
+        """Whether the kernel has to forget names, and cannot until this operation is answered."""
+        return self._restarts.wants_any(self.directories)
+
+    def watched(self) -> AbstractContextManager[None]:
+        """A context that is cancelled as soon as the operation is in the way."""
+        return self._restarts.watching(self.directories)
+
+    def begin_again(self) -> Failure:
+        """The exception that makes the kernel restart the call.
+
+        Raise it only if the operation has had no effect, and will have none.
+        """
+        self._restarts.note(self)
+        return os_failure(errno.ESTALE, "the kernel is to begin this operation again")
+
+
+class Restarts:
+    """The operations of one mount that may have to be restarted."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        directory_at: Mapping[tuple[int, bytes], int],
+        forget_attributes: Callable[[int], object],
+        forget_names: Callable[[Collection[int]], Awaitable[None]],
+    ) -> None:
+        """`directory_at`: the directories that the kernel knows, by name.
+
+        The other two functions have the kernel forget a directory's attributes or names.
+        """
+        self._clock, self._directory_at = clock, directory_at
+        self._forget_attributes, self._forget_names = forget_attributes, forget_names
+        # The request that this task handles.
+        self.request: Callable[[], Request | None] = lambda: None
+        self._wanted: dict[int, int] = {}  # directory -> number of recalls that wait for the kernel
+        self._watched: dict[trio.CancelScope, frozenset[int]] = {}
+        self._forgotten = Broadcast()  # tells whenever a recall has ended
+        # An operation answered with ESTALE -> until when this is remembered, and the second
+        # attempt.
+        self._again: dict[tuple[int, Words], tuple[float, Request | None]] = {}
+        # Directory -> until when threads are expected to ask for its attributes. For each thread:
+        # the directories in which names have to be forgotten first. The kernel caches no attributes
+        # of it.
+        self.returning: dict[int, tuple[float, dict[int, frozenset[int]]]] = {}
+
+    # -- the kernel has to forget names
+
+    @contextmanager
+    def wanting(self, directories: Collection[int]) -> Iterator[None]:
+        """The kernel has to forget names of these directories.
+
+        Cancel operations that keep them locked.
+        """
+        for directory in directories:
+            self._wanted[directory] = self._wanted.get(directory, 0) + 1
+        for scope, locked in self._watched.items():
+            if not locked.isdisjoint(directories):
+                scope.cancel()
+        try:
+            yield
+        finally:
+            for directory in directories:
+                self._wanted[directory] -= 1
+                if not self._wanted[directory]:
+                    del self._wanted[directory]
+            self._forgotten.tell()
+
+    def wants_any(self, directories: frozenset[int]) -> bool:
+        """Whether the kernel has to forget names of any of these directories now."""
+        return not directories.isdisjoint(self._wanted)
+
+    @contextmanager
+    def watching(self, directories: frozenset[int]) -> Iterator[None]:
+        """A context that is cancelled once the kernel has to forget names of these directories."""
+        scope = trio.CancelScope()
+        if self.wants_any(directories):
+            scope.cancel()
+        self._watched[scope] = directories
+        try:
+            with scope:
+                yield
+        finally:
+            del self._watched[scope]
+
+    # -- operations
+
+    def attempt(self, operation: Operation) -> Attempt | None:
+        """The operation of this task's request; None if it must not be answered with ESTALE.
+
+        That is so for a second attempt, and if the kernel would not restart the call.
+        """
+        request = self.request()
+        if request is None or (type(operation) is MakeNode and stat.S_ISSOCK(operation.mode)):
+            return None
+        directories = self._locked_by(operation)
+        if not directories:
+            return None
+        words = type(operation), tuple(named(operation).items())
+        if self._is_second(request, words) or is_of_kernel(request[0]):
+            return None
+        return Attempt(self, request[0], words, directories)
+
+    def _locked_by(self, operation: Operation) -> frozenset[int]:
+        """The directories that the kernel locks for the operation.
+
+        These are the ones that contain its names, and directories that are removed or moved.
+        """
+        places = [(where, name) for where, names in named(operation).items() for name in names]
+        locked = {where for where, _ in places}
+        if isinstance(operation, RemoveDirectory | Rename):
+            locked.update(self._directory_at[at] for at in places if at in self._directory_at)
+        return frozenset(locked)
+
+    def _is_second(self, request: Request, words: Words) -> bool:
+        """Whether this is the second attempt of an operation that was answered with ESTALE.
+
+        A thread does one thing after the other, so its next request tells that the second attempt
+        is over. That is not known for unknown callers. For these the same operation gets no ESTALE
+        for a while.
+        """
+        known = self._again.get((request[0], words))
+        if known is None or known[0] < self._clock.monotonic():
+            return False
+        until, second = known
+        if second is None:
+            self._again[request[0], words] = until, request
+            self._has_returned(request[0], words)
+        elif second is not request and request[0]:
+            del self._again[request[0], words]
+            return False
+        return True
+
+    def _has_returned(self, thread: int, words: Words) -> None:
+        """The thread has restarted its call.
+
+        Its next questions are not delayed: it may hold the lock.
+        """
+        for directory in named_in(words):
+            self._take_out(directory, thread)
+
+    def note(self, attempt: Attempt) -> None:
+        """Note that this attempt is answered with ESTALE."""
+        now = self._clock.monotonic()
+        while self._again and next(iter(self._again.values()))[0] < now:
+            del self._again[next(iter(self._again))]
+        self._again.pop((attempt.thread, attempt.words), None)
+        self._again[attempt.thread, attempt.words] = now + REMEMBERED_S, None
+        for directory in named_in(attempt.words):
+            # Otherwise the kernel would not ask before it takes the lock.
+            self._forget_attributes(directory)
+            _, threads = self.returning.get(directory, (0.0, {}))
+            self.returning[directory] = (
+                now + HELD_S,
+                {**threads, attempt.thread: attempt.directories},
+            )
+
+    # -- the kernel's question before the restart
+
+    async def until_forgotten(self, directory: int, thread: int) -> None:
+        """Called when a thread asks for the directory's attributes.
+
+        If the thread is about to restart an operation, return when the kernel has forgotten the
+        names that it has to. The recall that wanted this may have given up meanwhile, and will come
+        again.
+        """
+        directories = self._take_out(directory, thread)
+        if directories is None:
+            return
+        with self._clock.move_on_after(HELD_S if thread else UNKNOWN_HELD_S):
+            while self.wants_any(directories):
+                await self._forgotten.wait()
+            await self._forget_names(directories)
+
+    def _take_out(self, directory: int, thread: int) -> frozenset[int] | None:
+        """The thread has returned to the directory.
+
+        Returns the directories in which names have to be forgotten first; None if it was not
+        expected.
+        """
+        until, threads = self.returning.get(directory, (0.0, {}))
+        directories = threads.pop(thread, None)
+        if not threads or until < self._clock.monotonic():
+            self.returning.pop(directory, None)
+        return directories
+
+
+def named_in(words: Words) -> tuple[int, ...]:
+    """The directories in which the operation names something."""
+    return tuple(directory for directory, names in words[1] if names)

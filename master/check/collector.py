@@ -1,0 +1,102 @@
+"""Collects the findings of a check, in the form that is sent to operators.
+
+It lists a limited number of findings of each kind, and only counts the others.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+
+from dfs.messages.checking import Finding
+from master.check.findings import Found, Kind, Remedy, describe, severity_of
+from master.check.paths import Paths
+from master.check.snapshot_paths import SnapshotPaths
+
+
+class Ledger:
+    """The findings of one check. `scope`: the inodes that are checked; None for all."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most  # of each kind
+        self.scope: Mapping[int, None] | None = None
+        self._unnamed: list[Found] = []
+        self._listed: Counter[Kind] = Counter()
+        self._unlisted: Counter[Kind] = Counter()
+        self.findings: list[Finding] = []
+        self._mends: dict[int, Remedy] = {}  # by the finding's number
+
+    def in_scope(self, found: Found) -> bool:
+        """Whether the finding concerns the inodes that are checked."""
+        if self.scope is None:
+            return True
+        return found.inode in self.scope or (found.name is not None and found.name[0] in self.scope)
+
+    def is_full(self, kind: Kind) -> bool:
+        """Whether further findings of that kind are only counted."""
+        return self._listed[kind] >= self._most
+
+    def add(self, found: Found) -> None:
+        """Add a finding. It is published once its path is known."""
+        if not self.in_scope(found):
+            return
+        if self.is_full(found.kind):
+            self._unlisted[found.kind] += 1
+            return
+        self._listed[found.kind] += 1
+        self._unnamed.append(found)
+
+    def count(self, found: Found) -> None:
+        """Count a finding without listing it."""
+        if self.in_scope(found):
+            self._unlisted[found.kind] += 1
+
+    # -- publishing
+
+    def want(self, paths: Paths) -> bool:
+        """Request the paths of the new findings. Returns whether there are any."""
+        for found in self._unnamed:
+            paths.want(found)
+        return bool(self._unnamed)
+
+    @property
+    def unpublished(self) -> tuple[Found, ...]:
+        return tuple(self._unnamed)
+
+    def publish(self, paths: Paths | None = None, past: SnapshotPaths | None = None) -> None:
+        """Publish the new findings."""
+        unnamed, self._unnamed = self._unnamed, []
+        for found in unnamed:
+            path = b"" if paths is None else paths.of(found)
+            finding = (
+                self._told(found, path) if past is None else self._told(*past.told(found, path))
+            )
+            if found.mend is not None:
+                self._mends[finding.number] = found.mend
+
+    def publish_counts(self) -> None:
+        """Publish how many findings of each kind are not listed."""
+        for kind, more in sorted(self._unlisted.items()):
+            self._told(Found(kind, f"{more} more of this kind are not listed"), b"")
+        self._unlisted.clear()
+
+    def remedy_of(self, number: int) -> Remedy | None:
+        return self._mends.get(number)
+
+    def _told(self, found: Found, path: bytes) -> Finding:
+        finding = Finding(
+            number=len(self.findings) + 1,
+            kind=str(found.kind),
+            severity=int(severity_of(found.kind)),
+            text=found.text,
+            path=path,
+            inode=found.inode,
+            offset=found.offset,
+            length_bytes=found.length_bytes,
+            handle=found.handle,
+            server=found.server,
+            mend=describe(found.mend),
+            saved=found.saved,
+        )
+        self.findings.append(finding)
+        return finding

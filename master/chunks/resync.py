@@ -1,0 +1,557 @@
+"""Has chunks settled: after each change of a set, after crashes, and after damage.
+
+There is one entry for each chunk that needs it. An attempt looks at the replicated state and at the
+notes on replicas (`replica_notes`), decides what to do (`settle_plan`), commits the next version if
+necessary, and orders the source to make the others equal to itself. The entries are in memory. A
+new leader learns from full reports what is left to do.
+
+**When the version must be raised first.** An order may use the chunk's present version only if no
+replica serves that version yet. It may be repeated only with the same source, which is the first
+server of that version's set. Otherwise two sources could make replicas with different contents
+serve the same version. In all other cases the chunk first gets the next version by
+`ChangeReplicas`. That command applies only to the version for which it was decided. So a client's
+`DropReplicas` and a settling cannot both succeed. A chunk that nobody has written to keeps its
+version: its first writer has that, and would make replicas that are old at once.
+
+Limits: `settles_at_once` orders at a time, and `settles_per_server` for each source. Chunks that a
+client waits for come first, and do not count. A failed attempt is repeated after a time that
+doubles.
+"""
+
+from __future__ import annotations
+
+import errno
+import heapq
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.messages.chunks import InspectReplica
+from dfs.messages.cluster import ServerMode, SettleChunk, Settled
+from dfs.messages.common import Refused
+from dfs.rpc import Pool
+from master.chunks.replica_notes import MISSING, Note
+from master.chunks.resync_plan import FAILURES_MAX, Member, Order, Patience, Wait, decide
+from master.chunks.servers import Chunkservers
+from master.shared import Shared
+from master.state import queries
+from master.state.commands import ChangeReplicas, ReplicaChange
+from master.state.records import Chunk
+from master.state.recovery import recovering
+from master.state.replicas import next_version
+
+log = logging.getLogger(__name__)
+
+IDLE_S = 0.25  # seconds after which the leader checks again whether its lease is valid
+
+# The named member, or otherwise the source, has failed.
+_MEMBER_FAILED = (
+    Code.CHAIN_BROKEN,
+    Code.DISK,
+    Code.CORRUPT,
+    Code.TIMEOUT,
+    Code.CONNECTION_LOST,
+    Code.UNAUTHENTICATED,
+)
+
+
+@dataclass(slots=True, eq=False)
+class PendingResync:
+    """One chunk that has to be settled."""
+
+    handle: int
+    since: float  # boottime since when
+    # The version that no replica serves until it is settled; 0: replicas may serve.
+    unserved: int = 0
+    suspected: int = 0  # the version whose replicas may differ, although each of them is good
+    served: int = 0  # the version that was settled last
+    source: int | None = None  # the source of the present order
+    lost: bool = False  # whether the loss is already counted
+    failures: dict[int, int] = field(default_factory=dict)  # server -> failures in a row
+    full: dict[int, None] = field(
+        default_factory=dict
+    )  # servers without room for the source's data
+    attempts: int = 0  # failed attempts in a row
+    rounds: int = 0  # attempts in a row that left a member out
+    urgent: bool = False  # a client waits for it
+    queued: bool = False
+    again: bool = False  # try again after the present attempt
+    due: float = 0.0  # boottime of the next attempt, if it is not queued
+    scope: trio.CancelScope | None = None  # cancels the present attempt, if that is possible
+    settled: trio.Event = field(default_factory=trio.Event)
+
+
+class Resync:
+    """All chunks that have to be settled."""
+
+    def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._chunkservers, self._notes = chunkservers, chunkservers.notes
+        self._limits = shared.limits
+        self._patience = Patience(self._limits.settle_wait_s, self._limits.lost_wait_s)
+        self._entries: dict[int, PendingResync] = {}
+        self._running: dict[int, PendingResync] = {}
+        self._urgent: deque[PendingResync] = deque()
+        self._ready: deque[PendingResync] = deque()
+        self._delayed: list[tuple[float, int, PendingResync]] = []
+        self._counter = 0
+        self._wake = trio.Event()
+        self._pool: Pool | None = None
+        self.copied_bytes = 0
+        # Called with a chunk whose replicas have changed.
+        self.on_changed: Callable[[int], None] = _ignore
+        # Called with a chunk, the version under which it was settled, and the source's answer.
+        self.on_resynced: Callable[[int, int, Settled], None] = lambda _, __, ___: None
+
+    # -- events and questions from the rest of the leader
+
+    def counts(self) -> tuple[int, int]:
+        """The number of chunks to be settled, and of those that are being settled now."""
+        return len(self._entries), len(self._running)
+
+    def need(self, handle: int) -> None:
+        """Settle the chunk, because notes say that replicas of it are not in order."""
+        self._schedule(self._enter(handle), 0.0)
+
+    def suspect(self, handle: int, version: int) -> None:
+        """Replicas of that version may differ.
+
+        Settle it later, unless the version is raised soon.
+        """
+        entry = self._enter(handle)
+        if entry.unserved or entry.suspected >= version:
+            return
+        entry.suspected = version
+        self._schedule(entry, self._limits.settle_wait_s)
+
+    def doubt(self, handle: int, version: int) -> None:
+        """Like `suspect`, but settle the chunk at once, since a client waits for it."""
+        entry = self._enter(handle)
+        if entry.unserved:
+            return
+        entry.suspected, entry.urgent = version, True
+        if entry.settled.is_set():
+            entry.settled = trio.Event()
+        self._schedule(entry, 0.0)
+
+    def changed(self, handle: int, version: int, *, urgent: bool = False) -> None:
+        """A new replica set is committed. No replica serves its version until it is settled."""
+        entry = self._enter(handle)
+        if version <= max(entry.unserved, entry.served):
+            return
+        entry.unserved, entry.source, entry.attempts = version, None, 0
+        entry.since = self._now()
+        entry.urgent = entry.urgent or urgent
+        if entry.settled.is_set():
+            entry.settled = trio.Event()
+        if entry.scope is not None:
+            entry.scope.cancel()  # the present attempt is about an old version
+        self._schedule(entry, 0.0)
+
+    async def until_settled(self, handles: Iterable[int], timeout_s: float) -> bool:
+        """Wait until the present versions of these chunks are served.
+
+        Returns False after the timeout.
+        """
+        events = [self._entries[h].settled for h in handles if h in self._entries]
+        with self._env.clock.move_on_after(timeout_s) as scope:
+            for event in events:
+                await event.wait()
+        return not scope.cancelled_caught
+
+    def is_resynced(self, handle: int, version: int) -> bool:
+        """Whether that version of the chunk is served, as far as is known."""
+        entry = self._entries.get(handle)
+        return entry is None or entry.served == version
+
+    def server_returned(self, server: int) -> None:
+        """Update the replicas of a server that was silent, but not long enough to
+        register again."""
+        for handle in self._notes.on(server):
+            self.need(handle)
+        self._look_again()
+
+    def server_reported(self, server: int) -> None:
+        """A server has reported its replicas. Chunks that have waited for it are tried now."""
+        for entry in self._entries.values():
+            entry.failures.pop(server, None)
+        self._look_again()
+
+    def _look_again(self) -> None:
+        """Try waiting chunks again, since the missing servers may be here now."""
+        for _, _, entry in list(self._delayed):
+            if not entry.suspected:
+                self._schedule(entry, 0.0)
+
+    # -- the queue
+
+    def _enter(self, handle: int) -> PendingResync:
+        entry = self._entries.get(handle)
+        if entry is None:
+            entry = self._entries[handle] = PendingResync(handle, self._now())
+        return entry
+
+    def _finish(self, entry: PendingResync) -> None:
+        if self._entries.get(entry.handle) is entry:
+            del self._entries[entry.handle]
+        entry.settled.set()
+        if self._notes.of(entry.handle):
+            self.on_changed(entry.handle)  # repair replaces what is left
+
+    def _schedule(self, entry: PendingResync, delay_s: float) -> None:
+        """Look at the chunk again after a delay."""
+        if entry.queued:
+            return
+        if delay_s > 0:
+            entry.due = self._now() + delay_s
+            self._counter += 1
+            heapq.heappush(self._delayed, (entry.due, self._counter, entry))
+        elif entry.handle in self._running:
+            entry.again = True
+        else:
+            entry.queued = True
+            (self._urgent if entry.urgent else self._ready).append(entry)
+        self._wake.set()
+
+    async def run(self, pool: Pool) -> None:
+        """Settle chunks until cancelled. Then nobody waits for a chunk any longer."""
+        self._pool = pool
+        try:
+            async with trio.open_nursery() as nursery:
+                while True:
+                    self._wake = trio.Event()
+                    if self.may_work():
+                        self._start_due(nursery)
+                    await self._env.clock.wait(self._wake, self._pause_s())
+        finally:
+            for entry in self._entries.values():
+                entry.settled.set()
+
+    def may_work(self) -> bool:
+        """Whether the chunk map can be relied on. During a recovery it cannot."""
+        return self._raft.may_read() and recovering(self._tables) is None
+
+    def _pause_s(self) -> float:
+        if not (self._delayed or self._urgent or self._ready):
+            return math.inf
+        if not self._delayed or not self.may_work():
+            return IDLE_S
+        return max(0.001, min(IDLE_S, self._delayed[0][0] - self._now()))
+
+    def _start_due(self, nursery: trio.Nursery) -> None:
+        now = self._now()
+        while self._delayed and self._delayed[0][0] <= now:
+            due, _, entry = heapq.heappop(self._delayed)
+            if entry.due == due and self._entries.get(entry.handle) is entry:
+                self._schedule(entry, 0.0)
+        while self._urgent:
+            self._start(nursery, self._urgent.popleft())
+        while self._ready and len(self._running) < self._limits.settles_at_once:
+            self._start(nursery, self._ready.popleft())
+
+    def _start(self, nursery: trio.Nursery, entry: PendingResync) -> None:
+        entry.queued, entry.due = False, 0.0
+        if self._entries.get(entry.handle) is entry:
+            self._running[entry.handle] = entry
+            nursery.start_soon(self._work, entry)
+
+    async def _work(self, entry: PendingResync) -> None:
+        try:
+            with trio.CancelScope() as entry.scope:
+                await self._attempt(entry)
+        except Failure as error:
+            log.info("%s: settling chunk %x: %s", self._env.name, entry.handle, error.message)
+            self._try_later(entry)
+        finally:
+            entry.scope = None
+            del self._running[entry.handle]
+        if entry.again:
+            entry.again = False
+            if self._entries.get(entry.handle) is entry:
+                self._schedule(entry, 0.0)
+        self._wake.set()
+
+    def _try_later(self, entry: PendingResync) -> None:
+        entry.attempts += 1
+        self._schedule(entry, self._backoff_s(entry.attempts))
+
+    def _backoff_s(self, times: int) -> float:
+        limits = self._limits
+        doubled: float = limits.settle_retry_s * 2.0 ** min(times - 1, 30)
+        return min(limits.settle_retry_max_s, doubled)
+
+    # -- one attempt
+
+    async def _attempt(self, entry: PendingResync) -> None:
+        chunk = queries.chunk_by_handle(self._tables, entry.handle)
+        if chunk is None:
+            self._notes.drop_chunk(entry.handle)
+            self._finish(entry)
+            return
+        self._drop_strangers(chunk)
+        decision = decide(
+            self._members(entry, chunk),
+            fresh=chunk.fresh,
+            least=chunk.redundancy.least(self._limits.min_replicas),
+            waited_s=self._now() - entry.since,
+            patience=self._patience,
+        )
+        # Nobody has written to the chunk yet; its first writer makes the replicas.
+        if decision is None:
+            self._notes.drop_chunk(entry.handle)
+            self.on_changed(entry.handle)
+        if decision is None or not self._is_needed(entry, chunk, decision):
+            self._rest(entry, chunk.servers, chunk.version)
+        elif isinstance(decision, Wait):
+            self._wait(entry, chunk, decision)
+        elif not entry.urgent and self._is_busy(decision.source):
+            self._schedule(entry, self._limits.settle_retry_s)
+        else:
+            await self._settle(entry, chunk, decision)
+
+    def _members(self, entry: PendingResync, chunk: Chunk) -> list[Member]:
+        notes, returning = self._notes.of(chunk.handle), self._chunkservers.may_return()
+        members = []
+        for server in chunk.servers:
+            live = self._chunkservers.connected(server)
+            note = notes.get(server, Note(chunk.version))
+            members.append(
+                Member(
+                    server,
+                    alive=live is not None or returning,
+                    reported=live is not None and live.reported,
+                    version=note.version,
+                    state=note.state,
+                    damaged=note.damaged,
+                    failures=entry.failures.get(server, 0),
+                    ahead=note.version > chunk.version,
+                    length_bytes=note.length_bytes,
+                    full=server in entry.full,
+                    old=note.old,
+                    given_up=live is None and self._is_given_up(server),
+                )
+            )
+        return members
+
+    def _is_given_up(self, server: int) -> bool:
+        mode = self._chunkservers.modes().get((server, ""))
+        is_draining = mode is not None and mode.mode == ServerMode.DRAINING
+        return is_draining and self._chunkservers.dead_for_s(server) > 0
+
+    def _drop_strangers(self, chunk: Chunk) -> None:
+        for server in list(self._notes.of(chunk.handle)):
+            if server not in chunk.servers and not self._notes.is_copying(server, chunk.handle):
+                self._notes.drop(chunk.handle, server)
+
+    def _is_needed(self, entry: PendingResync, chunk: Chunk, decision: Order | Wait) -> bool:
+        if chunk.version in (entry.unserved, entry.suspected):
+            return True
+        notes = self._notes.of(chunk.handle)
+        if isinstance(decision, Wait):
+            return bool(notes)
+        leaving = len(decision.servers) < len(chunk.servers)
+        return leaving or any(s in notes for s in (decision.source, *decision.chain))
+
+    def _wait(self, entry: PendingResync, chunk: Chunk, decision: Wait) -> None:
+        log.info(
+            "%s: chunk %x (version %d on chunkservers %s) is not settled yet: %s",
+            self._env.name,
+            chunk.handle,
+            chunk.version,
+            ", ".join(map(str, chunk.servers)),
+            decision.reason,
+        )
+        if entry.failures:  # all present members have failed, so they are tried again soon
+            entry.failures.clear()
+            entry.attempts += 1
+            self._schedule(entry, min(decision.seconds, self._backoff_s(entry.attempts)))
+        else:
+            self._schedule(entry, decision.seconds)
+
+    def _is_busy(self, source: int) -> bool:
+        orders = sum(e.source == source for e in self._running.values())
+        return orders >= self._limits.settles_per_server
+
+    async def _settle(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
+        version = chunk.version
+        if self._must_raise(entry, chunk, order):
+            if chunk.fresh and await self._has_none(order.source, chunk.handle):
+                self._miss(entry, order.source)
+                return
+            change = ReplicaChange(chunk.handle, version, order.servers, order.lost)
+            if not await self._raise(entry, change):
+                entry.again = True
+                return
+            version = entry.unserved
+        entry.source = order.source
+        message = SettleChunk(
+            chunk.handle,
+            version,
+            tuple(map(self._address, order.chain)),
+            tuple(map(self._address, order.joining)),
+        )
+        timeout_s = self._limits.settle_timeout_s
+        taking_part = {s: self._chunkservers.registration(s) for s in (order.source, *order.chain)}
+        try:
+            answer = await self._chunkservers.order(order.source, message, timeout_s=timeout_s)
+        except Failure as error:
+            self._failed(entry, order, version, error)
+        else:
+            for server, registration in taking_part.items():
+                # If it has registered since, its report may be the newer news.
+                if self._chunkservers.registration(server) is registration:
+                    self._notes.drop(entry.handle, server)
+            self._succeeded(entry, order, version, answer)
+
+    async def _has_none(self, server: int, handle: int) -> bool:
+        """Whether the server says that it has no replica."""
+        assert self._pool is not None, "set by `run`"
+        message, timeout_s = InspectReplica(handle), self._limits.server_silence_s
+        try:
+            await self._pool.call(self._address(server), message, timeout_s=timeout_s)
+        except Failure as error:
+            return error.code is Code.NO_REPLICA
+        return False
+
+    def _must_raise(self, entry: PendingResync, chunk: Chunk, order: Order) -> bool:
+        uncounted = order.lost and not entry.lost
+        set_differs = order.servers != chunk.servers
+        return entry.unserved != chunk.version or uncounted or set_differs
+
+    async def _raise(self, entry: PendingResync, change: ReplicaChange) -> bool:
+        """Commit the set with the next version. Returns whether it was applied. Raises Failure."""
+        # Not cancelled from here on: the version may be committed anyway, and must then be settled.
+        scope, entry.scope = entry.scope, None
+        try:
+            answer = await self._raft.propose(ChangeReplicas((change,)))
+        except Failure:
+            entry.suspected = max(entry.suspected, next_version(self._tables, change.version))
+            raise
+        entry.scope = scope
+        if isinstance(answer, Refused):
+            raise Failure(Code(answer.code), answer.message)
+        chunk = queries.chunk_by_handle(self._tables, change.handle)
+        version = next_version(self._tables, change.version)
+        if chunk is None or (chunk.version, chunk.servers) != (version, change.servers):
+            return False
+        if change.lost:
+            text = "%s: chunk %x: every replica lost power; what was not synced may be gone"
+            log.error(text, self._env.name, change.handle)
+        entry.lost = entry.lost or change.lost
+        entry.unserved, entry.source = chunk.version, None
+        if entry.settled.is_set():
+            entry.settled = trio.Event()
+        self._drop_strangers(chunk)
+        self.on_changed(change.handle)
+        return True
+
+    def _address(self, server: int) -> str:
+        entry = queries.server_entry(self._tables, server)
+        return "" if entry is None else entry[0]
+
+    # -- results of an attempt
+
+    def _succeeded(self, entry: PendingResync, order: Order, version: int, answer: Settled) -> None:
+        log.info(
+            "%s: chunk %x settled at version %d from chunkserver %d, %d bytes copied",
+            self._env.name,
+            entry.handle,
+            version,
+            order.source,
+            answer.copied_bytes,
+        )
+        if answer.damaged:
+            text = "%s: chunk %x: blocks are damaged in every replica that is here"
+            log.error(text, self._env.name, entry.handle)
+        self.copied_bytes += answer.copied_bytes
+        for server in (order.source, *order.chain):
+            entry.failures.pop(server, None)
+        entry.served, entry.attempts, entry.urgent, entry.lost = version, 0, False, False
+        entry.full.clear()
+        if entry.unserved == version:
+            entry.unserved, entry.source = 0, None
+            entry.settled.set()
+        self.on_changed(entry.handle)
+        self.on_resynced(entry.handle, version, answer)
+        self._go_on(entry, order, version)
+
+    def _go_on(self, entry: PendingResync, order: Order, version: int) -> None:
+        """Go on with members that were left out: when they return, or at growing intervals.
+
+        A member may have failed, or have no replica, and still be in the set because there were too
+        few others. It leaves the set once others have joined. Otherwise a writer would wait for it
+        in vain.
+        """
+        notes = self._notes.of(entry.handle)
+        failed = any(server in notes and not notes[server].version for server in order.left_out)
+        for server in order.left_out:
+            if server not in self._notes.of(entry.handle):
+                self._notes.put(entry.handle, server, Note(version - 1))
+            entry.failures[server] = max(FAILURES_MAX - 1, entry.failures.get(server, 0))
+        failed = failed or any(entry.failures[s] >= FAILURES_MAX for s in order.left_out)
+        if entry.unserved or entry.suspected >= version or (order.suffices and failed):
+            entry.again = True
+        else:
+            self._rest(entry, order.servers, version)
+
+    def _rest(self, entry: PendingResync, servers: Iterable[int], version: int) -> None:
+        """Nothing has to be done now.
+
+        Members that are present but behind are tried at growing intervals.
+        """
+        notes = self._notes.of(entry.handle)
+        behind = [s for s in servers if s in notes and 0 < notes[s].version <= version]
+        behind = [s for s in behind if self._chunkservers.connected(s) is not None]
+        if not behind:
+            self._finish(entry)
+            return
+        for server in behind:
+            entry.failures[server] = min(entry.failures.get(server, 0), FAILURES_MAX - 1)
+        entry.rounds += 1
+        self._schedule(entry, self._backoff_s(entry.rounds + 3))
+
+    def _failed(self, entry: PendingResync, order: Order, version: int, error: Failure) -> None:
+        blamed = self._blamed(order, error)
+        text = "%s: chunk %x not settled at version %d from chunkserver %d: %s"
+        log.warning(text, self._env.name, entry.handle, version, order.source, error.message)
+        if error.code is Code.NO_REPLICA and blamed not in order.joining:
+            self._miss(entry, blamed)
+            return
+        if blamed == order.source and self._chunkservers.connected(blamed) is None:
+            # It is gone; the next attempt tells whether the others can be reached.
+            entry.again = True
+            return
+        if error.errno == errno.ENOSPC and blamed in order.chain and blamed not in order.joining:
+            # Its replica has everything that was acknowledged, so it can be the source.
+            entry.full = {blamed: None}
+        elif error.errno == errno.EROFS and entry.failures.get(blamed, 0) < FAILURES_MAX:
+            entry.failures[blamed] = FAILURES_MAX  # this will not change soon
+            entry.again = True
+            return
+        elif error.code in _MEMBER_FAILED or error.code in (Code.NO_REPLICA, Code.STALE_VERSION):
+            entry.failures[blamed] = entry.failures.get(blamed, 0) + 1
+        self._try_later(entry)
+
+    def _miss(self, entry: PendingResync, server: int) -> None:
+        """The server has no replica. Look at the chunk again."""
+        self._notes.put(entry.handle, server, MISSING)
+        self.on_changed(entry.handle)
+        entry.again = True
+
+    def _blamed(self, order: Order, error: Failure) -> int:
+        for server in order.chain:
+            if error.detail and self._address(server) == error.detail:
+                return server
+        return order.source
+
+    def _now(self) -> float:
+        return self._env.clock.boottime()
+
+
+def _ignore(handle: int) -> None:
+    pass

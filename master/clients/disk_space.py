@@ -1,0 +1,39 @@
+"""How much room the leader's disk has, and what is refused when it runs out.
+
+A master that cannot write its log exits. All masters store the same, so names that fill one disk
+fill all. To prevent that, the bytes of small files go to chunkservers when room gets short. Later,
+operations that make the state larger are refused (ENOSPC). The reserve that is left then serves for
+operations that free room.
+
+Room of deleted rows counts as free, although the state's file does not become shorter.
+"""
+
+from __future__ import annotations
+
+from master.shared import Shared
+from master.state import queries
+
+
+class DiskSpace:
+    """The room on the leader's disk, as of now."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._disk, self._data_dir = shared.env.disk, shared.config.data_dir
+        self._store, self._limits = shared.store, shared.limits
+
+    def has_for_contents(self) -> bool:
+        """Whether the masters store the bytes of more small files.
+
+        Otherwise these go to chunkservers.
+        """
+        if queries.contents_bytes(self._store) >= self._limits.contents_bytes:
+            return False
+        return self._has(self._limits.contents_reserve_bytes)
+
+    def has_for_names(self) -> bool:
+        """Whether there is room for more names and attributes."""
+        return self._has(self._limits.names_reserve_bytes)
+
+    def _has(self, reserve_bytes: int) -> bool:
+        free_bytes = min(self._disk.space(self._data_dir).free_bytes, self._store.left_bytes())
+        return free_bytes > reserve_bytes or free_bytes + self._store.spare_bytes() > reserve_bytes

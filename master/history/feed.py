@@ -1,0 +1,122 @@
+"""The leader's part of the feed of changes: it answers readers, and prunes the feed.
+
+What is gone stays in the feed for a week. The oldest of it goes earlier if there is more than
+`GONE_MAX`. While the masters lack room, only that of the last minute stays.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from dfs.errors import Code, Failure
+from dfs.messages.common import Done
+from dfs.messages.feed import Changed, ChangedName, GetChanges, TurnFeedOff
+from dfs.namespace.records import Inode, decode_entry, key_number
+from dfs.namespace.tables import DENTRIES, INODES
+from dfs.rpc import Handlers, Request
+from master.clients.disk_space import DiskSpace
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import feed
+from master.state.commands import PruneFeed, SetFeed
+from master.state.feed import Change
+from master.state.level import level_at_least
+from master.state.recovery import recovering
+from master.tables import SETTINGS
+
+log = logging.getLogger(__name__)
+
+LEVEL = 2
+PAGE = 1000
+PRUNED_AT_ONCE = 1000
+PRUNE_EVERY_S, PRUNE_OFF_EVERY_S = 5.0, 60.0  # while the feed is on, and while it is off
+KEPT_NS = 7 * 86_400 * 10**9
+KEPT_WITHOUT_ROOM_NS = 60 * 10**9  # enough for readers that follow
+GONE_MAX = 1_000_000  # entries; a removed file has two, for its name and its inode
+
+
+class FeedReader:
+    """The handlers of the feed, and the task that keeps it short."""
+
+    def __init__(self, shared: Shared, leases: Leases) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._leases, self._room, self._retention_ns = (
+            leases,
+            DiskSpace(shared),
+            shared.retention_ns,
+        )
+
+    def handlers(self) -> Handlers:
+        return {GetChanges: self._tell, TurnFeedOff: self._turn_off}
+
+    async def _tell(self, request: Request) -> Changed:
+        message: GetChanges = request.message
+        if not level_at_least(self._tables, LEVEL):
+            text = "there is no feed until all nodes run dfs 0.3.0 (docs/upgrading.md)"
+            raise Failure(Code.UNAVAILABLE, text)
+        now = feed.find(self._tables)
+        if now is None and not message.feed:
+            await self._leases.propose(SetFeed(True))
+            now = feed.find(self._tables)
+        if now is None or (message.feed and message.feed != self._name(now)):
+            raise Failure(Code.STALE_VERSION, "the feed of this cursor is over: begin without one")
+        if not message.feed:
+            return Changed(self._name(now), now.last)
+        if message.number < now.floor or message.number > now.last:
+            text = "the cursor is too old: begin without one"
+            raise Failure(Code.STALE_VERSION, text)
+        found = feed.since(self._tables, message.number, PAGE)
+        last = found[-1].number if len(found) == PAGE else now.last
+        return Changed(message.feed, last, tuple(map(self._described, found)), last < now.last)
+
+    def _name(self, now: feed.Feed) -> int:
+        """Masters that were founded anew have another feed: theirs may lack changes."""
+        return now.begun_ns + self._raft.lineage
+
+    def _described(self, change: Change) -> ChangedName:
+        number = key_number(change.thing, 1)
+        if change.thing[:1] == feed.INODE:
+            return self._inode(0, b"", number)
+        entry = self._tables.get(DENTRIES, change.thing[1:])
+        if entry is None:
+            return ChangedName(number, change.thing[9:], change.inode, True)
+        return self._inode(number, change.thing[9:], decode_entry(entry)[0])
+
+    def _inode(self, directory: int, name: bytes, number: int) -> ChangedName:
+        row = self._tables.get(INODES, number.to_bytes(8, "big"))
+        if row is None or not Inode.links_of(row):
+            return ChangedName(directory, name, number, True)
+        inode = Inode.decode(number, row)
+        return ChangedName(directory, name, number, False, inode.attributes(), inode.entries)
+
+    async def _turn_off(self, request: Request) -> Done:
+        await self._leases.propose(SetFeed(False))
+        return Done()
+
+    async def run(self) -> None:
+        """Prune the feed until cancelled."""
+        while True:
+            is_on = self._tables.get(SETTINGS, feed.ON) is not None  # it may be unreadable
+            await self._env.clock.sleep(PRUNE_EVERY_S if is_on else PRUNE_OFF_EVERY_S)
+            try:
+                while self._raft.may_read() and recovering(self._tables) is None:
+                    if not await self._prune_some():
+                        break
+            except Failure as failure:
+                log.info("%s: the feed is not pruned yet: %s", self._env.name, failure.message)
+
+    async def _prune_some(self) -> bool:
+        """Returns whether there may be more."""
+        now = feed.latest(self._tables)
+        gone = self._due(now) if now.gone else ()
+        if not gone and not feed.leftovers(self._tables, now.floor, 1):
+            return False
+        await self._leases.propose(PruneFeed(gone, PRUNED_AT_ONCE))
+        return True
+
+    def _due(self, now: feed.Feed) -> tuple[bytes, ...]:
+        """Return the entries of what is gone that are to be dropped next."""
+        if now.gone > GONE_MAX:
+            return feed.oldest_gone(self._tables, min(now.gone - GONE_MAX, PRUNED_AT_ONCE))
+        kept_ns = KEPT_NS if self._room.has_for_names() else KEPT_WITHOUT_ROOM_NS
+        return feed.oldest_gone(self._tables, PRUNED_AT_ONCE, self._retention_ns() - kept_ns)

@@ -1,0 +1,153 @@
+"""The leader brings names back from the trash: one name, or one page of a directory's names.
+
+A tree comes back from the top down, in steps (`RestoreStep`). The client asks for each step, so it
+can show progress and name all that is missing. A step may be repeated at any time. For older
+clients, and for those that ask for a whole tree at once, the leader takes the steps itself.
+
+First all clients forget the rows that will change, as for a repair by `dfs fsck`.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from collections.abc import Sequence
+from typing import Any
+
+import trio
+from msgspec.structs import replace
+
+from dfs.errors import Code, Failure, os_failure
+from dfs.messages.common import Refused
+from dfs.messages.trash import (
+    BringBack,
+    BroughtBack,
+    Phase,
+    RestorePage,
+    RestoreStep,
+    StepTaken,
+)
+from dfs.rpc import Handlers, Request
+from master.history.restore_choice import Scope
+from master.history.restore_steps import Restoring, StepWork, inode_at
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import trash
+from master.state.commands import RestoreName
+from master.state.level import level_at_least
+from master.state.trash import TREES_LEVEL, Lost, Note, trees
+from master.state.trash.trees import PART_NS, Restored
+
+
+class Restores:
+    """The handlers that bring names back."""
+
+    def __init__(self, shared: Shared, leases: Leases) -> None:
+        self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
+
+    def handlers(self) -> Handlers:
+        return {BringBack: self._bring_back, RestorePage: self._restore_page}
+
+    async def _bring_back(self, request: Request) -> BroughtBack:
+        asked: BringBack = request.message
+        versions = trash.of_name(self._tables, asked.directory, asked.name)
+        if (lost := dict(versions).get(asked.id)) is not None:
+            await self._restore_one(asked, lost)
+            asked = replace(asked, inode=lost.inode, lost_ns=lost.lost_ns)
+        elif not self._is_back(asked):  # a leader may have begun this, and then lost its office
+            raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
+        return BroughtBack(1) if asked.only_top else await self._restore_below(request, asked)
+
+    async def _restore_one(self, asked: BringBack, lost: Lost) -> None:
+        place = asked.to_directory, asked.to_name, asked.caller, asked.replaces
+        above = trees.restored(self._tables, asked.directory)
+        since_ns = Scope(above).moment_of(asked.id, lost)
+        command = RestoreName(asked.directory, asked.name, asked.id, *place, keep=asked.keep)
+        command = replace(command, since_ns=since_ns, in_place=asked.in_place)
+        [answer] = await self.commit([(lost, command)])
+        if isinstance(answer, Refused):
+            raise Failure(
+                Code(answer.code), answer.message, errno=answer.errno, detail=answer.detail
+            )
+
+    def _is_back(self, asked: BringBack) -> bool:
+        if asked.inode and inode_at(self._tables, asked.to_directory, asked.to_name) == asked.inode:
+            return True
+        notes = trash.of_name(self._tables, asked.directory, asked.name, notes=True)
+        done = (note.lost_ns for _, note in notes if note.note == Note.RESTORED)
+        return asked.in_place and asked.lost_ns in done
+
+    async def _restore_below(self, request: Request, asked: BringBack) -> BroughtBack:
+        """Take all steps of a tree whose top is back."""
+        first = RestoreStep(asked.to_directory, only=asked.to_name, phase=Phase.ENTRIES)
+        if not level_at_least(self._tables, TREES_LEVEL):  # the state does not know the moment
+            tree = Restored(asked.lost_ns, 0, asked.lost_ns - PART_NS, asked.id)
+            first = replace(first, tree=tuple(tree))
+        arrived_ns = asked.below and trees.arrived_ns(self._tables, asked.directory, asked.below)
+        earliest_ns, names, failed, steps = max(asked.since_ns, arrived_ns), 1, 0, deque([first])
+        while steps:
+            page = RestorePage(steps.popleft(), asked.caller, earliest_ns=earliest_ns)
+            taken = await self._take(page)
+            request.is_at_work()
+            names, failed = names + taken.names, failed + len(taken.missing)
+            steps += taken.following
+            await trio.lowlevel.checkpoint()
+        return BroughtBack(names, failed)
+
+    async def _restore_page(self, request: Request) -> StepTaken:
+        if not level_at_least(self._tables, TREES_LEVEL):
+            raise os_failure(errno.EBUSY, "the upgrade is not finished")
+        return await self._take(request.message)
+
+    async def _take(self, asked: RestorePage) -> StepTaken:
+        """Take a step. A record that has gone meanwhile may have been restored by another step."""
+        first = await self._try(asked)
+        if not any(one.errno == errno.ENOENT for one in first.missing):
+            return first
+        second = await self._try(asked)
+        names, reverted = first.names + second.names, first.reverted + second.reverted
+        return replace(second, names=names, reverted=reverted)
+
+    async def _try(self, asked: RestorePage) -> StepTaken:
+        """Commit a page, and the next phase if the page ends this one."""
+        work = StepWork(self._tables, asked, self._retention_ns())
+        step: RestoreStep | None = asked.step
+        while step is not None:
+            wanted, rest = work.plan(step)
+            for (_, command), answer in zip(wanted, await self.commit(wanted), strict=True):
+                work.count(command, answer)
+            if rest is not None and rest.phase == step.phase:
+                work.following.append(replace(rest, name=b""))
+                break
+            step = rest
+        return work.taken()
+
+    async def commit(self, wanted: Sequence[Restoring]) -> list[Any]:
+        """Commit commands once no client caches the rows that they change. Returns the answers."""
+        if not wanted:
+            return []
+        changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
+        busy = list[int]()
+        await self._leases.until_told()
+        try:
+            await self._clear(changing, busy)
+            # Only now is it certain what is there.
+            replaced = [self._replaced_by(command) for _, command in wanted]
+            await self._clear(set(replaced) - changing - {0}, busy)
+            waiters = [
+                self._leases.submit(command, {lost.inode, command.to_directory, other} - {0})
+                for (lost, command), other in zip(wanted, replaced, strict=True)
+            ]
+            return [await waiter.wait() for waiter in waiters]
+        finally:
+            self._leases.release(busy)
+
+    def _replaced_by(self, command: RestoreName) -> int:
+        at = command.to_directory, command.to_name
+        return inode_at(self._tables, *at) if command.replaces else 0
+
+    async def _clear(self, inodes: set[int], busy: list[int]) -> None:
+        """Have all clients forget these inodes, and add them to those that stay busy."""
+        self._leases.occupy(inodes)
+        busy += sorted(inodes)
+        await self._leases.clear(inodes)

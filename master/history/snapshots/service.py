@@ -1,0 +1,300 @@
+"""The leader's answers about snapshots, and its task that keeps their schedules.
+
+One snapshot is taken at a time, in a task of the leadership. So a request can be repeated, and an
+operator can go away, without harm.
+
+Clients cache a snapshot's rows and the list of snapshots under leases. They forget the list before
+it changes, and a snapshot's rows before it is removed: its chunks may be deleted afterwards.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from itertools import count, islice
+
+import trio
+
+from dfs.errors import Code, Failure, quoted
+from dfs.messages.common import Done
+from dfs.messages.snapshots import (
+    TOO_EARLY,
+    CreateSnapshot,
+    Creating,
+    ListSnapshots,
+    RemoveSnapshot,
+    SetAccess,
+    SetSchedule,
+    Snapshot,
+    Snapshots,
+)
+from dfs.messages.trash import Eviction
+from dfs.namespace import history
+from dfs.namespace.records import NUMBER_END
+from dfs.rpc import Handlers, Request
+from dfs.runtime.broadcast import Broadcast
+from dfs.runtime.lock import Lock
+from master.clients.disk_space import DiskSpace
+from master.history.snapshots import diff
+from master.history.snapshots.retention import Surplus
+from master.history.snapshots.scheduling import Timetable
+from master.history.snapshots.taking import Taking, accepted, busy, commit
+from master.history.trash import Trash
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import snapshots
+from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
+from master.state.level import level_at_least
+from master.state.recovery import recovering
+
+log = logging.getLogger(__name__)
+
+PAGE = 1000  # snapshots in an answer
+ANSWER_S = 0.5  # until a request is told that its snapshot is not finished
+LOOK_S = 5.0
+RETRY_S = 60.0  # until a scheduled snapshot that has failed is tried again
+JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetched
+
+
+@dataclass(slots=True)
+class _Job:
+    """A snapshot that somebody has asked for."""
+
+    taking: Taking
+    done: trio.Event = field(default_factory=trio.Event)
+    outcome: Snapshot | Failure | None = None
+
+
+class SnapshotService:
+    """The snapshots of one leadership. `taking` makes what takes one."""
+
+    def __init__(
+        self, shared: Shared, leases: Leases, trash: Trash, taking: Callable[[], Taking]
+    ) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._limits, self._leases, self._taking = shared.limits, leases, taking
+        self._turn = Lock()  # held while a snapshot is taken
+        self._jobs: dict[int, _Job] = {}  # by token
+        self._news = Broadcast()  # of schedules and snapshots
+        self._surplus, self._room = Surplus(shared, trash.limits), DiskSpace(shared)
+        trash.limits.snapshots_give_way = self.gives_way
+        trash.limits.staying_snapshots = self._surplus.staying
+        self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
+        self._retry_at = 0.0  # monotonic
+        self._timetable, self._meter = Timetable(shared), shared.meter
+        self._meter.schedule_problem = ""
+        self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
+
+    def handlers(self) -> Handlers:
+        return {
+            CreateSnapshot: self._create,
+            ListSnapshots: self._list,
+            RemoveSnapshot: self._remove,
+            SetSchedule: self._set_schedule,
+            SetAccess: self._set_access,
+            **diff.handlers(self._tables),
+        }
+
+    # -- requests
+
+    async def _create(self, request: Request) -> Creating:
+        message: CreateSnapshot = request.message
+        if not 0 < message.token < NUMBER_END:
+            raise busy(f"{message.token} is no token")
+        job = self._jobs.get(message.token)
+        if job is None:
+            for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
+                if record.shown and record.token == message.token:  # by an earlier leader
+                    return Creating("done", record.told())
+            job = self._begin(message)
+        await self._env.clock.wait(job.done, ANSWER_S)
+        if isinstance(job.outcome, Failure):
+            self._jobs.pop(message.token, None)
+            raise job.outcome
+        return Creating(job.taking.step, job.outcome, job.taking.silent, job.taking.unended)
+
+    def _begin(self, message: CreateSnapshot) -> _Job:
+        self._must_be_possible()
+        if len(self._jobs) >= JOBS_MAX:
+            self._jobs = {token: job for token, job in self._jobs.items() if job.outcome is None}
+        if len(self._jobs) >= JOBS_MAX:
+            raise busy(f"{JOBS_MAX} others are asked for already")
+        job = self._jobs[message.token] = _Job(self._taking())
+        self._asked.send_nowait(message)
+        return job
+
+    def _must_be_possible(self) -> None:
+        if not level_at_least(self._tables, snapshots.LEVEL):
+            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+        if recovering(self._tables) is not None:
+            text = "snapshots wait for the end of the recovery: see `dfs meta recovered`"
+            raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
+
+    def _list(self, request: Request) -> Snapshots:
+        message: ListSnapshots = request.message
+        newest = message.before - 1 if 0 < message.before < NUMBER_END else NUMBER_END - 1
+        found = [record.told() for record in islice(self._shown(newest), PAGE + 1)]
+        about = self._timetable.schedules(), snapshots.catalog(self._tables).root_only
+        going = sum(1 for _ in snapshots.going(self._tables))
+        return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, going)
+
+    def _shown(self, newest: int = NUMBER_END - 1) -> Iterator[snapshots.Record]:
+        return (record for record in snapshots.up_to(self._tables, newest) if record.shown)
+
+    async def _remove(self, request: Request) -> Done:
+        message: RemoveSnapshot = request.message
+        record = snapshots.by_number(self._tables, message.number)
+        if record is not None and record.shown:
+            await self._drop(record)
+        return Done()
+
+    async def _set_schedule(self, request: Request) -> Done:
+        self._must_be_possible()
+        await commit(self._leases, request.message)
+        self._news.tell()
+        return Done()
+
+    async def _set_access(self, request: Request) -> Done:
+        self._must_be_possible()
+        await self._change_list(request.message)
+        return Done()
+
+    # -- changes
+
+    async def _take(self, taking: Taking, command: TakeSnapshot, patience_s: float) -> Snapshot:
+        async with self._turn:
+            await self._drop_hidden()
+            name = command.name or self._name_for_now()
+            self._check_name(name)
+            command = TakeSnapshot(name, command.every_s, command.token)
+            snapshot = await taking.run(command, patience_s)
+            await self._change_list(ShowSnapshot(snapshot.number))
+        log.info("%s: snapshot %r is taken", self._env.name, name.decode(errors="replace"))
+        if taking.unended:
+            text = "%s: the new snapshot may lack a dead client's last appends to inodes %s"
+            log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
+        self._news.tell()
+        self.on_change()
+        return snapshot
+
+    def _check_name(self, name: bytes) -> None:
+        if snapshots.by_name(self._tables, name) is not None:
+            text = f"snapshot {quoted(name)} exists already: choose another name, or remove it"
+            raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
+        snapshots.check_new(self._tables, name)
+
+    def _name_for_now(self) -> bytes:
+        now = datetime.fromtimestamp(self._raft.clock.now_ns() // 10**9, UTC)
+        stem = now.strftime("%Y-%m-%dT%H.%MZ").encode()
+        names = (stem + (b"-%d" % number if number > 1 else b"") for number in count(1))
+        return next(name for name in names if snapshots.by_name(self._tables, name) is None)
+
+    async def _drop_hidden(self) -> None:
+        """Drop what a taking has left that has failed. Only the newest snapshot can be such."""
+        while (record := next(snapshots.up_to(self._tables), None)) and not record.shown:
+            await commit(self._leases, DropSnapshot(record.number))
+
+    async def _change_list(self, command: object, slot: int = 0) -> None:
+        """Commit a command once no client caches the list of snapshots, nor rows of that slot."""
+        leases = self._leases
+        leases.occupy((history.SNAPSHOTS,))
+        leases.closed_slots[slot] += 1
+
+        def reopen() -> None:
+            leases.closed_slots[slot] -= 1
+            leases.release((history.SNAPSHOTS,))
+
+        try:
+            await leases.until_told()
+            await leases.clear([history.SNAPSHOTS, *leases.book.in_slot(slot)])
+            leases.check_leading()
+            waiter = self._raft.submit(command)
+        except BaseException:
+            reopen()
+            raise
+        waiter.on_done = reopen  # not earlier, even if this task is cancelled
+        accepted(await waiter.wait())
+
+    async def _drop(self, record: snapshots.Record, reason: Eviction | None = None) -> None:
+        await self._change_list(DropSnapshot(record.number, reason or 0), record.slot)
+        about = self._env.name, record.name.decode(errors="replace")
+        if reason is None:
+            log.info("%s: snapshot %r is removed", *about)
+        else:
+            log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
+        self._news.tell()
+        self.on_change()
+
+    # -- the tasks
+
+    async def run(self) -> None:
+        """Take what is asked for or due, and remove what is old, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._take_asked)
+            nursery.start_soon(self._repeat, self._take_due, LOOK_S)
+            await self._repeat(self._tidy, LOOK_S)
+
+    async def _take_asked(self) -> None:
+        async for message in self._to_take:
+            job, command = self._jobs[message.token], TakeSnapshot(message.name, 0, message.token)
+            try:
+                job.outcome = await self._take(job.taking, command, self._limits.hand_over_s)
+            except Failure as failure:
+                job.outcome = failure
+            job.done.set()
+
+    async def _repeat(self, step: Callable[[], Awaitable[bool]], pause_s: float) -> None:
+        """Take steps as long as they find work, and then look again after a while."""
+        await self._env.clock.sleep(pause_s)  # chunkservers have told their room by then
+        while True:
+            news = self._news.next()
+            try:
+                while self._raft.may_read() and recovering(self._tables) is None and await step():
+                    pass
+            except Failure as failure:
+                log.info("%s: snapshots wait: %s", self._env.name, failure.message)
+            await self._env.clock.wait(news, pause_s)
+
+    async def _take_due(self) -> bool:
+        """Take a scheduled snapshot. It waits for a silent client until its session expires."""
+        due = self._timetable.due()
+        if not due:
+            self._meter.schedule_problem = ""
+        if not due or self._env.clock.monotonic() < self._retry_at:
+            return False
+        command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
+        try:
+            if not self._room.has_for_names():
+                raise busy("the masters' disks are nearly full")
+            await self._take(self._taking(), command, self._limits.session_ttl_s)
+            self._timetable.taken(command.every_s)
+        except Failure as failure:
+            self._leases.check_leading()
+            self._meter.schedule_problem = failure.message
+            self._retry_at = self._env.clock.monotonic() + RETRY_S
+            log.warning("%s: a schedule is late: %s", self._env.name, failure.message)
+        return True
+
+    async def _tidy(self) -> bool:
+        """Do one step of removing. Returns whether there may be more."""
+        if not snapshots.catalog(self._tables).last:
+            return False
+        if next(snapshots.going(self._tables), 0):
+            await commit(self._leases, SweepPast(self._limits.reap_batch))
+            return True
+        if not self._turn.locked():
+            async with self._turn:
+                await self._drop_hidden()
+        if (surplus := self._surplus.next()) is not None:
+            await self._drop(surplus)
+        elif (evicted := self._surplus.to_evict()) is not None:
+            await self._drop(*evicted)
+        return surplus is not None
+
+    def gives_way(self, reason: Eviction) -> bool:
+        """Whether a snapshot is being removed, or can be evicted to free that kind of space."""
+        is_going = next(snapshots.going(self._tables), 0) > 0
+        return is_going or self._surplus.evictable(reason) is not None

@@ -1,0 +1,315 @@
+"""The leader's answers about the trash: it lists lost names, and forgets them if asked.
+
+`master.state.trash` has the records and says how long they are kept. `restores` brings them back,
+and `trash_limits` forgets them when their time is over, or earlier.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
+from itertools import groupby, islice
+
+import trio
+from msgspec.structs import replace
+
+from dfs.errors import Code, Failure, os_failure
+from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
+from dfs.messages.common import ROOT, Credentials, Done, Refused
+from dfs.messages.trash import (
+    BroughtBack,
+    EmptyTrash,
+    FindLosses,
+    FindLossesOf,
+    GetKeep,
+    How,
+    Kept,
+    ListEmptied,
+    ListLost,
+    Losses,
+    LossesOf,
+    LostName,
+    LostNames,
+    SetKeep,
+    ShowLost,
+)
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
+from dfs.rpc import Handlers, Request
+from master.chunks.servers import Chunkservers
+from master.history.restore_steps import Restoring as Restoring
+from master.history.restore_steps import entries, may_see
+from master.history.restores import Restores
+from master.history.trash_limits import TrashLimits
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import trash, trash_shares
+from master.state.commands import ForgetLost, KeepLost, WakeKept
+from master.state.trash import Found, Lost, Note, records, trees
+
+PAGE = 500  # names in an answer
+AT_ONCE = 256  # names that are forgotten together
+HOUR_NS = trees.PART_NS
+
+
+class Trash:
+    """The handlers of the trash, and the task that empties it."""
+
+    def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
+        self._tables, self._leases = shared.tables, leases
+        self.limits = TrashLimits(shared, leases, chunkservers)
+        self.restores = Restores(shared, leases)
+        self.run, self.lacks_space = self.limits.run, self.limits.lacks_space
+        chunkservers.frees_space = self.limits.frees_space
+
+    def handlers(self) -> Handlers:
+        return {
+            ListLost: self._list,
+            ListEmptied: self._list_emptied,
+            FindLosses: self._find_losses,
+            FindLossesOf: self._find_losses_of,
+            ShowLost: self._show,
+            EmptyTrash: self._empty,
+            SetKeep: self._set_keep,
+            GetKeep: self._get_keep,
+            **self.restores.handlers(),
+        }
+
+    # -- looking
+
+    def _list(self, request: Request) -> LostNames:
+        message: ListLost = request.message
+        if self._require(message.directory, message.caller, READ).parent:
+            self._require(message.directory, message.caller, EXECUTE)
+        shown = self._showing(message)
+        if message.name is not None:
+            found = trash.of_name(self._tables, message.directory, message.name, notes=True)
+            return LostNames(tuple(shown(message.name, found)), True)
+        names, after, seen = list[LostName](), b"", 0
+        lost = trash.in_directory(self._tables, message.directory, message.after, notes=True)
+        for name, versions in groupby(lost, key=lambda one: one[0]):
+            # Pages end between two names. An older client goes on from the last name that it got.
+            if seen >= PAGE and (names or message.moved or message.below):
+                return LostNames(tuple(names), False, after)
+            found = [(id, record) for _, id, record in versions]
+            names += shown(name, found)
+            after, seen = name, seen + len(found)
+        return LostNames(tuple(names), True)
+
+    def _list_emptied(self, request: Request) -> LostNames:
+        asked: ListEmptied = request.message
+        self._require(asked.directory, asked.caller, READ | EXECUTE)
+        found, page = list[LostName](), entries(self._tables, asked.directory, asked.after, PAGE)
+        for name, file in page:
+            versions = [] if file.parent else trash.of_name(self._tables, file.number, b"")
+            if versions and may(file, asked.caller, READ):
+                shown = self._showing(ListLost(file.number, asked.caller, moved=True))
+                found += (replace(one, file=file.number) for one in shown(name, versions))
+        return LostNames(tuple(found), len(page) < PAGE, page[-1][0] if page else b"")
+
+    def _showing(self, asked: ListLost) -> Callable[[bytes, list[Found]], Iterable[LostName]]:
+        """Return what picks those of a name's records that are asked for, and may be seen."""
+        extension, since_ns = trees.extension(self._tables, asked.directory), asked.since_ns
+        if asked.below:
+            since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.place, asked.below))
+
+        def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
+            for id, lost in versions:
+                if lost.lost_ns >= since_ns and self._is_shown(asked, name, lost):
+                    yield from self._told(name, (id, lost), extension.end_of(id, lost))
+
+        return shown
+
+    def _is_shown(self, asked: ListLost, name: bytes, lost: Lost) -> bool:
+        if lost.note and not (asked.evicted and lost.note == Note.EVICTED and name != records.MANY):
+            return False
+        is_moved = lost.origin == records.Origin.OTHER_DIRECTORY
+        return not is_moved or (asked.moved and may_see(self._tables, lost, asked.caller))
+
+    def _find_losses(self, request: Request) -> Losses:
+        asked: FindLosses = request.message
+        at, found, known = asked.after, [], {ROOT_INODE: False, asked.top: True}
+        for _ in range(PAGE):
+            at = trash.next_holder(self._tables, at) if 0 <= at < NUMBER_END else 0
+            if not at:
+                break
+            if self._is_below(at, known):
+                found.append(at)
+        return Losses(tuple(found), at)
+
+    def _find_losses_of(self, request: Request) -> LossesOf:
+        asked: FindLossesOf = request.message
+        found = trash_shares.of_user(
+            self._tables, trash_shares.Load, asked.uid % 2**32, asked.after
+        )
+        page, known = list(islice(found, 8 * PAGE)), {ROOT_INODE: True}
+        holders = dict.fromkeys(key_number(at) for _, at in page)
+        directories = tuple(number for number in holders if self._is_below(number, known))
+        return LossesOf(directories, page[-1][0] if len(page) == 8 * PAGE else b"")
+
+    def _is_below(self, number: int, known: dict[int, bool]) -> bool:
+        """Climb to a directory for which the answer is known, and note it for those on the way."""
+        way = list[int]()
+        while number not in known:
+            inode = self._inode(number)
+            if inode is None or not (inode.nlink and inode.parent) or len(way) > PATH_MAX_BYTES:
+                return False
+            way.append(number)
+            number = inode.parent
+        known.update(dict.fromkeys(way, known[number]))
+        return known[number]
+
+    async def _show(self, request: Request) -> Done:
+        asked: ShowLost = request.message
+        lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
+        if lost is None:
+            raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
+        self._require(lost.inode, asked.caller, READ)
+        if trash.is_kept(self._tables, lost.inode):
+            await self._leases.propose(WakeKept(lost.inode))
+        return Done()
+
+    def _told(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
+        id, lost = found
+        inode = self._inode(lost.inode)
+        loss = lost.lost_ns, ends_ns, lost.uid, lost.since_ns
+        if lost.note:
+            yield LostName(name, id, How(lost.how), 0, 0, 0, 0, *loss)
+        elif inode is not None:
+            about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
+            yield LostName(
+                name, id, How(lost.how), *about, *loss, renamed=bool(lost.origin and name)
+            )
+
+    def _inode(self, number: int) -> Inode | None:
+        return find_inode(self._tables, number)
+
+    def _require(self, number: int, caller: Credentials, access: int) -> Inode:
+        inode = self._inode(number)
+        if inode is None:
+            raise os_failure(errno.ENOENT, f"inode {number}")
+        if not may(inode, caller, access):
+            raise os_failure(errno.EACCES, f"the trash of inode {number}")
+        return inode
+
+    # -- emptying
+
+    async def _pages(self, directory: int) -> AsyncIterator[trash.Page]:
+        """Yield what a directory has lost, a few names at a time."""
+        after = b""
+        while page := trash.page(self._tables, directory, after, AT_ONCE):
+            yield page
+            after = page[-1][0]
+            await trio.lowlevel.checkpoint()
+
+    async def _inodes_in(self, directory: int) -> AsyncIterator[list[Inode]]:
+        """Yield the inodes that have a name in a directory, a few at a time."""
+        after = b""
+        while page := entries(self._tables, directory, after, AT_ONCE):
+            yield [inode for _, inode in page]
+            after = page[-1][0]
+            await trio.lowlevel.checkpoint()
+
+    async def _empty(self, request: Request) -> BroughtBack:
+        message: EmptyTrash = request.message
+        if message.directory:
+            self._require(message.directory, message.caller, WRITE | EXECUTE)
+            return BroughtBack(await self._empty_below(request))
+        if message.caller.uid != ROOT.uid:
+            raise os_failure(errno.EPERM, "only root empties the whole trash")
+        forgotten, after, left = 0, b"", trash_shares.total(self._tables)
+        while left > 0:  # names are lost meanwhile, so this might never end otherwise
+            page = list(islice(records.by_end(self._tables, TIME_MAX_NS, after), AT_ONCE))
+            if not page:
+                break
+            keys = [at for _, at in page if trash.find(self._tables, at) is not None]
+            after, left = page[-1][0], left - len(keys)
+            forgotten += await self._forget(request, keys)
+        return BroughtBack(forgotten)
+
+    async def _empty_below(self, request: Request) -> int:
+        """Forget what a directory and its files have lost, and what removed directories had."""
+        top, caller = request.message.directory, request.message.caller
+        directories, forgotten = [top], 0
+        for directory in directories:  # it grows meanwhile
+            async for page in self._pages(directory):
+                found = (self._inode(lost.inode) for _, versions in page for _, lost in versions)
+                inner = (one for one in found if one is not None and one.parent)
+                directories += [one.number for one in inner if may(one, caller, EXECUTE)]
+        async for inodes in self._inodes_in(top):
+            mine = (inode.number for inode in inodes if _may_write(inode, caller))
+            forgotten += await self._forget(request, self._contents_of(mine))
+        for directory in reversed(directories):
+            async for page in self._pages(directory):
+                forgotten += await self._forget(request, self._to_forget(directory, page, caller))
+        return forgotten
+
+    def _to_forget(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
+        """Return the records of a page that the caller may forget, after those of their files."""
+        names = {
+            key(directory) + name + b"\0" + key(id): lost.inode
+            for name, versions in page
+            for id, lost in versions
+            if self._may_forget(directory, lost, caller)
+        }
+        files = (n for n in dict.fromkeys(names.values()) if self._is_given_up(n, names, caller))
+        return [*self._contents_of(files), *names]
+
+    def _is_given_up(self, file: int, going: Container[bytes], caller: Credentials) -> bool:
+        """Whether the caller may write the file, or only the records in `going` lead to it."""
+        inode = self._inode(file)
+        if inode is None or _may_write(inode, caller):
+            return True
+        names = trash.records_of(self._tables, file, AT_ONCE + 1)
+        return not inode.nlink and all(at in going for at in names)
+
+    def _contents_of(self, files: Iterable[int]) -> list[bytes]:
+        """Return the records of what these files had before they were emptied."""
+        found = ((file, trash.of_name(self._tables, file, b"", notes=True)) for file in files)
+        return [key(file) + b"\0" + key(id) for file, versions in found for id, _ in versions]
+
+    def _may_forget(self, directory: int, lost: Lost, caller: Credentials) -> bool:
+        """Whether the caller could have removed that name, with all that was in it."""
+        parent, victim = self._inode(directory), self._inode(lost.inode)
+        if parent is None or victim is None:
+            return True
+        if not may(parent, caller, WRITE | EXECUTE) or sticky_forbids(parent, victim, caller):
+            return False
+        return not trash.holds_names(self._tables, victim.number)
+
+    async def _forget(self, request: Request, keys: Sequence[bytes]) -> int:
+        """Forget records. Returns how many of them were names that are kept."""
+        found = (trash.find(self._tables, at) for at in keys)
+        names = sum(lost is not None and not lost.note for lost in found)
+        if names:
+            self.limits.note_emptied()
+        for start in range(0, len(keys), AT_ONCE):
+            batch = tuple(keys[start : start + AT_ONCE])
+            await self._leases.propose(ForgetLost(batch, wholly=True))
+            request.is_at_work()
+        return names
+
+    # -- for how long
+
+    async def _set_keep(self, request: Request) -> Done:
+        message: SetKeep = request.message
+        directory = self._require(message.directory, message.caller, 0)
+        if not directory.parent:
+            raise os_failure(errno.ENOTDIR, f"inode {directory.number}")
+        if not owns(directory, message.caller):
+            raise os_failure(errno.EPERM, f"directory {directory.number}")
+        answer = await self._leases.propose(KeepLost(directory.number, message.days))
+        if isinstance(answer, Refused):
+            raise Failure(Code(answer.code), answer.message, errno=answer.errno)
+        return Done()
+
+    def _get_keep(self, request: Request) -> Kept:
+        message: GetKeep = request.message
+        days = trash.days_of(self._tables, message.directory)
+        return Kept(days, trash.count(self._tables))
+
+
+def _may_write(inode: Inode, caller: Credentials) -> bool:
+    """Whether the caller may write the inode, or could change its mode to that end."""
+    return may(inode, caller, WRITE) or owns(inode, caller)

@@ -1,0 +1,369 @@
+"""Forgets lost names when their time is over, and earlier if the trash is too large or in the way.
+
+    too many names                   any names go
+    too many bytes of small files    small files go
+    the masters' disks are full      any names go, twice as many at each look
+    the chunkservers are nearly full files go whose chunks nothing else refers to
+
+Each time those go first that would have ended next, of the user who has most. Every such eviction
+is logged, and recorded for `dfs status`. If the trash has too little to give, old scheduled
+snapshots go (`master.history.snapshots.retention`). While either can free space, a full cluster is
+only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC.
+"""
+
+from __future__ import annotations
+
+import heapq
+import logging
+import math
+import struct
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.cluster import ServerMode
+from dfs.messages.common import Refused
+from dfs.messages.trash import Eviction
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Extent, key2, range_of
+from dfs.namespace.tables import EXTENTS
+from master.chunks.deletions import grace_s_of
+from master.chunks.servers import Chunkservers
+from master.clients.disk_space import DiskSpace
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import name_ages, queries, snapshots, trash, trash_shares
+from master.state.commands import EvictLost, ForgetLost
+from master.state.level import level_at_least
+from master.state.past import Past
+from master.state.recovery import recovering
+from master.state.trash import TREES_LEVEL, Lost, expiry, records, trees
+from master.state.trash_shares import Load
+
+log = logging.getLogger(__name__)
+
+NAMES_MAX = 1_000_000
+CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
+FREE_LEAST = 0.1  # share of the cluster's room; below it the trash gives way
+FREED_LEAST = 0.01  # share of it that is freed at least for a writer who waits
+AT_ONCE = 256  # names that are forgotten together
+EXTENTS_SEEN = 64  # of a longer file, these stand for all
+LOOK_S = 5.0
+SHORT_S = 60.0  # room has to be short for so long, unless a writer waits
+DELETED_S = 15.0  # until deleted replicas show as free room, after their grace
+
+
+class Measure(NamedTuple):
+    """What there is too much of: the bytes of one load, or else names."""
+
+    load: Load | None
+    gain: Callable[[Lost], int]  # how much of it goes with a record; 0: the record stays
+    reason: Eviction = Eviction.TOO_MANY_NAMES
+
+
+class _Batch(NamedTuple):
+    """Records of one user."""
+
+    going: dict[bytes, None]
+    postponed: list[bytes]  # parts of trees, which end later than their places in the order say
+    gain: int
+    last: bytes  # the last place that was looked at; b"" for none
+
+
+class TrashLimits:
+    """The task that empties the trash, in one leadership. Times are monotonic."""
+
+    def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._limits, self._room = shared.limits, DiskSpace(shared)
+        self._leases, self._chunkservers = leases, chunkservers
+        self._retention_ns = shared.retention_ns  # so a leap of the clock empties nothing
+        self._short_since = math.inf  # the chunkservers have been nearly full since then
+        self._asked_at = -math.inf  # when a writer has last found no room on them
+        self._room_until = self._names_until = -math.inf  # when all that was freed shows
+        self._freed: deque[tuple[float, int]] = deque()  # bytes, and when they show; one a look
+        self._names_wanted = 0  # at the last look, to make room on the masters
+        self._rests_until = -math.inf  # a search for chunks has found too few
+        self.spent_at = -math.inf  # when the trash last had less to give than was needed
+        self._is_spent = False  # whether that still holds
+        self._useless_bytes = -1  # the bytes in the trash when it last had no chunks to give at all
+        self.snapshots_give_way: Callable[[Eviction], bool] = lambda _: False
+        self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
+
+    # -- questions
+
+    def lacks_space(self) -> bool:
+        """Whether the chunkservers or the masters' disks are nearly full."""
+        total, free = self._chunkservers.space()
+        return not self._room.has_for_names() or free < FREE_LEAST * total
+
+    def frees_space(self) -> bool:
+        """Whether full chunkservers get room soon. It is asked for a writer who has found none.
+
+        Nothing goes for a few full disks in a cluster with room: the trash may be on other disks.
+        """
+        if not self.lacks_space():
+            return self._now() < self._room_until
+        self._asked_at = self._now()
+        if self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL):
+            self._room_until = self._shown_at()
+        has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
+        return has_chunks or self._now() < self._room_until
+
+    def frees_space_for_names(self) -> bool:
+        """Whether full masters get room soon."""
+        if trash.count(self._tables) or self.snapshots_give_way(Eviction.MASTERS_FULL):
+            self._names_until = self._now() + 2 * LOOK_S
+        return self._now() < self._names_until
+
+    def shortage(self) -> Eviction | None:
+        """Return which space writers lack that the trash cannot give, if any."""
+        if self._is_spent and not self._room.has_for_names():
+            return Eviction.MASTERS_FULL
+        return Eviction.CHUNKSERVERS_FULL if self._is_spent and self._is_asked() else None
+
+    def _now(self) -> float:
+        return self._env.clock.monotonic()
+
+    def _shown_at(self) -> float:
+        """When chunks that are dropped now show as free room."""
+        graces = (grace_s_of(self._limits, one) for one in self._chunkservers.alive())
+        return self._now() + min(graces, default=self._limits.deletion_grace_s) + DELETED_S
+
+    def note_emptied(self) -> None:
+        """A user has emptied the trash. Writers on a full cluster wait for that space."""
+        self._room_until = self._shown_at()
+
+    # -- the task
+
+    async def run(self) -> None:
+        """Look at the trash again and again, until cancelled."""
+        while True:
+            await self._env.clock.sleep(LOOK_S)
+            await self._try(self._forget_due)
+            await self._try(self._keep_limits)
+            await self._try(self._relieve_masters)
+            await self._try(self._relieve_chunkservers)
+
+    async def _try(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Do one step. An unreadable record ends neither the other steps nor this master."""
+        try:
+            if self._raft.may_read() and recovering(self._tables) is None:
+                await step()
+        except (Failure, struct.error) as error:
+            log.info("%s: the trash is not emptied yet: %s", self._env.name, error)
+
+    async def _forget_due(self) -> None:
+        """Go through what is due once. A damaged entry of the index is passed over."""
+        now_ns, after = self._retention_ns(), b""
+        while page := list(islice(records.by_end(self._tables, now_ns, after), AT_ONCE)):
+            after = page[-1][0]
+            await self._forget([at for place, at in page if self._stands_at(place, at)])
+            await trio.lowlevel.checkpoint()
+        while name_ages.due(self._tables, now_ns, 1):
+            if isinstance(await self._leases.propose(ForgetLost(())), Refused):
+                return
+
+    def _stands_at(self, place: bytes, at: bytes) -> bool:
+        """Whether an entry of the index by time is that of a readable record."""
+        try:
+            lost = trash.find(self._tables, at)
+        except Failure:
+            return False
+        return lost is not None and place == key2(lost.ends_ns, records.id_of(at))
+
+    async def _forget(self, keys: Sequence[bytes]) -> None:
+        """Commit `ForgetLost`. A record that needs an unreadable row holds up no other one."""
+        try:
+            if keys:
+                await self._leases.propose(ForgetLost(tuple(keys), now_ns=self._retention_ns()))
+        except Failure as failure:
+            if failure.code is not Code.DISK:
+                raise
+            for half in (keys[::2], keys[1::2]) if len(keys) > 1 else ():
+                await self._forget(half)
+
+    async def _keep_limits(self) -> None:
+        await self._take(Measure(None, _as_one), trash_shares.total(self._tables) - NAMES_MAX)
+        if self._limits.contents_bytes:  # otherwise no small files are added
+            held = self._amounts(Load.CONTENTS).total()
+            excess = held - CONTENTS_MOST * self._limits.contents_bytes
+            measure = Measure(Load.CONTENTS, _load_bytes, Eviction.TOO_MANY_SMALL_FILES)
+            await self._take(measure, excess)
+
+    async def _relieve_masters(self) -> None:
+        """Forget more names at each look, since nobody knows how much room a name takes."""
+        if self._room.has_for_names():
+            self._names_wanted = 0
+            return
+        is_first = not self._names_wanted
+        self._names_wanted = min(2 * self._names_wanted or AT_ONCE, NAMES_MAX)
+        measure = Measure(None, _as_one, Eviction.MASTERS_FULL)
+        forgotten = await self._take(measure, self._names_wanted)
+        if forgotten:
+            self._names_until = self._now() + 2 * LOOK_S
+        if forgotten < self._names_wanted and not is_first:
+            self.spent_at, self._is_spent = self._now(), True
+
+    async def _relieve_chunkservers(self) -> None:
+        began, need = self._now(), self._missing_bytes()
+        if need > 0 and began < self._rests_until and not self._is_asked():
+            return
+        self._is_spent = self._is_spent and self._names_wanted > 0
+        if need <= 0:
+            return
+        measure = Measure(Load.CHUNKS, self._own_bytes, Eviction.CHUNKSERVERS_FULL)
+        freed = await self._take(measure, need)
+        if not freed and self._is_last_resort():
+            held = self._amounts(Load.CHUNKS).total()
+            gain = partial(self._unheld_bytes, self.staying_snapshots())
+            freed = await self._take(measure._replace(gain=gain), need)
+            self._useless_bytes = -1 if freed else held
+        if freed:
+            self._room_until = self._shown_at()
+            self._freed.append((self._room_until, freed))
+        if freed < need:
+            self.spent_at, self._is_spent = began, True
+            self._rests_until = self._now() + SHORT_S
+
+    def _is_last_resort(self) -> bool:
+        """Whether a writer would get ENOSPC next.
+
+        Then files with shared chunks go, too: they may share them only with each other, or with
+        snapshots that can go next.
+        """
+        is_coming = self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL)
+        return self._is_asked() and not is_coming and self._now() >= self._room_until
+
+    # -- how much room the chunkservers need
+
+    def _missing_bytes(self) -> float:
+        """How much has to be freed now, beyond what is being deleted already."""
+        now, (total, free) = self._now(), self._chunkservers.space()
+        missing = FREE_LEAST * total - free
+        self._short_since = min(self._short_since, now) if missing > 0 else math.inf
+        while self._freed and self._freed[0][0] <= now:
+            self._freed.popleft()
+        if self._is_asked():
+            missing = max(missing, FREED_LEAST * total, 1)
+        elif now < self._short_since + SHORT_S or self._awaits_servers():
+            return 0
+        return missing - sum(freed for _, freed in self._freed)
+
+    def _is_asked(self) -> bool:
+        return self._now() < self._asked_at + 2 * LOOK_S
+
+    def _awaits_servers(self) -> bool:
+        """Whether a server is away that is expected back. It may have the missing room."""
+        servers, modes = self._chunkservers, self._chunkservers.modes()
+        away = [id for id, _, _ in queries.servers(self._tables) if servers.find(id) is None]
+        tended = [id for (id, _), one in modes.items() if one.mode == ServerMode.MAINTENANCE]
+        grace_s = self._limits.repair_grace_s
+        return any(id in tended or servers.dead_for_s(id) < grace_s for id in away)
+
+    # -- what a record frees
+
+    def _unheld_bytes(self, staying: list[snapshots.Record], lost: Lost) -> int:
+        """The bytes of a file, unless it has a name or a snapshot that stays has its chunks."""
+        inode = find_inode(self._tables, lost.inode)
+        if inode is None or inode.nlink:
+            return 0
+        frontier = next((one.frontier for one in staying if one.taken_ns < lost.lost_ns), 0)
+        rows = islice(self._tables.scan(EXTENTS, *range_of(lost.inode)), EXTENTS_SEEN)
+        return lost.load_bytes * any(Extent.decode(value).handle >= frontier for _, value in rows)
+
+    def _own_bytes(self, lost: Lost) -> int:
+        """The bytes in chunks that only this file has, if only the trash has the file."""
+        try:
+            return self._bytes_only_of(lost.inode)
+        except (Failure, struct.error):  # an unreadable row must not hold up the other files
+            return 0
+
+    def _bytes_only_of(self, file: int) -> int:
+        inode = find_inode(self._tables, file)
+        if inode is None or inode.nlink:
+            return 0
+        rows = islice(self._tables.scan(EXTENTS, *range_of(file)), EXTENTS_SEEN)
+        extents = [Extent.decode(value) for _, value in rows]
+        frontier = Past(self._tables, snapshots.catalog(self._tables)).frontier_of(file)
+        own = (one for one in extents if one.handle >= frontier and self._is_alone(one.handle))
+        blocks = sum(max(1, one.blocks) for one in own)
+        return blocks * BLOCK_BYTES * inode.extents // max(1, len(extents))
+
+    def _is_alone(self, handle: int) -> bool:
+        chunk = queries.readable_chunk(self._tables, handle)
+        return chunk is not None and chunk.references == 1
+
+    # -- choosing
+
+    def _amounts(self, load: Load | None) -> Counter[int]:
+        """How many bytes of that load each user has; None: how many names."""
+        amounts = Counter[int]()
+        for one in Load if load is None else (load,):
+            for uid, share in trash_shares.shares(self._tables, one):
+                amounts[uid] += share.names if load is None else share.load_bytes
+        return amounts
+
+    async def _take(self, measure: Measure, need: float) -> int:
+        """Forget records of whoever has most until the need is met. Returns their gain."""
+        if need <= 0:
+            return 0
+        users = sorted((-amount, uid, b"") for uid, amount in self._amounts(measure.load).items())
+        freed, evicted = 0, Counter[int]()
+        while users and freed < need:
+            negative, uid, after = heapq.heappop(users)
+            # Going a little below the next user keeps the batches large.
+            lead = -negative + (users[0][0] if users else 0) - negative // 16
+            batch = self._batch(measure, uid, after, min(need - freed, max(1, lead)))
+            if batch.last:
+                heapq.heappush(users, (negative + batch.gain, uid, batch.last))
+            await self._forget(batch.postponed)
+            if batch.going:
+                await self._evict(tuple(batch.going), measure)
+                evicted[uid] += len(batch.going)
+            freed += batch.gain
+            await trio.lowlevel.checkpoint()
+        for uid, names in evicted.items():
+            text = "%s: %d names that uid %d has removed left the trash early: %s"
+            log.warning(text, self._env.name, names, uid, measure.reason.text)
+        return freed
+
+    async def _evict(self, keys: tuple[bytes, ...], measure: Measure) -> None:
+        if level_at_least(self._tables, TREES_LEVEL):
+            await self._leases.propose(EvictLost(keys, measure.reason, measure.load is None))
+        else:
+            await self._leases.propose(ForgetLost(keys))
+
+    def _batch(self, measure: Measure, uid: int, after: bytes, need: float) -> _Batch:
+        """Choose among a user's next records."""
+        tables, loads = self._tables, Load if measure.load is None else (measure.load,)
+        going, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
+        has_trees = level_at_least(tables, TREES_LEVEL)
+        for place, at in islice(trash_shares.of_user(tables, loads, uid, after), AT_ONCE):
+            if gained >= need or len(going) >= AT_ONCE:
+                break
+            last = place
+            lost = trash.find(tables, at) if self._stands_at(place, at) else None
+            if lost is None or at in going:
+                continue
+            if has_trees and trees.kept_until(tables, at, lost) > lost.ends_ns:
+                postponed.append(at)
+            elif expiry.may_evict(tables, at, lost) and (gain := measure.gain(lost)):
+                going[at], gained = None, gained + gain
+                if measure.load == Load.CHUNKS:  # they go only with the file's last name
+                    going |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
+        return _Batch(going, postponed, gained, last)
+
+
+def _load_bytes(lost: Lost) -> int:
+    return lost.load_bytes
+
+
+def _as_one(_: Lost) -> int:
+    return 1

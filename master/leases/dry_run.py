@@ -1,0 +1,115 @@
+"""Tries a command on a copy of the state before it enters the log.
+
+A master exits if it cannot read a row that a command needs. If such a command were in the log, it
+would end every master with the same damaged row, one after the other, and again at each start. So
+the leader finds out first, and keeps the command out of the log.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from sortedcontainers import SortedDict
+
+from dfs.errors import Code, Failure
+from dfs.messages.operations import (
+    AllocateChunks,
+    CloneChunks,
+    CommitWrite,
+    DropReplicas,
+    Operation,
+    RemoveDirectory,
+    Rename,
+    ReplaceChunk,
+    SetAttributes,
+    SetContents,
+    Unlink,
+    named,
+)
+from dfs.namespace.records import key
+from dfs.rpc.codec import encode
+from dfs.runtime.write_ahead_log import merged
+from master.state import feed, snapshots, trash
+from master.state.commands import ApplyOperations, CommandBatch
+from master.state.machine import StateMachine
+from master.state.transaction import Transaction
+from master.tables import QUOTAS, Tables
+
+OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk)
+LOSING_NAMES = (RemoveDirectory, Rename)
+
+
+class _Scratch:
+    """A copy of the state. Changes of it are seen by nobody else."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+        self._changed: dict[str, SortedDict] = defaultdict(SortedDict)
+
+    def get(self, table: str, key: bytes) -> bytes | None:
+        if table in self._changed and key in self._changed[table]:
+            value: bytes | None = self._changed[table][key]
+            return value
+        return self._tables.get(table, key)
+
+    def scan(
+        self, table: str, start: bytes = b"", end: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        changed = self._changed[table]
+        over = [(key, changed[key]) for key in changed.irange(start, end, (True, False))]
+        return merged(self._tables.scan(table, start, end), over)
+
+    def put(self, table: str, key: bytes, value: bytes) -> None:
+        self._changed[table][key] = value
+
+    def delete(self, table: str, key: bytes) -> None:
+        self._changed[table][key] = None
+
+
+def dry_run(tables: Tables, command: object, now_ns: int) -> None:
+    """Raise Failure(DISK) if a master with these tables could not apply the command.
+
+    Operations that change only rows of the namespace have been tried already, by `Forecast.run` or
+    by their client. For these only the other tables of the masters are read.
+    """
+    try:
+        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command, now_ns)):
+            batch = encode(CommandBatch(now_ns, (encode(command),)))
+            StateMachine(_Scratch(tables)).apply(batch)
+    except Failure:
+        raise
+    except Exception as error:
+        text = f"{type(command).__name__} cannot be carried out: {error!r}"
+        raise Failure(Code.DISK, text) from error
+
+
+def _is_plain(tables: Tables, command: ApplyOperations, now_ns: int) -> bool:
+    """Whether the operations concern neither chunks, quotas, trash, feed nor snapshots.
+
+    Raises if the tables needed for that cannot be read.
+    """
+    operations = [numbered.operation for numbered in command.operations]
+    if feed.find(tables) is not None:
+        return False
+    if any(_concerns_chunks_or_trash(tables, one, now_ns) for one in operations):
+        return False
+    Transaction(_Scratch(tables), 0).find_session(command.session)
+    return next(tables.scan(QUOTAS), None) is None and not _concern_snapshots(tables, operations)
+
+
+def _concerns_chunks_or_trash(tables: Tables, operation: Operation, now_ns: int) -> bool:
+    if isinstance(operation, Unlink):
+        at = key(operation.parent) + operation.name
+        return bool(operation.keep) or not trash.passes_over(tables, at, now_ns, operation.listed)
+    if isinstance(operation, SetAttributes):
+        return operation.size_bytes is not None
+    if isinstance(operation, SetContents):
+        return not operation.size_bytes
+    return isinstance(operation, OF_CHUNKS + LOSING_NAMES)
+
+
+def _concern_snapshots(tables: Tables, operations: list[Operation]) -> bool:
+    catalog = snapshots.catalog(tables)
+    inodes = (inode for operation in operations for inode in named(operation))
+    return bool(catalog.newest) and any(inode < catalog.next_inode for inode in inodes)

@@ -1,0 +1,287 @@
+"""Puts together the rows that a client asks for, and some neighbours. Pure, over tables.
+
+Neighbours are the other names of a small directory, or the next names of a large one, each with the
+row of its inode. A program that looks at one of them will mostly look at others next. They are sent
+only if the client knows no names of the directory yet, and nobody is changing it.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterable
+from itertools import islice
+from typing import Protocol
+
+from dfs.config import MasterLimits
+from dfs.errors import Code, Failure
+from dfs.messages.rows import InodeRows, Rows, Wanted
+from dfs.namespace import history
+from dfs.namespace.records import (
+    FIRST_COOKIE,
+    NUMBER_END,
+    Inode,
+    decode_entry,
+    decode_index,
+    encode_entry,
+    key,
+    key2,
+    key_number,
+    range_of,
+)
+from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, INODES, SYMLINKS, XATTRS, Readable
+from master.state import trash
+
+XATTRS_ALONG_BYTES = 4096  # an inode's extended attributes come unasked up to this size
+ALONG_BYTES = 1 << 20  # extended attributes that come unasked, for a whole answer
+# Limit for an answer's attributes and link targets; a frame's header has 4 MiB.
+ANSWER_BYTES = 3_500_000
+
+
+class Granter(Protocol):
+    """Gives leases for an answer.
+
+    The results of `give` tell whether there is a lease, and ownership.
+    """
+
+    def owned_by_others(self, inode: int) -> bool:
+        """Whether another client may have changed the inode without having committed it."""
+        ...
+
+    def miss(self, inode: int) -> None:
+        """Note that a wanted inode is not committed. Its creator may not have told of it yet."""
+        ...
+
+    def pass_over(self, inode: int) -> None:
+        """Note that an inode is left out of the answer because another client owns it."""
+        ...
+
+    def want_along(self, inode: int) -> None:
+        """Note that the client would like to own the inode, if others have to be asked anyway."""
+        ...
+
+    def give(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
+        """Give a lease on an inode that the client has asked for."""
+        ...
+
+    def give_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
+        """Give a lease on an inode that the client has not asked for.
+
+        No other client loses one for it.
+        """
+        ...
+
+
+def reply_with_rows(
+    tables: Readable, wanted: Iterable[Wanted], limits: MasterLimits, giver: Granter
+) -> Rows:
+    """The answer to a request for rows. All rows are of the same moment."""
+    teller = _Teller(tables, limits, giver)
+    for one in wanted:
+        teller.add(one)
+    return Rows(tuple(teller.rows))
+
+
+class _Teller:
+    """Puts one answer together. An inode that several names lead to is contained once."""
+
+    def __init__(self, tables: Readable, limits: MasterLimits, giver: Granter) -> None:
+        self._tables, self._limits, self._giver = tables, limits, giver
+        self._told: set[int] = set()
+        # Whether inodes that names lead to come with all extended attributes.
+        self._with_xattrs = False
+        self._bytes = 0  # of extended attributes and link targets
+        self.rows: list[InodeRows] = []
+
+    def add(self, wanted: Wanted) -> None:
+        """Add all that is wanted of one inode."""
+        inode = wanted.inode
+        if wanted.along:
+            self._add_along(wanted)
+            return
+        row = self._row(inode)
+        if row is None:
+            self._giver.miss(inode)
+            self.rows.append(InodeRows(inode, False, b""))
+            return
+        record = Inode.decode(inode, row)
+        leased = self._tell(record, row, wanted.own, wanted)
+        if not stat.S_ISDIR(record.mode):
+            return
+        lists_parent = wanted.listing and not wanted.by_name and wanted.after_cookie < FIRST_COOKIE
+        if b".." in wanted.names or lists_parent:
+            self._follow(record.parent, own=False)
+        neighbours = leased and wanted.neighbours
+        if wanted.listing and wanted.by_name:
+            self._list_by_name(record, leased, wanted)
+        elif wanted.listing:
+            self._list(record, leased, wanted, wanted.after_cookie, wanted.listing)
+        elif neighbours and record.entries <= self._limits.neighbours:
+            self._list(record, leased, wanted, 0, record.entries + 1)
+            return
+        if wanted.names:
+            self._add_names(record, leased, wanted)
+
+    def _add_along(self, wanted: Wanted) -> None:
+        """Add an inode that has a name, and the names in it, unless another client owns it."""
+        row = self._row(wanted.inode)
+        if not row or not Inode.links_of(row) or self._giver.owned_by_others(wanted.inode):
+            return
+        if wanted.own:
+            self._giver.want_along(wanted.inode)
+        record = Inode.decode(wanted.inode, row)
+        if not wanted.listing or not stat.S_ISDIR(record.mode):
+            self._follow(wanted.inode, own=wanted.own)
+        elif self._tell(record, row, wanted.own, wanted, along=True):
+            self._list(record, True, wanted, wanted.after_cookie, wanted.listing)
+
+    def _row(self, inode: int) -> bytes | None:
+        """The inode's row. To clients, what only the trash has does not exist."""
+        row = self._tables.get(INODES, key(inode)) if 0 < inode < NUMBER_END else None
+        if row is not None and not Inode.links_of(row) and trash.is_kept(self._tables, inode):
+            return None
+        return row
+
+    def _tell(
+        self,
+        record: Inode,
+        row: bytes,
+        own: bool,
+        wanted: Wanted | None = None,
+        *,
+        along: bool = False,
+    ) -> bool:
+        """Add an inode's own rows. Returns whether they come with a lease.
+
+        There is no lease on an inode without a name. So clients ask for it each time, and the
+        leader knows who has it open. The exception is a client that wants to change the inode:
+        `dfs.client.rows.local_changes` knows when it may.
+        """
+        inode = record.number
+        self._told.add(inode)
+        leased, owned = False, False
+        if along:
+            leased, owned = self._giver.give_along(inode, own=own)
+        elif record.nlink or own or self._giver.owned_by_others(inode):
+            directory = stat.S_ISDIR(record.mode)
+            leased, owned = self._giver.give(inode, own=own, directory=directory)
+        target = b""
+        if stat.S_ISLNK(record.mode):
+            target = self._tables.get(SYMLINKS, key(inode)) or b""
+            self._free_up_space(len(target))
+        xattrs: tuple[bytes, ...] | None = None
+        xattrs_bytes = record.xattr_names_bytes + record.xattr_values_bytes
+        asked = self._with_xattrs or (wanted is not None and wanted.xattrs)
+        along_bytes = min(XATTRS_ALONG_BYTES, ALONG_BYTES - self._bytes)
+        if asked or xattrs_bytes <= along_bytes:
+            self._free_up_space(xattrs_bytes)
+            xattrs = self._xattrs(inode) if record.xattr_names_bytes else ()
+        contents: bytes | None = None
+        if record.contents and wanted is not None and wanted.contents:
+            contents = self._tables.get(CONTENTS, key(inode))
+        self.rows.append(
+            InodeRows(
+                inode,
+                leased,
+                row,
+                target=target,
+                xattrs=xattrs,
+                owned=owned,
+                contents=contents,
+            )
+        )
+        return leased
+
+    def _free_up_space(self, length_bytes: int) -> None:
+        """Count bytes towards the limit. Raises Failure(TOO_LARGE).
+
+        A client that lists a directory then asks for a shorter page.
+        """
+        self._bytes += length_bytes
+        if self._bytes > ANSWER_BYTES:
+            raise Failure(Code.TOO_LARGE, "the rows asked for do not fit into one answer")
+
+    def _xattrs(self, inode: int) -> tuple[bytes, ...]:
+        pairs = self._tables.scan(XATTRS, *range_of(inode))
+        return tuple(part for k, value in pairs for part in (k[8:], value))
+
+    def _follow(self, inode: int, *, own: bool, wanted: bool = True) -> None:
+        """Add the inode that a name leads to.
+
+        If it is not `wanted`, it is left out when another client owns it.
+        """
+        if inode in self._told:
+            return
+        owned_by_others = self._giver.owned_by_others(inode)
+        if not wanted and owned_by_others:
+            self._giver.pass_over(inode)
+            return
+        row = self._row(inode)
+        if row is not None:
+            self._tell(Inode.decode(inode, row), row, own, along=not owned_by_others)
+
+    def _add_names(self, directory: Inode, leased: bool, wanted: Wanted) -> None:
+        entries = []
+        for name in wanted.names:
+            entry = self._tables.get(DENTRIES, key(directory.number) + name)
+            entries.append(entry or b"")
+            if entry:
+                self._follow(decode_entry(entry)[0], own=wanted.own)
+        row = directory.encode()
+        self.rows.append(InodeRows(directory.number, leased, row, wanted.names, tuple(entries)))
+
+    def _list_by_name(self, directory: Inode, leased: bool, wanted: Wanted) -> None:
+        """Add a page of names, in the order of their bytes.
+
+        Programs that ask for this order show attributes, so these come along.
+        """
+        self._with_xattrs = True
+        limit = min(wanted.listing, self._limits.max_directory_page)
+        start = key(directory.number) + wanted.after_name
+        start += b"\0" if wanted.after_name else b""  # the first name that can follow
+        pairs = self._tables.scan(DENTRIES, start, key(directory.number + 1))
+        found = list(islice(pairs, limit + 1))
+        for _, entry in found[:limit]:
+            self._follow(decode_entry(entry)[0], own=wanted.own)
+        self.rows.append(
+            InodeRows(
+                directory.number,
+                leased,
+                directory.encode(),
+                tuple(name_key[8:] for name_key, _ in found[:limit]),
+                tuple(entry for _, entry in found[:limit]),
+                by_name=True,
+                after_name=wanted.after_name,
+                ends=len(found) <= limit,
+            )
+        )
+        self._with_xattrs = False
+
+    def _list(
+        self, directory: Inode, leased: bool, wanted: Wanted, after_cookie: int, limit: int
+    ) -> None:
+        """Add a page of names, in the order of their cookies."""
+        after = after_cookie if after_cookie >= FIRST_COOKIE else 0
+        limit = min(limit, self._limits.max_directory_page)
+        start, end = key2(directory.number, after + 1), key(directory.number + 1)
+        if history.is_history(directory.number):  # names of later times need not be passed over
+            end = max(start, key2(directory.number, directory.next_cookie))
+        found = list(islice(self._tables.scan(DIRINDEX, start, end), limit + 1))
+        names, entries = [], []
+        for index_key, value in found[:limit]:
+            inode, name = decode_index(value)
+            names.append(name)
+            entries.append(encode_entry(inode, key_number(index_key, 8)))
+            asked = (wanted.listing > 0 and not wanted.along) or name in wanted.names
+            self._follow(inode, own=wanted.own, wanted=asked)
+        self.rows.append(
+            InodeRows(
+                directory.number,
+                leased,
+                directory.encode(),
+                tuple(names),
+                tuple(entries),
+                listed=True,
+                listed_after=after,
+                ends=len(found) <= limit,
+            )
+        )

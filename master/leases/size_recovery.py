@@ -1,0 +1,193 @@
+"""Keeps the files of dead clients whose ends only chunkservers know, until they are committed here.
+
+A client may tell the end of an open-ended file to a chunk instead of committing it
+(`master.state.deferred_sizes`). When such a client's session ends, its other inodes are free at
+once. These files get another owner: the keeper, which is no session. So everybody who wants one of
+them waits, as for any owner. Meanwhile the keeper has the chunk settled under its next version.
+Then all replicas agree about the end, and the dead client can change it no more. `CloseEnd` commits
+it.
+
+A new leader begins as the owner of all open-ended files. A session that reports a lease on one of
+them gets it back. The keeper looks after the others once all sessions have reported.
+
+While no replica of the chunk can be settled, the file stays here, and requests for it are put off.
+After a while its row is told as it is committed, without a lease, so that directories can be
+listed. Nobody opens or changes the file before its end is known.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from typing import Protocol
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.messages.cluster import Settled
+from dfs.namespace import extents
+from dfs.namespace.records import Inode, key
+from dfs.namespace.tables import INODES
+from dfs.runtime.broadcast import Broadcast
+from master.leases.table import LeaseTable
+from master.shared import Shared
+from master.state import chunkmap, deferred_sizes
+from master.state.commands import CloseEnd
+
+log = logging.getLogger(__name__)
+
+RECOVERY_SESSION = -1  # stands for the keeper where others name a session
+AT_ONCE = 32  # files that are looked after at a time
+AGAIN_S = 0.5  # until a file is tried again
+STUCK_S = 10.0  # from then on the rows of a kept file are told as they are
+
+
+class Settler(Protocol):
+    """The part of `master.chunks.resync.Settling` that a `SizeRecovery` needs."""
+
+    async def until_settled(self, handles: Iterable[int], timeout_s: float) -> bool: ...
+
+    def doubt(self, handle: int, version: int) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class _Kept:
+    """What is known of a kept file.
+
+    Once `handle` is not 0, its chunk is being settled anew, under a version above `after`. The
+    answer counts however late it comes.
+    """
+
+    since: float = math.inf  # boottime since when it is looked after; sessions may own it before
+    handle: int = 0
+    after: int = 0
+    answer: Settled | None = None
+
+
+class SizeRecovery:
+    """The open-ended files that no session owns."""
+
+    def __init__(self, shared: Shared, book: LeaseTable) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._book = book
+        self._kept: dict[int, _Kept] = {}
+        self._waiting: list[int] = []  # those that nobody looks after yet
+        self._begun = trio.Event()
+        self._news = Broadcast()  # told whenever a file is free, and whenever a chunk is settled
+        for inode in deferred_sizes.noted(self._tables):
+            self._keep(inode)
+
+    def __contains__(self, inode: int) -> bool:
+        return inode in self._kept
+
+    @property
+    def count(self) -> int:
+        """How many files are kept."""
+        return len(self._kept)
+
+    def stuck(self) -> list[int]:
+        """Return the files whose ends nobody can tell for now."""
+        return list(filter(self.is_stuck, self._kept))
+
+    def is_stuck(self, inode: int) -> bool:
+        """Whether nobody can tell the file's end for now."""
+        kept = self._kept.get(inode)
+        return kept is not None and self._env.clock.boottime() - kept.since > STUCK_S
+
+    # -- getting and losing files
+
+    def owned_by(self, session: int) -> list[int]:
+        """Return the open-ended files that the session owns."""
+        return [i for i in deferred_sizes.noted(self._tables) if self._book.owner(i) == session]
+
+    def take(self, inodes: Iterable[int]) -> None:
+        """Own these files, whose owner is gone. Nobody has a lease on them."""
+        for inode in inodes:
+            self._keep(inode)
+
+    def _keep(self, inode: int) -> None:
+        self._book.give(RECOVERY_SESSION, inode, own=True)
+        self._kept[inode] = _Kept()
+        self._waiting.append(inode)
+        self._begun.set()
+
+    def give_back(self, inode: int) -> None:
+        """The file is no longer kept: its end is committed, or a session has it after all."""
+        if inode in self._kept:
+            del self._kept[inode]
+            self._book.take_back(RECOVERY_SESSION, (inode,))
+            self._news.tell()
+
+    async def until_free(self, inodes: Iterable[int], check: Callable[[], None]) -> None:
+        """Return when none of these files is kept. `check` raises Failure to end the wait."""
+        for inode in inodes:
+            while inode in self._kept:
+                check()
+                await self._env.clock.wait(self._news.next(), AGAIN_S)
+
+    # -- looking after them
+
+    async def run(self, settler: Settler, until_told: Callable[[], Awaitable[None]]) -> None:
+        """Have the ends committed, until cancelled. Begins when all sessions have reported."""
+        try:
+            await until_told()
+        except Failure:
+            return  # the leadership is over
+        room = trio.CapacityLimiter(AT_ONCE)
+        async with trio.open_nursery() as nursery:
+            while True:
+                await self._begun.wait()
+                self._begun = trio.Event()
+                waiting, self._waiting = self._waiting, []
+                for inode in waiting:
+                    nursery.start_soon(self._look_after, inode, settler, room)
+
+    async def _look_after(self, inode: int, settler: Settler, room: trio.CapacityLimiter) -> None:
+        kept = self._kept.get(inode)
+        if kept is not None:
+            kept.since = self._env.clock.boottime()
+        while kept is not None and self._kept.get(inode) is kept:
+            try:
+                async with room:
+                    await self._raft.propose(await self._closing(inode, kept, settler))
+                self.give_back(inode)
+            except Failure as failure:
+                text = "%s: the end of inode %d is not known yet: %s"
+                log.info(text, self._env.name, inode, failure.message)
+                await self._env.clock.sleep(AGAIN_S)
+
+    async def _closing(self, inode: int, kept: _Kept, settler: Settler) -> CloseEnd:
+        note, row = deferred_sizes.find(self._tables, inode), self._tables.get(INODES, key(inode))
+        if not note or row is None:
+            return CloseEnd(inode, note)
+        index = deferred_sizes.end_chunk(Inode.decode(inode, row).size_bytes)
+        for _, extent in extents.between(self._tables, inode, index, 1):
+            told = await self._ask(extent.handle, kept, settler)
+            if told.note == note:
+                return CloseEnd(inode, note, index, told.end_bytes, told.blocks)
+        return CloseEnd(inode, note)
+
+    async def _ask(self, handle: int, kept: _Kept, settler: Settler) -> Settled:
+        """Have the chunk settled under its next version. Raises UNAVAILABLE if that takes long."""
+        may_ask = kept.handle != handle and await settler.until_settled((handle,), AGAIN_S)
+        chunk = chunkmap.find_chunk(self._tables, handle)
+        if chunk is None or chunk.fresh:
+            return Settled(0, 0, 0)  # nothing was ever told to it
+        if may_ask:
+            kept.handle, kept.after, kept.answer = handle, chunk.version, None
+            settler.doubt(handle, chunk.version)
+        with self._env.clock.move_on_after(AGAIN_S):
+            while kept.answer is None:
+                await self._news.wait()
+        if kept.answer is None:
+            raise Failure(Code.UNAVAILABLE, f"chunk {handle:x} is not settled yet")
+        return kept.answer
+
+    def settled(self, handle: int, version: int, answer: Settled) -> None:
+        """A chunk is settled. Its end counts here if that began after the file was kept."""
+        for kept in self._kept.values():
+            if kept.handle == handle and kept.after < version:
+                kept.answer = answer
+                self._news.tell()

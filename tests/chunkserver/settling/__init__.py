@@ -1,1 +1,0 @@
-"""Tests of `chunkserver.settling.source`."""

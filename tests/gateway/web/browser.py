@@ -1,0 +1,165 @@
+"""Chromium in front of a real cluster, and what a person does there."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import subprocess
+import sys
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from playwright.sync_api import Browser, Dialog, Locator, Page, expect
+
+from dfs.cli.target import CommandSession, Target
+from dfs.messages.operations import MakeNode
+from tests.local.driver import Local
+
+PASSWORD = "a long enough password"
+PATIENCE_MS = 60_000
+PRESSES_MAX = 40  # of one key, on the way to an element
+NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
+AXE = NODE_MODULES / "axe-core/axe.min.js"
+PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
+
+
+@dataclass
+class Office:
+    """A cluster with a gateway, and a browser."""
+
+    local: Local
+    url: str
+    browser: Browser
+
+    def person(self, name: str) -> Path:
+        """Make an account. Returns its home on the mount."""
+        command = [sys.executable, "-m", "dfs.cli.main", "user", "create", name, "--password-stdin"]
+        config = f"--config={self.local.root}/client.toml"
+        done = subprocess.run(
+            [*command, config], input=PASSWORD, text=True, capture_output=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return self.local.mount / "home" / name
+
+    def fill(self, folder: Path, names: Iterable[str]) -> None:
+        """Make empty files through the client library, which is cheaper than the mount."""
+
+        async def make(session: CommandSession) -> int:
+            path = os.fsencode(folder.relative_to(self.local.mount))
+            parent = (await session.tree.find(b"/" + path)).inode
+            for name in names:
+                node = MakeNode(parent, name.encode(), stat.S_IFREG | 0o644, 0, session.caller)
+                await session.client.perform(node)
+            return 0
+
+        Target(f"{self.local.root}/client.toml", PATIENCE_MS / 1000).run(make)
+
+    def tab(self, name: str = "") -> Tab:
+        """Open a browser with cookies of its own, and log in if there is a name."""
+        tab = Tab(self.browser.new_context(base_url=self.url).new_page())
+        if name:
+            tab.log_in(name)
+            expect(tab.page.get_by_role("heading", name="My files")).to_be_visible()
+        return tab
+
+
+class Tab:
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        self.errors: list[str] = []  # of scripts, and the dialogs that users' files got to open
+        page.set_default_timeout(PATIENCE_MS)
+        page.on("pageerror", lambda error: self.errors.append(str(error)))
+        page.on("dialog", self._dismiss)
+
+    def _dismiss(self, dialog: Dialog) -> None:
+        self.errors.append(dialog.type)
+        dialog.dismiss()
+
+    def log_in(self, name: str) -> None:
+        """By the keyboard alone."""
+        self.page.goto("/")
+        expect(self.page.get_by_label("Name")).to_be_focused()
+        for text, key in ((name, "Tab"), (PASSWORD, "Enter")):
+            self.page.keyboard.insert_text(text)
+            self.page.keyboard.press(key)
+
+    def row(self, name: str) -> Locator:
+        return self.page.get_by_role("row").filter(has=self.page.get_by_title(name, exact=True))
+
+    def button(self, name: str) -> Locator:
+        """The one in the dialog, if one is open."""
+        return self.page.get_by_role("button", name=name, exact=True).last
+
+    def reach(self, target: Locator, key: str = "Tab") -> None:
+        """Press a key until the element has the focus."""
+        expect(target).to_be_visible()
+        self._press_until(key, target, ":focus")
+
+    def _press_until(self, key: str, target: Locator, selector: str) -> None:
+        for _ in range(PRESSES_MAX):
+            if target.evaluate("(element, selector) => element.matches(selector)", selector):
+                return
+            self.page.keyboard.press(key)
+        raise AssertionError(f"{key} does not lead to {target}")
+
+    def press(self, target: Locator | str, key: str = "Tab") -> None:
+        """Use a link or a button by the keyboard alone."""
+        target = self.button(target) if isinstance(target, str) else target
+        expect(target).to_be_enabled()
+        self.reach(target, key)
+        self.page.keyboard.press("Enter")
+
+    def select(self, name: str) -> None:
+        """By the keyboard alone."""
+        expect(self.row(name)).to_be_visible()
+        self.reach(self.page.get_by_role("grid"))
+        self.page.keyboard.press("Home")
+        self._press_until("ArrowDown", self.row(name), "[aria-selected=true]")
+
+    def do(self, action: str, name: str) -> None:
+        """By the keyboard alone."""
+        self.select(name)
+        self.press(self.page.get_by_role("group").get_by_text(action, exact=True), "Shift+Tab")
+
+    def pick(self, action: str, path: Path) -> None:
+        """Upload by the keyboard alone. The dialog for files is the browser's."""
+        with self.page.expect_file_chooser() as chooser:
+            self.press(action, "Shift+Tab")
+        chooser.value.set_files(path)
+
+    def open(self, name: str) -> None:
+        """By the keyboard alone."""
+        self.select(name)
+        self.page.keyboard.press("Enter")
+
+    def close_dialog(self) -> None:
+        self.page.keyboard.press("Escape")
+        expect(self.page.locator("dialog")).to_have_count(0)
+
+    def note(self, text: str, timeout_ms: int = PATIENCE_MS) -> Locator:
+        """Wait for a note in the corner."""
+        note = self.page.locator(".note").filter(has_text=re.compile(text)).last
+        expect(note).to_be_visible(timeout=timeout_ms)
+        return note
+
+    def drop(self, *paths: Path) -> None:
+        """Drag files from the desktop. Playwright has no call for that."""
+        expect(self.button("Upload files")).to_be_visible()
+        tools = self.page.context.new_cdp_session(self.page)
+        data = {"items": [], "files": [str(path) for path in paths], "dragOperationsMask": 1}
+        for kind in ("dragEnter", "dragOver", "drop"):
+            tools.send("Input.dispatchDragEvent", {"type": kind, "x": 200, "y": 300, "data": data})
+        tools.detach()
+
+    def judge(self, name: str) -> None:
+        """The page fits its window, and axe-core finds no fault in it."""
+        if PICTURES:
+            self.page.screenshot(path=f"{PICTURES}/{name}.png")
+        assert self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(AXE.read_text())
+        found = self.page.evaluate("axe.run({iframes: false, resultTypes: ['violations']})")
+        faults = [(one["id"], one["nodes"][0]["html"]) for one in found["violations"]]
+        assert not faults, f"{name}: {faults}"

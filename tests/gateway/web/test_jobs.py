@@ -1,0 +1,177 @@
+"""Jobs: copying, moving, deleting and restoring many files, through two gateways."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from itertools import count
+from pathlib import Path
+from typing import Any
+from uuid import UUID
+
+import trio
+from msgspec.structs import replace
+
+from dfs.gateway.web.jobs import KEPT, SILENT_NS
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.gateway.web.test_trash import LARGE, names, read, status
+
+
+class Jobs:
+    """Begins jobs, and waits for their end."""
+
+    def __init__(self, site: Site) -> None:
+        self._site, self._numbers, self.last = site, count(1), ""
+
+    def new(self) -> str:
+        self.last = f"jobs/{UUID(int=next(self._numbers))}"
+        return self.last
+
+    async def do(self, user: User, do: str, *files: str, **more: str) -> Any:
+        await user.good("PUT", self.new(), {"do": do, "files": files, **more})
+        return await self.end(user)
+
+    async def end(self, user: User) -> Any:
+        for _ in range(200):
+            if (job := await user.good("GET", self.last))["state"] != "running":
+                return job
+            await self._site.scene.clock.sleep(0.2)
+        raise AssertionError(job)
+
+    async def codes(self, user: User, do: str, *files: str, **more: str) -> list[str]:
+        return [one["code"] for one in (await self.do(user, do, *files, **more))["failed"]]
+
+
+async def tree(site: Site) -> str:
+    top = await site.folder(ANN, "/ann/top")
+    await site.folder(ANN, "/ann/top/inner")
+    await site.put(ANN, "/ann/top/inner/large", LARGE)
+    small = await site.put(ANN, "/ann/top/small", b"small", 0o666)
+    await site.mount.perform(SetXattr(int(small), b"user.note", b"mine", 0, ROOT))
+    await site.mount.perform(MakeSymlink(int(top), b"link", b"/bob", ANN.credentials))
+    return top
+
+
+async def append(site: Site, inode: int) -> None:
+    """Make a file longer again and again."""
+    for more in range(1, 2000):
+        await site.mount.perform(SetAttributes(inode, ROOT, size_bytes=len(LARGE) + more))
+        await site.scene.clock.sleep(0.005)
+
+
+def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, elsewhere, jobs = await site.user(ANN), await site.user(ANN, 1), Jobs(site)
+        top, to = await tree(site), await site.folder(ANN, "/ann/to")
+        file = await site.put(ANN, "/ann/a.txt", b"new")
+        job = await jobs.do(ann, "size", top, file)
+        assert (job["bytes"], job["done"], job["of"]) == (len(LARGE) + 8, 6, 6)
+        job = await jobs.do(ann, "copy", top, file, "999999", to=to)
+        assert [one["code"] for one in job["failed"]] == ["not_found"]
+        order = {"do": "copy", "files": [top, file, "999999"], "to": to}
+        assert await elsewhere.good("PUT", jobs.last, order) == job
+        assert await status(elsewhere, "PUT", jobs.last, order | {"do": "move"}) == 409
+        assert await read(elsewhere, "content/ann/to/top/inner/large") == LARGE
+        assert await names(ann, job["results"][0]["new_file_id"]) == ["inner", "link", "small"]
+
+        assert await jobs.codes(ann, "copy", top, file, to=to) == ["folder_exists", "exists"]
+        assert await jobs.codes(ann, "move", top, to=top) == ["invalid"]
+        assert (await jobs.do(ann, "move", file, to=to, on_conflict="skip"))["results"] == []
+        await jobs.do(ann, "copy", file, to=to, on_conflict="keep_both")
+        assert await names(ann, to) == ["a (2).txt", "a.txt", "top"]
+        await ann.good("PUT", "content/ann/to/top/only", b"here")
+        moved = (await jobs.do(ann, "move", top, file, to=to, on_conflict="replace"))["results"]
+        assert [one["new_file_id"] for one in moved] == [top, file]
+        assert await status(ann, "GET", "content/ann/to/top/only") == 404
+        assert not await jobs.codes(ann, "move", top, file, to=moved[0]["from_folder_id"])
+        assert not await jobs.codes(elsewhere, "restore", *(one["kept_id"] for one in moved))
+        assert await read(ann, "content/ann/to/top/only") == b"here"
+
+        deleted = (await jobs.do(ann, "delete", top, file))["results"]
+        assert await names(ann, moved[0]["from_folder_id"]) == ["to"]
+        assert not await jobs.codes(elsewhere, "restore", *(one["kept_id"] for one in deleted))
+        url = (await jobs.do(ann, "zip", top, file))["download_url"]
+        with zipfile.ZipFile(io.BytesIO(await read(elsewhere, url))) as archive:
+            assert (archive.read("top/inner/large"), archive.read("a.txt")) == (LARGE, b"new")
+
+    on_site(tmp_path, work)
+
+
+def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, jobs, top = await site.user(ANN), Jobs(site), await tree(site)
+        tight, wide = await site.folder(ANN, "/ann/tight"), await site.folder(ANN, "/ann/wide")
+        for folder, most in ((tight, 4), (wide, 100)):
+            await site.mount.perform(SetQuota(int(folder), most, 0, int(QuotaState.IN_FORCE), ROOT))
+        before = await site.mount.lookup(int(top), b"small")
+        assert await jobs.codes(ann, "move", top, to=tight) == ["quota"]
+        assert (await names(ann, tight), await names(ann, top)) == ([], ["inner", "link", "small"])
+        [moved] = (await jobs.do(ann, "move", top, to=wide))["results"]
+        assert await status(ann, "GET", "files?path=/ann/top") == 404
+        assert await read(ann, "content/ann/wide/top/inner/large") == LARGE
+        after = await site.mount.lookup(int(moved["new_file_id"]), b"small")
+        assert (after.mode, after.mtime_ns) == (before.mode, before.mtime_ns)
+        assert await site.mount.get_xattr(after.inode, b"user.note", ROOT) == b"mine"
+
+        file = await site.put(ANN, "/ann/busy", LARGE)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(append, site, int(file))
+            assert await jobs.codes(ann, "move", file, to=wide) == ["changed"]
+            nursery.cancel_scope.cancel()
+        assert await names(ann, wide) == ["top"]
+        assert (await read(ann, "content/ann/busy")).startswith(LARGE)
+
+    on_site(tmp_path, work)
+
+
+def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob, eve, guest = [await site.user(one) for one in (ANN, BOB, EVE, GUEST)]
+        jobs, top, to = Jobs(site), await tree(site), await site.folder(BOB, "/bob/to")
+        await ann.good("POST", f"files/{top}/share", {"users": ["bob", "guest"]})
+        for do in ("size", "zip", "delete"):
+            assert await jobs.codes(eve, do, top) == ["not_found"]
+        assert await jobs.codes(bob, "move", top, to=to) == ["forbidden"]
+        assert await jobs.codes(guest, "delete", top) == ["forbidden"]
+        assert not await jobs.codes(bob, "copy", top, to=to)
+        assert (await bob.good("GET", "files?path=/bob/to/top/small"))["owner"] == "bob"
+        url = (await jobs.do(ann, "zip", top))["download_url"]
+        for user in (bob, eve, guest, await site.user(ANN, directory=int(top))):
+            for method, target in (("GET", url), ("GET", jobs.last), ("DELETE", jobs.last)):
+                assert await status(user, method, target) == 404
+        reading = await site.user(ANN, scope="read")
+        for user, order, code in (
+            (reading, {"do": "delete"}, 403),
+            (guest, {"do": "copy", "to": top}, 403),
+            (eve, {"do": "copy", "to": to}, 404),
+            (ann, {"do": "copy"}, 400),
+            (ann, {"do": "burn"}, 400),
+            (ann, {"do": "size", "files": []}, 400),
+        ):
+            assert await status(user, "PUT", jobs.new(), {"files": [top], **order}) == code
+        assert await status(ann, "GET", "jobs/..") == 400
+
+        order = {"do": "copy", "files": [top] * 900, "to": to, "on_conflict": "keep_both"}
+        assert (await bob.good("PUT", jobs.new(), order))["state"] == "running"
+        elsewhere = await site.user(BOB, 1)
+        await elsewhere.good("DELETE", jobs.last)
+        job = await jobs.end(elsewhere)
+        assert (job["state"], job["failed"]) == ("stopped", [])
+        assert len(await names(bob, to)) == 1 + len(job["results"])  # no half copy is left
+
+        records = site.gateways[0].parts.jobs.of(BOB.uid)
+        await records.change(  # as a gateway leaves it that has died
+            jobs.last.removeprefix("jobs/"),
+            lambda old: replace(
+                old, job=replace(old.job, state="running"), at_ns=old.at_ns - SILENT_NS
+            ),
+        )
+        assert (await elsewhere.good("GET", jobs.last))["state"] == "stopped"
+
+        for _ in range(KEPT):
+            await jobs.do(bob, "size", to + "0000")
+        assert KEPT // 2 <= len(await records.names()) < KEPT
+
+    on_site(tmp_path, work)

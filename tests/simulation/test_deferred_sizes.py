@@ -1,0 +1,217 @@
+"""What a program has synced is in the file, though only chunkservers knew the file's end."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+import trio
+
+from chunkserver.disk.replica import Replica
+from dfs.client import Client, OpenFile
+from dfs.client.file.deferred_size import LEVEL
+from dfs.layout import CHUNK_BYTES
+from dfs.messages.cluster import Settled
+from dfs.messages.common import ROOT, Credentials
+from dfs.messages.operations import Create
+from dfs.runtime import Env
+from master.leases import size_recovery
+from master.leases.size_recovery import SizeRecovery
+from master.state import deferred_sizes
+from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import SimCluster
+from tests.simulation.test_whole_cluster import content, read_file, simulate
+
+FIRST = 1 << 16  # bytes that are there before ends are told
+RECORD = 1000
+USER = Credentials(1000, 1000)
+
+
+class Log:
+    """A file to which a client on a node of its own appends, with a sync after each record."""
+
+    def __init__(self, cluster: SimCluster, records: int) -> None:
+        self.cluster, self.records = cluster, records
+        self.synced = 0  # bytes
+        self.told = 0  # syncs for which the masters were not needed
+        self.written = content(1, FIRST + records * RECORD)
+        self.start = 0  # of the file's data within a longer file
+
+    async def write(
+        self, env: Env, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        async with self.cluster.client("writer", sync=False) as client:
+            while client.shared.sessions.level < LEVEL:
+                await env.clock.sleep(0.1)
+            file = await client.create_file(Create(client.root_inode, b"log", 0o666, False, ROOT))
+            if self.start:
+                await file.write(self.start - 1, b"x")
+            await self.append(file, self.written[:FIRST])
+            for at in range(FIRST, len(self.written), RECORD):
+                before = self.cluster.leading().raft.applied_index
+                await self.append(file, self.written[at : at + RECORD])
+                self.told += self.cluster.leading().raft.applied_index == before
+            task_status.started()
+            await trio.sleep_forever()
+
+    async def append(self, file: OpenFile, data: bytes) -> None:
+        await file.append(data, USER)
+        await file.sync()
+        self.synced += len(data)
+
+    async def check(self, client: Client) -> None:
+        """What was synced is there, and nothing that was not written."""
+        found = (await read_file(client, b"log"))[self.start :]
+        assert len(found) >= self.synced, "something that was synced is missing"
+        assert found == self.written[: len(found)]
+
+
+def run(
+    tmp_path: Path,
+    meanwhile: Callable[[Log], Awaitable[None]],
+    *,
+    seed: int = 1,
+    records: int = 20,
+    start: int = 0,
+) -> None:
+    """Let a log be written, do something, and compare what another client reads."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("reader", sync=False) as reader:
+            await cluster.until_registered(reader, 3)
+            log = Log(cluster, records)
+            log.start = start
+            await cluster.world.start("writer", log.write)
+            assert log.told > records // 2
+            await meanwhile(log)
+            await log.check(reader)
+            tables = cluster.leading().tables
+            assert list(deferred_sizes.noted(tables)) == []
+            await cluster.until_agreed()
+            await kill_writer(log)
+
+    simulate(tmp_path, scenario, seed)
+
+
+async def kill_writer(log: Log) -> None:
+    log.cluster.world.crash("writer")
+
+
+def test_another_client_sees_the_end_while_the_writer_lives(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("writer: session not closed")
+
+    async def meanwhile(log: Log) -> None: ...
+
+    run(tmp_path, meanwhile)
+
+
+def test_the_writer_is_killed(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+    run(tmp_path, kill_writer)
+
+
+def test_a_file_of_several_chunks(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+    run(tmp_path, kill_writer, start=CHUNK_BYTES + 5000)
+
+
+def test_the_writer_and_the_leader_are_killed(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+
+    async def meanwhile(log: Log) -> None:
+        log.cluster.world.crash("writer")
+        log.cluster.world.crash(log.cluster.leader())
+        await log.cluster.until_leader()
+
+    run(tmp_path, meanwhile)
+
+
+@pytest.mark.parametrize("victim", [1, 2, 3])
+def test_the_writer_and_a_chunkserver_are_killed(
+    tmp_path: Path, victim: int, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def meanwhile(log: Log) -> None:
+        log.cluster.world.crash("writer")
+        log.cluster.world.crash(f"chunkserver-{victim}")
+
+    run(tmp_path, meanwhile)
+
+
+def test_settling_takes_longer_than_the_leader_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+    monkeypatch.setattr(size_recovery, "AGAIN_S", 0.002)
+    run(tmp_path, kill_writer)
+
+
+def test_all_machines_lose_power(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+
+    async def meanwhile(log: Log) -> None:
+        world = log.cluster.world
+        world.crash("writer")
+        servers = [*log.cluster.running, *log.cluster.storing]
+        for name in servers:
+            world.crash(name)
+        for name in servers:
+            world.restart(name)
+        await log.cluster.until_leader()
+
+    run(tmp_path, meanwhile)
+
+
+def test_a_directory_can_be_listed_while_nobody_knows_the_end(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def meanwhile(log: Log) -> None:
+        world, storing = log.cluster.world, [*log.cluster.storing]
+        for name in ("writer", *storing):
+            world.crash(name)
+        async with log.cluster.client("other", sync=False) as client:
+            found = await client.lookup(client.root_inode, b"log")
+            assert found.size_bytes >= FIRST
+            page = await client.read_directory(client.root_inode, 0, 10)
+            assert b"log" in [entry.name for entry in page.entries]
+            with world.clock.move_on_after(30) as scope:
+                await client.open_file(found.inode, ROOT, write=False)
+            assert scope.cancelled_caught, "the file was opened without what was synced"
+            for name in storing:
+                world.restart(name)
+            await (await client.open_file(found.inode, ROOT, write=False)).close()
+            await log.check(client)
+
+    run(tmp_path, meanwhile)
+
+
+async def forget(*_: object) -> Settled:
+    return Settled(0, 0, 0)
+
+
+FAULTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
+    "the leader asks no chunk": lambda patch: patch.setattr(SizeRecovery, "_ask", forget),
+    "the leader keeps no file": lambda patch: patch.setattr(
+        SizeRecovery, "owned_by", lambda *_: []
+    ),
+    "replicas keep no end": lambda patch: patch.setattr(
+        Replica, "store_deferred_size", lambda *_: None
+    ),
+    "the note is not awaited": lambda patch: patch.setattr(deferred_sizes, "find", lambda *_: 0),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_each_part_is_needed(
+    tmp_path: Path, fault: str, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+    FAULTS[fault](monkeypatch)
+    with pytest.raises(AssertionError, match="synced is missing"):
+        run(tmp_path, kill_writer)
