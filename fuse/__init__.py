@@ -2,7 +2,7 @@
 
 `command` is what a user types, `mounting` the life of one mount, `operations` what the kernel asks,
 `calls` what it asks beyond what pyfuse3 passes on, `waiter` how its requests are fetched,
-`invalidation` how it is told to forget. What programs can count on is in `docs/posix.md`.
+`invalidation` how it is told to forget. What programs can count on is in `docs/reference/posix.md`.
 Everything here stands on `dfs.client`, seen through `backend`.
 """
 

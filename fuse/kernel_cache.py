@@ -1,9 +1,9 @@
 """Tells the kernel what it may cache and for how long, and has it forget that.
 
 The kernel caches names (absent ones, too), attributes and pages. It may do so as long as this
-client may answer from the rows behind them (`docs/leases.md`), and a little less, since it reads
-the clock later. Every answer with a name or attributes goes through this module. So the mount knows
-what the kernel was told, and a recall concerns nothing else.
+client may answer from the rows behind them (`docs/internals/leases.md`), and a little less, since
+it reads the clock later. Every answer with a name or attributes goes through this module. So the
+mount knows what the kernel was told, and a recall concerns nothing else.
 
 Names: to forget one, the kernel takes the lock of its directory. An operation of this mount may
 hold that lock while it waits for the cluster. Such an operation gives way

@@ -11,7 +11,7 @@ has had no effect, is withdrawn and answered with ESTALE:
    needed either: `fuse.kernel_cache` lets the kernel cache no names of the directory for a while.
 
 The kernel does not restart calls of its own threads (an NFS server), nor bind(2) of a socket.
-`docs/leases.md` has the rule, and the reasons.
+`docs/internals/leases.md` has the rule, and the reasons.
 """
 
 from __future__ import annotations

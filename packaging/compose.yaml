@@ -1,4 +1,4 @@
-# Three masters and three chunkservers on one machine, for trying dfs: docs/install.md, "In containers".
+# Three masters and three chunkservers on one machine, for trying dfs: docs/operate/install.md, "In containers".
 # The key is made anew by the first start and stays in the volume `configuration`.
 name: dfs
 

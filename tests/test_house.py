@@ -199,11 +199,11 @@ def test_mypy_catches_a_bad_module(tmp_path: object) -> None:
     assert "no-untyped-def" in result.stdout
 
 
-DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/posix.md")
+DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
 
 
 def test_documents_name_files_that_exist() -> None:
-    documents = [*(ROOT / "docs").glob("*.md"), *(ROOT / name for name in DOCUMENTS)]
+    documents = [*(ROOT / "docs").rglob("*.md"), *(ROOT / name for name in DOCUMENTS)]
     tops = "|".join((*PACKAGES, "tests", "scripts", "docs"))
     named = re.compile(rf"`((?:{tops})/[\w./-]+)`")
     missing = [

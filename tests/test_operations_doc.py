@@ -10,9 +10,9 @@ import pytest
 from dfs.cli import main
 from tests.house import ROOT
 
-DOC = (ROOT / "docs/operations.md").read_text()
-LEASES = (ROOT / "docs/operations-leases.md").read_text()
-HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/cli/operators").glob("*health.py"))
+DOC = (ROOT / "docs/operate/operations.md").read_text()
+LEASES = (ROOT / "docs/operate/clients.md").read_text()
+HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/admin").glob("*health.py"))
 
 
 @pytest.mark.parametrize(

@@ -80,7 +80,7 @@ def test_changeable_keys_are_read_at_each_use() -> None:
 
 
 def test_the_documentation_lists_the_changeable_keys() -> None:
-    page = (house.ROOT / "docs/configuration.md").read_text()
+    page = (house.ROOT / "docs/operate/configuration.md").read_text()
     rows = re.findall(r"^\| (every|master|chunkserver|mount)\b[^|]*\|(.*)\|$", page, re.MULTILINE)
     kinds = {"master": config.Master, "chunkserver": config.Chunkserver}
     listed = set()

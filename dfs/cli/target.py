@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
-MACHINE_CONFIG = "/etc/dfs/client.toml"  # the path used by the package and by docs/install.md
+MACHINE_CONFIG = (
+    "/etc/dfs/client.toml"  # the path used by the package and by docs/operate/install.md
+)
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
 WITHOUT_KEY = (
     "this command needs the cluster's key. Without it, earlier files are in .snapshots on a mount,"

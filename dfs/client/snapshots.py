@@ -1,4 +1,4 @@
-"""Snapshots as programs manage them: take, list, remove, schedule (`docs/snapshots.md`).
+"""Snapshots as programs manage them: take, list, remove, schedule (`docs/use/snapshots.md`).
 
 A snapshot's files are read like others, from `Snapshot.root` on. `dfs.client.diff` compares
 snapshots. Every function raises Failure.

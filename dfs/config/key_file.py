@@ -3,7 +3,7 @@
 Format of the file: each line of 32 or more hexadecimal digits is a key, and the key is the text of
 the line. A file with any other line is a single key: its bytes without white space at both ends. A
 process uses the first key for its own connections, and accepts all keys from others. So a key can
-be replaced step by step while the cluster runs (`docs/security.md`).
+be replaced step by step while the cluster runs (`docs/operate/security.md`).
 
 A file that has hexadecimal keys and something else, such as a blank line, is almost always a
 mistake. A process that starts takes it for a single key all the same, since a cluster may have run

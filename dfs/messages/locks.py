@@ -1,4 +1,4 @@
-"""File locks: messages between clients and the leader, and for operators. See `docs/locks.md`.
+"""File locks: messages of clients, the leader and operators (`docs/internals/locks.md`).
 
 Wire ids 100 to 109, and 89.
 """

@@ -1,6 +1,6 @@
 """Rows of the namespace that clients cache, and the leases under which they stay valid.
 
-Wire ids 90 to 97. `docs/leases.md` describes the protocol.
+Wire ids 90 to 97. `docs/internals/leases.md` describes the protocol.
 """
 
 from __future__ import annotations

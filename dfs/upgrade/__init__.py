@@ -1,9 +1,9 @@
 """Data of the release before 0.1 (commit f1cdf44), converted in place: `dfs upgrade`.
 
 This package is all that knows the old formats. A later release can delete it, together with
-`dfs/cli/operators/upgrade.py`, `docs/upgrading-f1cdf44.md` and what `grep -r dfs.upgrade` finds.
-It writes the formats of 0.1 (commit a64cc6b), which every later release reads, and describes them
-itself, so it does not change when newer formats come.
+`dfs/cli/operators/upgrade.py`, `docs/operate/upgrading-f1cdf44.md` and what `grep -r dfs.upgrade`
+finds. It writes the formats of 0.1 (commit a64cc6b), which every later release reads, and describes
+them itself, so it does not change when newer formats come.
 
 **What differs**
 

@@ -72,4 +72,4 @@ def refusal(who: str, release: Release, needed: int) -> str:
         return ""
     first = f"dfs {LEVELS[needed].release}"
     text = f"{who} runs dfs {release.version}, which is too old for this cluster since its upgrade"
-    return f"{text}: install {first} or newer there (docs/upgrading.md)"
+    return f"{text}: install {first} or newer there (docs/operate/upgrading.md)"

@@ -110,7 +110,7 @@ def mending(config: Master) -> str:
     return (
         f"master {config.id} does not serve. Set {config.data_dir} aside; if a majority of the "
         f"other masters is well, `dfs master remove {config.id}` and add this one under a new id; "
-        "otherwise load a dump: docs/operations-metadata.md"
+        "otherwise load a dump: docs/operate/metadata.md"
     )
 
 

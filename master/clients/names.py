@@ -35,8 +35,8 @@ class NameIndex:
     async def _tell(self, request: Request) -> Names:
         message: GetNames = request.message
         if not level_at_least(self._tables, name_index.LEVEL):
-            text = "there is no index of names until all nodes run dfs 0.3.0 (docs/upgrading.md)"
-            raise Failure(Code.UNAVAILABLE, text)
+            text = "there is no index of names until all nodes run dfs 0.3.0"
+            raise Failure(Code.UNAVAILABLE, f"{text} (docs/operate/upgrading.md)")
         if not name_index.is_whole(self._tables):
             self._wanted.set()
             if not await self._env.clock.wait(self._whole, WAIT_S):

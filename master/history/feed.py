@@ -52,7 +52,7 @@ class FeedReader:
     async def _tell(self, request: Request) -> Changed:
         message: GetChanges = request.message
         if not level_at_least(self._tables, LEVEL):
-            text = "there is no feed until all nodes run dfs 0.3.0 (docs/upgrading.md)"
+            text = "there is no feed until all nodes run dfs 0.3.0 (docs/operate/upgrading.md)"
             raise Failure(Code.UNAVAILABLE, text)
         now = feed.find(self._tables)
         if now is None and not message.feed:

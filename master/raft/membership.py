@@ -85,7 +85,7 @@ def refusal(known: dict[int, Member], id: int, nonce: bytes) -> str | None:
         f"the disk of master {id} is not the one the cluster knows. If the disk is not mounted, "
         "mount it and start the master again. If it is lost, the master must come back under a new "
         f"id: `dfs master remove {id}`, give it a new id in its configuration, empty its data_dir "
-        "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operations-metadata.md)"
+        "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operate/metadata.md)"
     )
 
 
@@ -97,7 +97,7 @@ def outdated(mine: int, theirs: int, id: int) -> str | None:
         f"the disk of master {id} is of the group of masters that was replaced by one founded "
         f"anew (lineage {mine}, it has {theirs}); what it holds is out of date: set its data_dir "
         f"aside, start it on an empty one, then `dfs master add {id} ADDRESS` "
-        "(docs/operations-metadata.md)"
+        "(docs/operate/metadata.md)"
     )
 
 

@@ -7,7 +7,8 @@ between two flushes. Every request may be repeated, since its answer can be lost
 During a transfer of leadership, proposals stay in the queue. The successor's election does not wait
 for the lease to expire, so the leader gives up the lease for the rest of the term before it tells
 the successor. If the successor does not take over, the leader's term ends anyway. A leader to which
-most others cannot connect begins a transfer by itself (`reach`, "Who may lead" in docs/raft.md).
+most others cannot connect begins a transfer by itself (`reach`, "Who may lead" in
+docs/internals/raft.md).
 """
 
 from __future__ import annotations
@@ -87,7 +88,9 @@ class Changes:
 
     async def _move(self, id: int, address: str) -> None:
         if not membership.can_move(self._store):
-            text = "masters get new addresses once all nodes run dfs 0.2 (docs/upgrading.md)"
+            text = (
+                "masters get new addresses once all nodes run dfs 0.2 (docs/operate/upgrading.md)"
+            )
             raise Failure(Code.CONFIG, text)
         is_up = self._node.is_up(id)
         problem = await self._reach.problem_at(id, address) if is_up else "it is not up"

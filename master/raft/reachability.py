@@ -1,6 +1,6 @@
 """Tests which masters can be reached at their registered addresses.
 
-`docs/raft.md`, "Who may lead", describes why.
+`docs/internals/raft.md`, "Who may lead", describes why.
 
 While there is a link to another master, this module regularly makes a new connection to that
 master's address, as a client would. It combines the results with those that the other masters

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws what `peers.py --json FILE` has measured as an SVG: how many times as fast as MooseFS.
 
-    chart.py FILE > docs/performance.svg
+    chart.py FILE > docs/reference/performance.svg
 
 Each line has a bar from 1 to the median, on a logarithmic axis, so that half as fast is as long as
 twice as fast. The chart has its own background, and looks the same on light and dark pages.

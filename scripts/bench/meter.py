@@ -3,7 +3,8 @@
     scripts/bench/meter.py [--times 200000]
 
 Compare with the cost of a call as `scripts/bench/rpc.py` prints it (40 to 100 us on the machine of
-docs/performance.md). The last line is what prometheus_client's own counters would cost instead.
+docs/reference/performance.md). The last line is what prometheus_client's own counters would cost
+instead.
 """
 
 from __future__ import annotations

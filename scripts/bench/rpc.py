@@ -4,7 +4,7 @@
 
 Prints calls per second and CPU time per call on either side with 1 and with 64 calls outstanding
 (inline handler and handler in a task), and MB/s with payloads of 1 MiB in either direction.
-Run it on an otherwise idle machine; docs/performance.md names the machine of its figures.
+Run it on an otherwise idle machine; docs/reference/performance.md names the machine of its figures.
 """
 
 from __future__ import annotations

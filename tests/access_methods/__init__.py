@@ -1,1 +1,1 @@
-"""docs/doors.md: its configurations, on the real server programs."""
+"""docs/use/sftp-smb-nfs.md: its configurations, on the real server programs."""

@@ -1,4 +1,4 @@
-"""The configuration files that docs/doors.md shows, made to fit this machine."""
+"""The configuration files that docs/use/sftp-smb-nfs.md shows, made to fit this machine."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from tests.house import ROOT
 
-DOORS = (ROOT / "docs/doors.md").read_text()
+DOORS = (ROOT / "docs/use/sftp-smb-nfs.md").read_text()
 USER, GROUP = "games", "games"  # of every Debian; nobody works as this user
 BLOCKS: list[str] = re.findall(r"(?ms)^```\n(.*?)^```$", DOORS)
 (POLICY,) = [block for block in BLOCKS if block.startswith("{")]  # of a bucket

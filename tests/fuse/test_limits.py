@@ -1,4 +1,4 @@
-"""What a mount refuses, and what the kernel does by itself: lines of `docs/posix.md`."""
+"""What a mount refuses, and what the kernel does by itself: lines of `docs/reference/posix.md`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The protocol of docs/leases.md holds in every order of events, and planted faults are found."""
+"""The lease protocol holds in every order of events, and planted faults are found."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/monitoring.md tells of every metric there is, and of none that is not; so do the alerts."""
+"""The manual lists exactly the metrics that exist, and the alerts use no others."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from tests.house import ROOT
 
-MONITORING = (ROOT / "docs/monitoring.md").read_text()
+MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
 ALERTS = (ROOT / "docs/alerts.yml").read_text()
 NAME = re.compile(r"\b(?:dfs|process)_[a-z_]+\b")
 SUFFIXES = ("_bucket", "_count", "_sum")  # of a histogram's samples

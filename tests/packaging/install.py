@@ -1,4 +1,4 @@
-"""Does what docs/install.md says: its blocks are typed into the shells of `machines`."""
+"""Does what docs/operate/install.md says: its blocks are typed into the shells of `machines`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of docs/install.md: blocks marked `sh on all` or `sh on N`, in their order."""
+"""The commands of docs/operate/install.md: blocks marked `sh on all` or `sh on N`, in order."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-PAGE = Path(__file__).parents[2] / "docs" / "install.md"
+PAGE = Path(__file__).parents[2] / "docs/operate/install.md"
 _BLOCK = re.compile(r"^```sh on (all|\d)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 

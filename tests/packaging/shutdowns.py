@@ -1,7 +1,7 @@
 """Reboots and powers off machines while they write: `machines.play(THIS, DEB, NETWORKING)`.
 
-The machines 1 to 3 are installed as docs/install.md says, and 4 only mounts. Nothing calls fsync.
-A *saver* is a service that needs the mount, and writes its state some seconds into its stop.
+The machines 1 to 3 are installed as docs/operate/install.md says, and 4 only mounts. Nothing calls
+fsync. A *saver* is a service that needs the mount, and writes its state some seconds into its stop.
 """
 
 from __future__ import annotations

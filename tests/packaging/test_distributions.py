@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = {path.name for path in (ROOT / "docs").iterdir()}
+PAGES = {str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*") if path.is_file()}
 WHEEL = ("-m", "pip", "wheel", "--quiet", "--no-deps", ".", "--wheel-dir")
 SDIST = "import sys, setuptools.build_meta as build; build.build_sdist(sys.argv[1])"
 
@@ -44,7 +44,9 @@ def built(source: Path, directory: Path, *command: str) -> Path:
 def test_the_wheel_has_the_documentation_and_the_pages(source: Path, tmp_path: Path) -> None:
     with zipfile.ZipFile(built(source, tmp_path, *WHEEL)) as wheel:
         names = wheel.namelist()
-    assert {Path(n).name for n in names if "/share/doc/dfs/docs/" in n} == PAGES
+    assert {
+        n.partition("/share/doc/dfs/")[2] for n in names if "/share/doc/dfs/docs/" in n
+    } == PAGES
     for folder in ("dfs/gateway/web/static", "dfs/gateway/web/pages/templates"):
         assert {f"{folder}/{path.name}" for path in (ROOT / folder).iterdir()} <= set(names)
 
@@ -54,5 +56,5 @@ def test_the_source_distribution_has_documentation_and_packaging(
 ) -> None:
     with tarfile.open(built(source, tmp_path, "-c", SDIST)) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
-    assert {f"docs/{page}" for page in PAGES} <= names
+    assert names >= PAGES
     assert {"fuse/_calls.c", "packaging/build", "packaging/debian/control"} <= names

@@ -1,4 +1,4 @@
-"""What docs/install.md has people type can be typed: commands, options and configuration."""
+"""The commands, options and configuration in docs/operate/install.md are valid."""
 
 from __future__ import annotations
 

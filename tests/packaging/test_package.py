@@ -58,7 +58,7 @@ apt-get install -y --no-install-recommends ./dfs_*.deb
 dfs --version
 test "$(command -v dfs)" = /usr/bin/dfs
 test "$(stat -c %U /var/lib/dfs)" = dfs
-test -f /usr/share/doc/dfs/docs/operations.md
+test -f /usr/share/doc/dfs/docs/operate/operations.md
 test -f /usr/share/man/man1/dfs-mount.1.gz
 test -x /sbin/umount.fuse.dfs
 test -f /usr/share/bash-completion/completions/dfs

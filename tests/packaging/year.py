@@ -2,9 +2,9 @@
 
     machines.play(THIS, EARLIER, LATER)
 
-The machines 1 to 3 are installed as docs/install.md says, 4 is a server that is added, and 5 and 6
-only mount the cluster. There two programs write and verify all the time, and every event tells the
-longest call that either has made meanwhile.
+The machines 1 to 3 are installed as docs/operate/install.md says, 4 is a server that is added, and
+5 and 6 only mount the cluster. There two programs write and verify all the time, and every event
+tells the longest call that either has made meanwhile.
 """
 
 from __future__ import annotations
@@ -206,7 +206,7 @@ def move_to_another_network(year: Year) -> None:
 
 
 def replace_the_key(year: Year) -> None:
-    """See docs/security.md."""
+    """See docs/operate/security.md."""
     old = year.on[1].ask("grep . /etc/dfs/key")
     new = year.on[1].ask("od -An -vtx1 -w32 -N32 /dev/urandom | tr -d ' '")
     write_keys(year, old, new)
@@ -230,7 +230,7 @@ def proven(year: Year) -> set[str]:
 
 
 def upgrade(year: Year) -> None:
-    """See docs/upgrading.md. Installing the package restarts nothing."""
+    """See docs/operate/upgrading.md. Installing the package restarts nothing."""
     year.type("dfs meta dump before.dump", 1)
     year.type("apt-get install -y ./dfs_*.deb", *year.on)
     for number in (1, 2, 3):

@@ -32,9 +32,9 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
 
     Each line has a path with what is there now, or "gone": true. A line with a "cursor" tells where
     to go on later (--since). A directory that moves is gone at its old path; what is below moves
-    along, and may have no lines. So keep a copy by "parent" and name (docs/changes.md). A cursor is
-    good for up to a week. Masters note changes from the first use of this command on. Only root
-    may use it.
+    along, and may have no lines. So keep a copy by "parent" and name (docs/use/changes.md). A
+    cursor is good for up to a week. Masters note changes from the first use of this command on.
+    Only root may use it.
     """
     if off and (follow or since is not None):
         raise click.UsageError("--off reads no changes: leave out --since and --follow")

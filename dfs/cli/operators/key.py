@@ -45,7 +45,7 @@ class ServerKeys:
 
 @click.group("key")
 def command() -> None:
-    """The cluster's keys: who uses which. docs/security.md tells how to replace one."""
+    """The cluster's keys: who uses which. docs/operate/security.md tells how to replace one."""
 
 
 @command.command("list")

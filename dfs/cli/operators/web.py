@@ -172,7 +172,9 @@ def links_command(target: Target, wanted: str | None, as_json: bool) -> int:
         from dfs.gateway.accounts.shares import LEVEL
 
         if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
-            raise refusal("links can be forbidden once all nodes run 0.4.0 (docs/upgrading.md)")
+            raise refusal(
+                "links can be forbidden once all nodes run 0.4.0 (docs/operate/upgrading.md)"
+            )
         if wanted:
             await registry.shares.set_links(allowed=wanted == "allow")
         is_allowed = await registry.shares.allows_links()

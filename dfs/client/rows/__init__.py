@@ -1,1 +1,1 @@
-"""Rows of the namespace that this client holds, and answers from (`docs/leases.md`)."""
+"""Rows of the namespace that this client holds, and answers from (`docs/internals/leases.md`)."""

@@ -1,4 +1,4 @@
-"""Which rows this client may answer from, and change, and until when (`docs/leases.md`).
+"""Which rows this client may answer from, and change, and until when (`docs/internals/leases.md`).
 
 Owns the rows, the right to answer from them, and the answers to recalls. What is under way for each
 inode lies in `inode_state`. Invariants:

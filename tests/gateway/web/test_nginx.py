@@ -19,7 +19,7 @@ import pytest
 from tests.gateway.s3.test_certificates import make_certificate
 from tests.local.driver import Local
 
-MANUAL = Path(__file__).parents[3] / "docs/web.md"
+MANUAL = Path(__file__).parents[3] / "docs/operate/web.md"
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:{sys.prefix}/nginx/usr/sbin")
 PASSWORD = "a long enough password"
 AROUND = """daemon off; master_process off; pid nginx.pid; events {{}}

@@ -43,7 +43,7 @@ Found = dict[bytes, tuple[int, int]]  # by path: inode and size
 
 
 class Copy:
-    """A reader as docs/changes.md describes it."""
+    """A reader as docs/use/changes.md describes it."""
 
     def __init__(self, top: bytes = b"/") -> None:
         self.top = top
