@@ -41,7 +41,7 @@ class WaitingRequests:
     def begin(self, turn: Turn, request: Request) -> None:
         """The server begins to work on a request."""
         self._waiting[turn] = _Waiting(request, self._env.clock.monotonic())
-        self._begun.tell()
+        self._begun.notify_all()
 
     def end(self, turn: Turn) -> None:
         """All that is done for the request is over."""

@@ -106,7 +106,7 @@ class Fence:
         self._admitted[session] -= 1
         if not self._admitted[session]:
             del self._admitted[session]
-            self._through.tell()
+            self._through.notify_all()
 
     async def _fence(self, request: Request) -> Done:
         message: FenceSession = request.message

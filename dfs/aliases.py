@@ -227,7 +227,10 @@ NAMES = {
     "dfs.client.masters.session": (
         "Place=PreallocatedChunk Room=QuotaReservation Session=ClientSession"
     ),
-    "dfs.client.rows.dependent_caches": "Attempt.is_in_the_way=conflicts",
+    "dfs.client.rows.dependent_caches": (
+        "Attempt.is_in_the_way=conflicts Caches.forget=invalidate Caches.forget_all=invalidate_all "
+        "NoCaches.forget=invalidate NoCaches.forget_all=invalidate_all"
+    ),
     "dfs.client.rows.quotas": "QuotaRoom=QuotaReservations",
     "dfs.errors": "refusal=unknown_format",
     "dfs.files.copying": "S3_RECORD=dfs.files.encrypted:RECORD",
@@ -255,11 +258,15 @@ NAMES = {
     "dfs.namespace.acls": "Entry=AclEntry",
     "dfs.namespace.directories": "Entry=DirectoryEntry",
     "dfs.namespace.locks": "first_in_the_way=first_conflict",
-    "dfs.runtime.broadcast": "News=Broadcast",
+    "dfs.runtime.broadcast": "News=Broadcast Broadcast.tell=notify_all",
     "dfs.runtime.real.sd_notify": "tell=notify",
+    "dfs.runtime.shielding": "see_through=run_shielded",
+    "dfs.upgrade.directories": "check_way_back=check_can_undo",
     "dfs.upgrade.masters": "Place=LogPosition",
     "fuse.command": "FORCED_TIMES=fuse.unmounting: SILENT_S=fuse.unmounting:",
-    "fuse.kernel_cache": "PAGES_S=dfs.retired:",
+    "fuse.kernel_cache": (
+        "PAGES_S=dfs.retired: KernelCache.forget=invalidate KernelCache.forget_all=invalidate_all"
+    ),
     "fuse.mounting": "TOLD_AFTER_S=LOG_AFTER_S Place=MountOptions make_way=prepare_mountpoint",
     "fuse.syscall_restarts": "Attempt.is_in_the_way=conflicts",
     "master.check.collector": "Ledger.mend_of=remedy_of",

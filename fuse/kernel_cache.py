@@ -295,7 +295,7 @@ class KernelCache:
         self._drop_old(now)
         return (*self._names, *(i for i, until in self._attributes.items() if until > now))
 
-    async def forget(self, changing: Collection[Changing]) -> None:
+    async def invalidate(self, changing: Collection[Changing]) -> None:
         """Return when the kernel has forgotten these rows.
 
         Until then they stay listed. Another recall may ask for the same rows meanwhile, or again
@@ -408,7 +408,7 @@ class KernelCache:
         if self._attributes.get(inode) == until:
             del self._attributes[inode]
 
-    def forget_all(self) -> None:
+    def invalidate_all(self) -> None:
         """Have the kernel forget everything that it was told.
 
         Normally all of it has expired. But if the machine has slept, the kernel's clock stood

@@ -115,7 +115,7 @@ class Restarts:
                 self._wanted[directory] -= 1
                 if not self._wanted[directory]:
                     del self._wanted[directory]
-            self._forgotten.tell()
+            self._forgotten.notify_all()
 
     def wants_any(self, directories: frozenset[int]) -> bool:
         """Whether the kernel has to forget names of any of these directories now."""

@@ -36,7 +36,7 @@ class Streams:
         entry.unsynced_bytes += length_bytes
         if entry.unsynced_bytes >= self._limits.sync_ahead_bytes:
             self._due[entry.directory.path][entry.handle] = None
-            self._news.tell()
+            self._news.notify_all()
 
     async def run(self) -> None:
         """Sync the replicas that are due, until cancelled."""

@@ -37,7 +37,7 @@ from dfs.namespace.history import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
-from dfs.runtime.shielding import see_through
+from dfs.runtime.shielding import run_shielded
 
 log = logging.getLogger(__name__)
 
@@ -183,7 +183,7 @@ class Files:
 
         This goes on if the leader stops waiting: a flush that is cancelled has to be repeated.
         """
-        await see_through(self.shared.nursery, self._commit_all)
+        await run_shielded(self.shared.nursery, self._commit_all)
         files_are_clean = all(file.is_clean for file in self._files.values())
         return files_are_clean and not self.shared.sessions.commits.uncommitted
 

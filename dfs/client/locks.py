@@ -40,7 +40,7 @@ from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock as Turn
-from dfs.runtime.shielding import see_through
+from dfs.runtime.shielding import run_shielded
 
 log = logging.getLogger(__name__)
 
@@ -171,7 +171,7 @@ class FileLocking:
                 file.turn.release()
 
         await file.turn.acquire()
-        return await see_through(self._nursery, run, waits=True)
+        return await run_shielded(self._nursery, run, waits=True)
 
     async def _get(self, file: _File, lock: Lock, *, waits: bool, is_told: bool) -> bool:
         before, file.held = file.held, _before(file.held, lock)
@@ -334,7 +334,7 @@ class FileLocking:
     def _free(self, request: Request) -> None:
         message: LockFree = request.message
         if message.inode in self._files:
-            self._files[message.inode].free.tell()
+            self._files[message.inode].free.notify_all()
 
     # -- sessions
 
@@ -350,14 +350,14 @@ class FileLocking:
         """The leader on this connection knows what is held, but not yet who waits."""
         self._connection = connection
         for file in self._files.values():
-            file.free.tell()
+            file.free.notify_all()
 
     def lose(self) -> None:
         """The session is over, and all locks with it."""
         files, self._files = self._files, OrderedDict()
         for file in files.values():
             file.lost, file.kept, file.held = True, False, ()
-            file.free.tell()
+            file.free.notify_all()
 
     # -- inside
 

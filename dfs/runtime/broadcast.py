@@ -1,6 +1,6 @@
 """An event that happens repeatedly, and tasks that wait for the next time.
 
-Usually no task waits. Then `tell` costs almost nothing.
+Usually no task waits. Then `notify_all` costs almost nothing.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import trio
 
 
 class Broadcast:
-    """Wakes all waiting tasks at the next `tell`.
+    """Wakes all waiting tasks at the next `notify_all`.
 
     They have to find out themselves what has changed.
     """
@@ -19,18 +19,18 @@ class Broadcast:
     def __init__(self) -> None:
         self._next: trio.Event | None = None
 
-    def tell(self) -> None:
+    def notify_all(self) -> None:
         """Wake all tasks that are waiting now."""
         if self._next is not None:
             self._next.set()
             self._next = None
 
     async def wait(self) -> None:
-        """Wait for the next `tell`."""
+        """Wait for the next `notify_all`."""
         await self.next().wait()
 
     def next(self) -> trio.Event:
-        """Return the event that the next `tell` sets."""
+        """Return the event that the next `notify_all` sets."""
         if self._next is None:
             self._next = trio.Event()
         return self._next

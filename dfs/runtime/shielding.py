@@ -16,7 +16,7 @@ from dfs.errors import Code, Failure
 T = TypeVar("T")
 
 
-async def see_through(
+async def run_shielded(
     nursery: trio.Nursery, work: Callable[[], Awaitable[T]], *, waits: bool = False
 ) -> T:
     """Do the work in the nursery, and return what it returns, or raise its Failure.

@@ -88,7 +88,7 @@ def _check_logs(logs: Mapping[str, Log]) -> None:
             )
 
 
-def check_way_back(directories: Sequence[Directory]) -> bool:
+def check_can_undo(directories: Sequence[Directory]) -> bool:
     """Whether anything done since is lost on the way back. Raises Failure where there is none."""
     for directory in directories:
         if not directory.is_old() and not directory.can_go_back():
@@ -101,7 +101,7 @@ def check_way_back(directories: Sequence[Directory]) -> bool:
 
 
 def undo(directories: Sequence[Directory], tell: Tell) -> None:
-    """Give all their old data back, after `check_way_back`."""
+    """Give all their old data back, after `check_can_undo`."""
     for directory in directories:
         directory.undo()
         tell(f"{directory.path}: as before the upgrade")

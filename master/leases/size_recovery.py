@@ -118,7 +118,7 @@ class SizeRecovery:
         if inode in self._kept:
             del self._kept[inode]
             self._book.take_back(RECOVERY_SESSION, (inode,))
-            self._news.tell()
+            self._news.notify_all()
 
     async def until_free(self, inodes: Iterable[int], check: Callable[[], None]) -> None:
         """Return when none of these files is kept. `check` raises Failure to end the wait."""
@@ -190,4 +190,4 @@ class SizeRecovery:
         for kept in self._kept.values():
             if kept.handle == handle and kept.after < version:
                 kept.answer = answer
-                self._news.tell()
+                self._news.notify_all()

@@ -43,4 +43,4 @@ class MemoryLocking:
         self, inode: int, kind: LockKind, owner: int, start: int = 0, end: int = ENDLESS
     ) -> None:
         self._held[inode] = without(self._held.get(inode, ()), kind, owner, start, end)
-        self._changed.tell()
+        self._changed.notify_all()

@@ -89,7 +89,7 @@ def test_who_asks_for_a_name_again_waits_for_the_kernel_too(called_off: bool) ->
 
         async def first() -> None:
             with scope:
-                await told.forget(changing)
+                await told.invalidate(changing)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first)
@@ -97,7 +97,7 @@ def test_who_asks_for_a_name_again_waits_for_the_kernel_too(called_off: bool) ->
             if called_off:
                 scope.cancel()
             assert told.holds(DIRECTORY)
-            await told.forget(changing)
+            await told.invalidate(changing)
             assert env.clock.monotonic() - began >= Mount().kernel_trust_names_s
             assert not told.holds(DIRECTORY)
 
@@ -146,7 +146,7 @@ def test_a_name_that_was_renamed_where_others_change_names_is_asked_for_again() 
 
     async def scene(env: Env) -> None:
         told, _ = await told_of_a_file(env, kernel)
-        await told.forget([Changing(elsewhere, (NAME,))])
+        await told.invalidate([Changing(elsewhere, (NAME,))])
         told.renamed((DIRECTORY, NAME), (elsewhere, NAME))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(told.names.run)

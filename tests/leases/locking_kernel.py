@@ -162,7 +162,7 @@ class LockingKernel:
             yield
         finally:
             self._locked -= directories
-            self._unlocked.tell()
+            self._unlocked.notify_all()
 
     async def forget_name(self, directory: int, name: bytes) -> None:
         """As a notice has it."""

@@ -30,7 +30,7 @@ class Told(NoCaches):
     def __init__(self) -> None:
         self.forgotten: list[int] = []
 
-    async def forget(self, changing: Collection[Changing]) -> None:
+    async def invalidate(self, changing: Collection[Changing]) -> None:
         self.forgotten += [rows.inode for rows in changing]
 
 

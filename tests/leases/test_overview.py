@@ -160,7 +160,7 @@ class HungKernel(NoCaches):
     def holds(self, inode: int) -> bool:
         return True
 
-    async def forget(self, changing: Collection[Changing]) -> None:
+    async def invalidate(self, changing: Collection[Changing]) -> None:
         await trio.sleep_forever()
 
 

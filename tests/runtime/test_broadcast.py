@@ -16,14 +16,14 @@ def test_who_waits_now_is_woken_and_who_comes_later_waits_again() -> None:
         woken.append(name)
 
     async def main() -> None:
-        news.tell()  # to nobody
+        news.notify_all()  # to nobody
         async with trio.open_nursery() as nursery:
             for names in (("a", "b"), ("c",)):
                 for name in names:
                     nursery.start_soon(wait, name)
                 await trio.testing.wait_all_tasks_blocked()
                 before = list(woken)
-                news.tell()
+                news.notify_all()
                 await trio.testing.wait_all_tasks_blocked()
                 assert sorted(woken) == sorted([*before, *names])
 

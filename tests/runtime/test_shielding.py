@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dfs.errors import Code, Failure
-from dfs.runtime.shielding import see_through
+from dfs.runtime.shielding import run_shielded
 
 
 def play(scene: Callable[[trio.Nursery], Awaitable[None]]) -> None:
@@ -30,9 +30,9 @@ def test_the_caller_gets_the_answer_or_the_failure() -> None:
         raise Failure(Code.TIMEOUT, "too late")
 
     async def scene(nursery: trio.Nursery) -> None:
-        assert await see_through(nursery, answer) == 7
+        assert await run_shielded(nursery, answer) == 7
         with pytest.raises(Failure, match="too late"):
-            await see_through(nursery, fail)
+            await run_shielded(nursery, fail)
 
     play(scene)
 
@@ -50,7 +50,7 @@ def test_work_goes_on_though_its_caller_is_cancelled(waits: bool) -> None:
 
         async def ask(scope: trio.CancelScope) -> None:
             with scope:
-                await see_through(nursery, work, waits=waits)
+                await run_shielded(nursery, work, waits=waits)
             returned.set()
 
         scope = trio.CancelScope()
@@ -73,7 +73,7 @@ def test_who_waits_hears_that_the_nursery_has_ended() -> None:
 
             async def ask() -> None:
                 with pytest.raises(Failure, match="ended before"):
-                    await see_through(nursery, trio.sleep_forever)
+                    await run_shielded(nursery, trio.sleep_forever)
 
             callers.start_soon(ask)
             await trio.testing.wait_all_tasks_blocked()

@@ -15,7 +15,7 @@ from tests.upgrade.worlds import SERVERS, Files, Work, convert, files, world_wit
 
 def undo(env: Env) -> None:
     found = directories.claimed(env, SERVERS)
-    assert not directories.check_way_back(found)
+    assert not directories.check_can_undo(found)
     directories.undo(found, lambda _: None)
 
 

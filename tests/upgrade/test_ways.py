@@ -108,15 +108,15 @@ def test_there_is_no_way_back_for_replicas_that_were_changed(old: Files) -> None
     file = world.env("node").disk.open(REPLICA, write=True)
     file.pwrite([b"another header"], 0)
     found = claimed(world)
-    assert "no way back" in refused(world, lambda: directories.check_way_back(found))
+    assert "no way back" in refused(world, lambda: directories.check_can_undo(found))
 
 
 def test_who_goes_back_after_use_is_asked(old: Files) -> None:
     world = world_with(old)
     convert(world.env("node"))
-    assert not directories.check_way_back(claimed(world))
+    assert not directories.check_can_undo(claimed(world))
     use(world)
-    assert directories.check_way_back(claimed(world))
+    assert directories.check_can_undo(claimed(world))
     directories.undo(claimed(world), lambda _: None)
     found = files(world)
     assert found.pop(EPOCH) == b"dfsepoch 1 1\n"  # the old version does not know it
@@ -131,7 +131,7 @@ def test_the_old_data_stays_until_the_new_was_used(old: Files) -> None:
     use(world)
     directories.finish(found, lambda _: None)
     assert not [path for path in files(world) if "before-upgrade" in path]
-    assert "has no old data" in refused(world, lambda: directories.check_way_back(found))
+    assert "has no old data" in refused(world, lambda: directories.check_can_undo(found))
 
 
 def test_no_server_starts_on_a_half_converted_directory(old: Files) -> None:
@@ -149,7 +149,7 @@ def test_a_disk_without_replicas_goes_back_with_the_others(old: Files) -> None:
     world = world_with({path: old[path] for path in old if "/replicas/" not in path})
     before = files(world)
     convert(world.env("node"))
-    assert not directories.check_way_back(claimed(world))
+    assert not directories.check_can_undo(claimed(world))
     directories.undo(claimed(world), lambda _: None)
     assert files(world) == before
 

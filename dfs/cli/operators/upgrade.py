@@ -32,7 +32,7 @@ def command(directories: tuple[str, ...], undo: bool, finish: bool, yes: bool) -
         _check_owner(path)
     found = work.claimed(RealEnv("upgrade"), [os.path.abspath(path) for path in directories])
     if undo:
-        if work.check_way_back(found):
+        if work.check_can_undo(found):
             _confirm(yes)
         work.undo(found, output.remark)
     elif finish:

@@ -29,7 +29,7 @@ from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
 from dfs.namespace.history import is_history
 from dfs.runtime.network import Buffer
-from dfs.runtime.shielding import see_through
+from dfs.runtime.shielding import run_shielded
 
 AGAIN_S = 1.0  # until a closed file is tried again that could not be committed
 READ_ROUNDS = 6  # of a file that is cut again and again
@@ -117,14 +117,14 @@ class FileState(ChangingFile):
             finally:
                 if not is_told:
                     self._know_nothing()
-                    await self._shared.leases.caches.forget((Changing(self.inode),))
+                    await self._shared.leases.caches.invalidate((Changing(self.inode),))
                 self.release()
 
         self.handles += 1  # the caller's may be closed before
         if self.lost is None:  # else the present session does not have it open
             self._shared.sessions.current.opens.add(self.inode)
         try:
-            await see_through(self._shared.nursery, run)
+            await run_shielded(self._shared.nursery, run)
         except trio.Cancelled:
             is_awaited = False
             raise

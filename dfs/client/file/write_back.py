@@ -230,7 +230,7 @@ class WriteBack:
                 await self.flush()
                 yield
         finally:
-            self._resumed.tell()
+            self._resumed.notify_all()
             self._settle()
 
     async def clear(
@@ -317,7 +317,7 @@ class WriteBack:
         self._count_in_flight(message, -1)
         self._shared.dirty_budget.give_back(sum(packet.charge_bytes for packet in message))
         self._pump()
-        self._progress.tell()
+        self._progress.notify_all()
 
     def _count_in_flight(self, message: list[Packet], change: int) -> None:
         self._shared.meter.in_flight_packets += change

@@ -156,7 +156,7 @@ class CommitQueue:
             self._on_over(change.inodes)
         self._waiting.clear()
         self._bytes, self.done = 0, self.added
-        self._progress.tell()
+        self._progress.notify_all()
 
     async def run(self) -> None:
         """Send changes until cancelled."""
@@ -203,4 +203,4 @@ class CommitQueue:
             for change in batch:
                 self._on_over(change.inodes)
         self.done = max(self.done, mark)
-        self._progress.tell()
+        self._progress.notify_all()

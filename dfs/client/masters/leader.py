@@ -153,7 +153,7 @@ class Leader:
                 attempts.address = self._address
                 connection = await self._introduced(attempts.address)
             answer = await talk(connection)
-            self._answered.tell()
+            self._answered.notify_all()
             self._meter.unanswered_since = None
             self.waits_for_first = False
             self._tell(attempts.address)

@@ -40,7 +40,7 @@ class Caches(Protocol):
     def holds(self, inode: int) -> bool:
         """Whether the caches may know anything of the inode, or of its names."""
 
-    async def forget(self, changing: Collection[Changing]) -> None:
+    async def invalidate(self, changing: Collection[Changing]) -> None:
         """Return once the caches hold none of these rows.
 
         Must not wait for an operation that itself waits for this client.
@@ -49,7 +49,7 @@ class Caches(Protocol):
     def inodes(self) -> Collection[int]:
         """The inodes of which the caches may know anything."""
 
-    def forget_all(self) -> None:
+    def invalidate_all(self) -> None:
         """Have the caches forget everything. Does not wait: what they hold has expired."""
 
     async def take_size(self, size: NewSize) -> bool:
@@ -68,13 +68,13 @@ class NoCaches:
     def holds(self, inode: int) -> bool:
         return False
 
-    async def forget(self, changing: Collection[Changing]) -> None:
+    async def invalidate(self, changing: Collection[Changing]) -> None:
         return None
 
     def inodes(self) -> Collection[int]:
         return ()
 
-    def forget_all(self) -> None:
+    def invalidate_all(self) -> None:
         return None
 
     async def take_size(self, size: NewSize) -> bool:

@@ -223,12 +223,12 @@ class Leases:
         self._writes -= 1
         if not state.writes:
             self._states.tidy(inode)
-            self._written.tell()
+            self._written.notify_all()
 
     def hold_writes(self, holds: bool) -> None:
         """Let no write begin, or let them begin again."""
         self.writes_are_held = holds
-        self._written.tell()
+        self._written.notify_all()
 
     async def until_writes_end(self) -> None:
         """Return when no write is under way."""
@@ -305,7 +305,7 @@ class Leases:
         finally:
             self._pauses -= 1
             if not self._pauses:
-                self._resumed.tell()
+                self._resumed.notify_all()
 
     @property
     def is_paused(self) -> bool:
@@ -354,7 +354,7 @@ class Leases:
         for inode in _cut_by(operation):
             self._states[inode].cuts -= 1
         self._end_requests((*named(operation), *beside))
-        self._cut.tell()
+        self._cut.notify_all()
 
     def _end_requests(self, inodes: Iterable[int]) -> None:
         for inode in inodes:
@@ -435,7 +435,7 @@ class Leases:
                 self._states.release(inode, released)
             if inodes:
                 self._nursery.start_soon(self._commit_released, inodes, released)
-        self._resumed.tell()  # see `until_resumed`
+        self._resumed.notify_all()  # see `until_resumed`
 
     async def until_released(self, inode: int) -> None:
         """Return when the inode is not being released. The client may ask for it again then."""
@@ -470,7 +470,7 @@ class Leases:
         for rows in cached:
             self._states.add(rows.inode).forgetting += 1
         try:
-            await self.caches.forget(cached)
+            await self.caches.invalidate(cached)
         finally:
             for rows in cached:
                 self._states[rows.inode].forgetting -= 1
@@ -524,7 +524,7 @@ class Leases:
             self._set_clock(registered.now_ns, sent_at)
             self.small_files, self.full = registered.small_files, registered.full
             self._share = registered.leases
-        self._confirmed.tell()
+        self._confirmed.notify_all()
 
     def _set_clock(self, now_ns: int, sent_at: float) -> None:
         """The leader's clock showed `now_ns` at some time between the sign of life and now.
@@ -555,14 +555,14 @@ class Leases:
         self._states.lose()  # or the next session would claim what others may own by now
         self._forget_rows(list(self.held))
         self.caches.doubt_sizes()
-        self._confirmed.tell()
+        self._confirmed.notify_all()
 
     def _forget_rows(self, inodes: list[int]) -> None:
         for inode in inodes:
             self.held.drop(inode)
             self._others_may_write(inode)
         if inodes:
-            self.caches.forget_all()
+            self.caches.invalidate_all()
 
 
 def _cut_by(operation: Operation) -> Collection[int]:

@@ -28,7 +28,7 @@ from dfs.namespace.records import Inode
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
-from dfs.runtime.shielding import see_through
+from dfs.runtime.shielding import run_shielded
 
 log = logging.getLogger(__name__)
 
@@ -112,7 +112,7 @@ class QuotaReservations:
             async with self._asking:
                 await work()
 
-        await see_through(self._nursery, run)
+        await run_shielded(self._nursery, run)
 
     async def _take(self, use: Use) -> None:
         session = self._sessions.current
@@ -128,7 +128,7 @@ class QuotaReservations:
                 return  # the next session has no room yet: the caller looks again
             raise
         finally:
-            self._taken.tell()  # also after a failure: it may have been taken all the same
+            self._taken.notify_all()  # also after a failure: it may have been taken all the same
         assert isinstance(taken, RoomTaken)
         room = session.rooms[use.quota]  # it may have been given back meanwhile
         room.files += taken.files

@@ -154,7 +154,7 @@ class SnapshotService:
     async def _set_schedule(self, request: Request) -> Done:
         self._must_be_possible()
         await commit(self._leases, request.message)
-        self._news.tell()
+        self._news.notify_all()
         return Done()
 
     async def _set_access(self, request: Request) -> Done:
@@ -176,7 +176,7 @@ class SnapshotService:
         if taking.unended:
             text = "%s: the new snapshot may lack a dead client's last appends to inodes %s"
             log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
-        self._news.tell()
+        self._news.notify_all()
         self.on_change()
         return snapshot
 
@@ -225,7 +225,7 @@ class SnapshotService:
             log.info("%s: snapshot %r is removed", *about)
         else:
             log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
-        self._news.tell()
+        self._news.notify_all()
         self.on_change()
 
     # -- the tasks

@@ -59,13 +59,13 @@ class SnapshotMonitor:
     # -- taking
 
     async def _pause(self, original: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
-        self._stage.taking["pause"].tell()
+        self._stage.taking["pause"].notify_all()
         return await original(*arguments)
 
     async def _make_durable(
         self, original: Callable[..., Awaitable[str]], taking: Taking, number: int, servers: Servers
     ) -> str:
-        self._stage.taking["sync"].tell()
+        self._stage.taking["sync"].notify_all()
         why = await original(taking, number, servers)
         record = snapshots.by_number(taking._tables, number)
         if not why and record is not None:
@@ -73,7 +73,7 @@ class SnapshotMonitor:
                 for server in chunk.servers:
                     if server in servers:
                         self._freeze(record, chunk, length, f"chunkserver-{server}")
-            self._stage.taking["show"].tell()
+            self._stage.taking["show"].notify_all()
         return why
 
     def _freeze(self, record: snapshots.Record, chunk: Chunk, length: int, name: str) -> None:
