@@ -1,11 +1,11 @@
 """The chunkserver: stores replicas of chunks, and is a link of write chains.
 
-- `server` puts a chunkserver together.
+- `server` assembles a chunkserver; `command` runs it.
 - `data_path` answers clients and other links. `chain` checks versions, and decides which link has
-  failed.
-- `leader` reports to the leading master and takes its orders. `listing` lists the replicas here.
-  `masters` stores where the masters are, and which group was replaced.
-- `disk`, `settling` and `scrub` are packages of their own.
+  failed. `fence` refuses writes of ended sessions.
+- `leader` reports to the leading master and executes its commands. `listing` lists the replicas
+  here. `masters` stores where the masters are. `epochs` detects restored copies of a disk.
+- `disk` stores replicas, `resync` makes those of a chunk equal, and `scrub` verifies them.
 """
 
 import dfs  # noqa: F401  (installs `dfs.aliases`)

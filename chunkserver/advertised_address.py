@@ -1,7 +1,7 @@
-"""The address under which a chunkserver registers, and at which all others look for it.
+"""Finds the address under which a chunkserver registers, and at which others connect to it.
 
-It is `advertise`, or else `listen`. If that is a wildcard, it names no machine: others would look
-for the server on their own. Then the address counts from which this machine reaches its masters.
+It is `advertise`, or else `listen`. A wildcard names no machine: others would look for the server
+on their own. In that case it is the local address from which this machine reaches its masters.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 
 async def own_address(env: Env, config: Chunkserver) -> str:
-    """Raises Failure(UNAVAILABLE) when there is no way to any master yet."""
+    """Raises Failure(UNAVAILABLE) when no master is reachable yet."""
     given = config.advertise or config.listen
     host, _, port = given.rpartition(":")
     if host not in WILDCARD_HOSTS:
@@ -31,7 +31,7 @@ async def own_address(env: Env, config: Chunkserver) -> str:
             problem = f"{master}: {error.strerror or error}"
     if not found:
         text = f"{given!r} does not say where others find this server, and there"
-        text += f" is no way to its masters that would tell ({problem}): set `advertise`"
+        text += f" is no way to its masters to find out ({problem}): set `advertise`"
         raise Failure(Code.UNAVAILABLE, text)
     # A master on this machine is often reached over the loopback interface.
     address = f"{next((h for h in found if not is_loopback(h)), found[0])}:{port}"

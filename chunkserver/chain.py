@@ -3,13 +3,14 @@
 This module does no I/O; `data_path` moves the data. A link is a server of the chain. The rules:
 
 - Requests for a chunk are applied in the order in which they arrive (each handler calls
-  `Turns.enter` before it first waits). A request keeps its turn until it is applied here and passed
-  to the connection to the next link. So every link applies the same order.
+  `ChunkQueues.enter` before it first waits). A request keeps its turn until it is applied here and
+  passed to the connection to the next link. So every link applies the same order.
 - At its turn, a request is checked against the replica. It is refused before anything is forwarded.
 - A link waits for the next one as long as that makes progress with the request or with earlier ones
   (`dfs.rpc.calls`). The time depends on the network and on other writers.
 - Each link tolerates a shorter silence than the link before it. So the neighbour of a hanging link
-  notices it first, and names the right one. Until then it reports that it is working (`waiting`).
+  notices it first, and names the right one. Until then it reports that it is working
+  (`chain_waits`).
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _LINK_FAILURES = frozenset(
 
 
 def parts_of(message: WriteChunk, payload: memoryview, max_chain: int) -> list[Part]:
-    """Return what the message writes, rising. Raises Failure BAD_MESSAGE.
+    """Return what the message writes, in ascending order. Raises Failure BAD_MESSAGE.
 
     The checksums are not verified yet.
     """
@@ -96,7 +97,7 @@ def check_version(entry: ReplicaEntry, wanted: int) -> None:
     Raises UNAVAILABLE until a leader has confirmed that the disk is not an old copy (`epochs`).
     """
     if not entry.directory.vouched:
-        text = f"chunk {entry.handle:x}: no leading master has vouched for its disk yet"
+        text = f"chunk {entry.handle:x}: no leading master has confirmed its disk yet"
         raise Failure(Code.UNAVAILABLE, text)
     if wanted != entry.version:
         text = (
@@ -104,7 +105,7 @@ def check_version(entry: ReplicaEntry, wanted: int) -> None:
         )
         raise Failure(Code.STALE_VERSION, text)
     if entry.state is not ReplicaState.SETTLED:
-        text = f"chunk {entry.handle:x} is yet to be settled here with its other replicas"
+        text = f"chunk {entry.handle:x} is yet to be resynced here with its other replicas"
         raise Failure(Code.STALE_VERSION, text)
 
 
@@ -165,7 +166,7 @@ class Window:
         self._waiting: deque[tuple[int, trio.Event]] = deque()
 
     async def enter(self, length_bytes: int) -> None:
-        """Wait for room. The caller must call `leave` later, also after a failure."""
+        """Wait for capacity. The caller must call `leave` later, also after a failure."""
         if not self._waiting and self._fits(length_bytes):
             self._take(length_bytes)
             return

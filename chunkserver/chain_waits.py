@@ -1,13 +1,12 @@
-"""Requests that wait for the next link of their chain, and whoever waits for them in turn.
+"""Sends progress reports for requests that wait for the next link of their chain.
 
-The link before this one, or the client, gives a request up when it hears nothing of it for some
-time. How long data takes behind this server depends on links that the sender does not see, and on
-other writers who use them. So this server says of a request that it is at work on it as long as the
-request waits for the next link, or behind another one for the same chunk that does. It does not say
-so while its own disks keep a request waiting.
+The sender (the previous link, or the client) abandons a request when it hears nothing about it for
+some time. But the time needed downstream depends on links that the sender does not see, and on
+other writers. So this server reports progress while a request waits for the next link, or behind
+another request for the same chunk that does. It reports none while its own disks are the cause.
 
-Each server judges the next link alone. When it gives that one up, all requests that wait for it
-fail. So whoever hears that somebody is at work does not wait without end.
+Each server judges only the next link. When that times out, all requests that wait for it fail. So
+progress reports never keep a sender waiting for ever.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ class _Waiting:
 
 
 class WaitingRequests:
-    """The requests for chains that this server works on, by their turns, the oldest first."""
+    """The chain requests in progress on this server, by their turns, oldest first."""
 
     def __init__(self, env: Env, interval_s: float) -> None:
         self._env, self._interval_s = env, interval_s
@@ -44,11 +43,11 @@ class WaitingRequests:
         self._begun.notify_all()
 
     def end(self, turn: Turn) -> None:
-        """All that is done for the request is over."""
+        """The request is finished."""
         del self._waiting[turn]
 
     def for_link(self, turn: Turn, *, waits: bool) -> None:
-        """The request begins or ends to wait for the next link."""
+        """The request starts or stops waiting for the next link."""
         self._waiting[turn].for_link = waits
 
     def for_answer(self, turn: Turn, call: Call) -> None:
@@ -56,14 +55,14 @@ class WaitingRequests:
         self._waiting[turn].call = call
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send progress reports until cancelled."""
         while True:
             if not self._waiting:
                 await self._begun.wait()
             await self._env.clock.sleep(self._interval_s)
-            self._tell()
+            self._report_progress()
 
-    def _tell(self) -> None:
+    def _report_progress(self) -> None:
         before = self._env.clock.monotonic() - self._interval_s
         held_up = {w.request.message.handle for w in self._waiting.values() if w.is_for_link}
         for waiting in self._waiting.values():

@@ -26,7 +26,7 @@ def chunkserver() -> None:
 def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     """Run one chunkserver in the foreground until SIGTERM.
 
-    SIGHUP has it read its configuration again and open its log file anew.
+    SIGHUP reloads its configuration and reopens its log file.
     """
     from chunkserver import server
     from dfs.config import Chunkserver, load

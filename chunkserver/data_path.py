@@ -1,9 +1,9 @@
-"""Answers clients and other links: writes down the chain, reads, inspection.
+"""Handles requests of clients and other links: chain writes, reads and inspection.
 
-A handler's synchronous prefix checks the message and takes the chunk's turn, so that arrival
-decides the order (`turns`); the rest runs in a task of its own, shielded, because a packet that has
-arrived is carried through on every link even when its sender is gone. Versions and blame are
-`chain`'s; files are `store`'s.
+Before it first waits, a handler checks the message and queues for the chunk's turn, so requests run
+in the order of arrival (`disk.chunk_queues`). The rest runs in a shielded task: a packet that has
+arrived is applied on every link, even if its sender is gone. `chain` checks versions and finds the
+failed link; `disk.store` accesses the files.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-TOLD_PER_TIMEOUT = 4  # how often a request is said to be at work while the one who asked waits
+REPORTS_PER_TIMEOUT = 4  # progress reports for a waiting request within its sender's timeout
 
 
 class DataPath:
-    """That of one chunkserver, which is reached at `address`."""
+    """The data path of one chunkserver, which is reached at `address`."""
 
     def __init__(
         self, env: Env, config: Chunkserver, store: Store, pool: Pool, address: str
@@ -64,7 +64,8 @@ class DataPath:
         self._windows: dict[str, Window] = {}
         # Link -> when it failed last, until it answers again.
         self._broken_at: dict[str, float] = {}
-        self.waiting = WaitingRequests(env, config.limits.downstream_timeout_s / TOLD_PER_TIMEOUT)
+        interval_s = config.limits.downstream_timeout_s / REPORTS_PER_TIMEOUT
+        self.waiting = WaitingRequests(env, interval_s)
         self.streams = Streams(env, config.limits, store)
 
     def handlers(self) -> Handlers:
@@ -73,7 +74,7 @@ class DataPath:
             ClearBlocks: self._clear,
             GetDataMap: self._map,
             SyncChunk: self._sync,
-            CutChunk: self._cut,
+            CutChunk: self._truncate,
             ReadChunk: self._read,
             InspectReplica: self._inspect,
         }
@@ -92,11 +93,11 @@ class DataPath:
             raise self._named(error) from None
         self.fence.enter(message.session, request.connection)
         turn = self._store.turns.enter(message.handle)
-        return self._through(
+        return self._admitted(
             request, turn, self._write_in_turn(message, request.payload, parts, turn)
         )
 
-    async def _through(self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
+    async def _admitted(self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
         self.waiting.begin(turn, request)
         try:
             return await change
@@ -124,7 +125,7 @@ class DataPath:
             await self._store.clear(entry, message.first, message.count, message.clearing)
 
         change = self._change_in_turn(message, (), turn, apply, sync=False)
-        return self._through(request, turn, change)
+        return self._admitted(request, turn, change)
 
     async def _change_in_turn(
         self,
@@ -152,20 +153,20 @@ class DataPath:
         await self._in_turn(message, payload, turn, admit, apply, changes=True, sync=sync)
         return ChunkChanged(blocks)
 
-    def _cut(self, request: Request) -> Coroutine[Any, Any, Done]:
+    def _truncate(self, request: Request) -> Coroutine[Any, Any, Done]:
         message: CutChunk = request.message
         self.fence.enter(message.session, request.connection)
         turn = self._store.turns.enter(message.handle)
-        return self._through(request, turn, self._cut_in_turn(message, turn))
+        return self._admitted(request, turn, self._truncate_in_turn(message, turn))
 
-    async def _cut_in_turn(self, message: CutChunk, turn: Turn) -> Done:
+    async def _truncate_in_turn(self, message: CutChunk, turn: Turn) -> Done:
         async def admit() -> ReplicaEntry:
             entry = await self._found_or_made(message)
             self._check(partial(chain.check_version, entry, message.version))
             return entry
 
         async def apply(entry: ReplicaEntry) -> None:
-            await self._store.cut(entry, message.generation, message.length_bytes)
+            await self._store.truncate(entry, message.generation, message.length_bytes)
 
         await self._in_turn(message, (), turn, admit, apply, changes=True, sync=False)
         return Done()
@@ -173,9 +174,9 @@ class DataPath:
     def _sync(self, request: Request) -> Coroutine[Any, Any, Done]:
         message: SyncChunk = request.message
         turn = self._store.turns.enter(message.handle)
-        return self._noted(request, turn, self._sync_in_turn(message, turn))
+        return self._tracked(request, turn, self._sync_in_turn(message, turn))
 
-    async def _noted(self, request: Request, turn: Turn, work: Awaitable[T]) -> T:
+    async def _tracked(self, request: Request, turn: Turn, work: Awaitable[T]) -> T:
         self.waiting.begin(turn, request)
         try:
             return await work
@@ -217,15 +218,16 @@ class DataPath:
     async def _here_and_there(
         self, message: ChainRequest, payload: Sequence[Buffer], here: _Here, arrived: float
     ) -> None:
-        """Under the turn, so that nothing for this chunk overtakes, a place in the window and a
-        connection. Then the request is sent on, applied here, which ends the turn, and only after
-        that is the answer of the next link waited for.
+        """Forward the request, apply it here, and only then wait for the next link's answer.
+
+        The window and the connection are acquired during the turn, so that no other request for
+        this chunk overtakes. Applying the request ends the turn.
         """
         link, forwarded = chain.for_next_link(message)
         size = sum(len(buffer) for buffer in payload)
         window = self._window(link)
         self.waiting.for_link(here.turn, waits=True)
-        here.scope.shield = False  # nothing has changed yet, so the request may be given up
+        here.scope.shield = False  # nothing has changed yet, so the request may be cancelled
         await window.enter(size)
         try:
             if self._broken_at.get(link, arrived) > arrived:
@@ -233,8 +235,8 @@ class DataPath:
             silence_s = chain.link_silence_s(
                 len(message.chain), self._limits.downstream_timeout_s, self._limits.hop_margin_s
             )
-            self.waiting.for_link(here.turn, waits=False)  # whether that comes is not known
-            # Meanwhile nobody can change the chunk, or settle it without the link.
+            self.waiting.for_link(here.turn, waits=False)  # connecting may never succeed
+            # Meanwhile nobody can change the chunk, or resync it without the link.
             patience_s = self._limits.hop_margin_s if link in self._broken_at else silence_s
             connection = await self._pool.get_within(link, patience_s)
             self.waiting.for_link(here.turn, waits=True)
@@ -258,7 +260,7 @@ class DataPath:
         self._judge_link(here, link)
 
     def _judge_link(self, here: _Here, link: str) -> None:
-        """Say whose fault a failure behind this link is; what waits for a dead link fails too."""
+        """Find the server at fault downstream. Requests that wait for a dead link fail, too."""
         if here.link_failure is None:
             self._broken_at.pop(link, None)
             return
@@ -284,9 +286,9 @@ class DataPath:
             most = self._rpc.max_payload_bytes
             raise Failure(Code.BAD_MESSAGE, f"a read has {most} bytes at most")
         entry = self._with_version(message.handle, message.version)
-        return self._read_at_hand(message, entry) or self._read_from_disk(message, entry)
+        return self._read_from_cache(message, entry) or self._read_from_disk(message, entry)
 
-    def _read_at_hand(self, message: ReadChunk, entry: ReplicaEntry) -> Reply | None:
+    def _read_from_cache(self, message: ReadChunk, entry: ReplicaEntry) -> Reply | None:
         """Read from the page cache, unless the chunk has other work or the data is not there."""
         replica = entry.replica
         if replica is None or self._store.turns.busy(message.handle):
@@ -302,7 +304,9 @@ class DataPath:
         """Wait for the disk without the turn, then read from the page cache under it."""
         warmed = await self._store.warm(entry, message.offset, message.length_bytes)
         if warmed:
-            reply = self._read_at_hand(message, self._with_version(message.handle, message.version))
+            reply = self._read_from_cache(
+                message, self._with_version(message.handle, message.version)
+            )
             if reply is not None:
                 return reply
         async with self._store.turns.enter(message.handle):
@@ -349,7 +353,7 @@ class DataPath:
 
 
 class _Here:
-    """What one request does on this link, and how it and the next link fared."""
+    """The local part of one chain request, with its outcome here and at the next link."""
 
     def __init__(
         self,
@@ -382,7 +386,7 @@ class _Here:
             self.turn.leave()
 
     def raise_failure(self) -> None:
-        """This link's own failure first: it is the nearer one."""
+        """Raise this link's own failure, or else that of the next link."""
         failure = self.failure or self.link_failure
         if failure is not None:
             raise failure

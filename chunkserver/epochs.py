@@ -1,9 +1,9 @@
 """Recognizes an old copy of a disk that was put in the place of the disk itself.
 
-In a restored snapshot of a volume or machine, each replica claims to be settled at some version.
+In a restored snapshot of a volume or machine, each replica claims to be SETTLED at some version.
 That may still be the chunk's version, but later writes are missing. So each data directory has a
 number, its epoch (DIR/epoch, see `disk.datadir`). It rises after each start, and every `epoch_s`.
-When a new epoch is durable here, the leader is told, and the masters keep the highest one
+When a new epoch is durable here, the leader is notified, and the masters keep the highest one
 (`master.state.registry`). A directory with a lower epoch than the masters know is an old copy.
 
 A new directory has its own identity, so it is not an old copy. A directory may be away while its
@@ -17,10 +17,10 @@ failed, once any of its replicas have been replaced (`master.chunks.disks`).
     next epoch      first the list of these replicas is made durable (DIR/old), then the directory
                     gets an epoch above the one that the masters know. If the server is stopped
                     before that, it begins again
-    reports         the leader has these replicas settled from the chunk's others, and they serve
+    reports         the leader has these replicas resynced from the chunk's others, and they serve
                     again. Only blocks that differ are copied. If there is no other, it waits
 
-One case is not noticed: the copy was made after the last epoch that a leader was told. Then the
+One case is not noticed: the copy was made after the last epoch reported to a leader. Then the
 disk was in use for less than `epoch_s` after the copy, or there was no leader meanwhile.
 """
 
@@ -107,6 +107,6 @@ class DiskEpochs:
             await self._env.clock.sleep(self._every_s)
 
     def take_written(self) -> Epochs:
-        """All epochs that the leader may be told."""
+        """All epochs that may be reported to the leader."""
         self.written = trio.Event()
         return tuple(self._durable.items())

@@ -48,7 +48,7 @@ class Fence:
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
         self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
-        self._through = Broadcast()  # a session has no more changes in progress
+        self._drained = Broadcast()  # a session has no more changes in progress
 
     def handlers(self) -> Handlers:
         return {FenceSession: self._fence}
@@ -106,7 +106,7 @@ class Fence:
         self._admitted[session] -= 1
         if not self._admitted[session]:
             del self._admitted[session]
-            self._through.notify_all()
+            self._drained.notify_all()
 
     async def _fence(self, request: Request) -> Done:
         message: FenceSession = request.message
@@ -114,5 +114,5 @@ class Fence:
         if len(self._ended) > SESSIONS_REMEMBERED:
             del self._ended[next(iter(self._ended))]
         while message.session in self._admitted:
-            await self._through.wait()
+            await self._drained.wait()
         return Done()

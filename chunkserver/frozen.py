@@ -1,11 +1,11 @@
 """Makes the replicas of a new snapshot durable, as the leader orders (`SyncFrozen`).
 
-Nobody writes to these replicas any more. So they come to rest now, and a server that is killed
-later has no doubts about them. `master.history.snapshots.taking` has the protocol.
+Nobody writes to these replicas any more. So they are synced and marked clean now, and a server that
+is killed later has no doubts about them. `master.history.snapshots.taking` has the protocol.
 
 A server that is cut off misses that order. It may have a write that no other replica has, and that
 is not part of a snapshot taken meanwhile. So it fences the replicas that may differ, as if it had
-been killed. Then they serve nobody, and the others are preferred as the source of their settling.
+been killed. Then they serve nobody, and the others are preferred as the source of their resync.
 """
 
 from __future__ import annotations
@@ -52,4 +52,4 @@ async def fence_while_away(env: Env, store: Store, fence: Fence) -> None:
         if fence.confirmed_for_s() <= 0:
             for handle, version in store.damage.differing():
                 with suppress(Failure):  # it is gone, or on a failed disk
-                    await store.unsettle(handle, version)
+                    await store.fence_until_resync(handle, version)

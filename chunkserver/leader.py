@@ -1,8 +1,8 @@
-"""Reports to the leading master, and carries out its orders.
+"""Reports to the leading master, and executes its commands.
 
 There are two connections. The control connection is in the server's event loop. It finds the
-leader, registers, reports all replicas in pages, and takes the leader's orders (`DeleteReplicas`,
-and those that `settling` carries out). Heartbeats have an event loop and a connection of their own
+leader, registers, reports all replicas in pages, and takes the leader's commands (`DeleteReplicas`,
+and those that `resync` executes). Heartbeats have an event loop and a connection of their own
 (`Env.run_beside`), so that a slow disk never delays them. The two loops share a `Board` of plain
 values. If the leader refuses a heartbeat, the control connection looks for the leader again.
 
@@ -20,7 +20,7 @@ from functools import partial
 
 import trio
 
-from chunkserver.disk.monitor import Watching
+from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.store import Store
 from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
@@ -55,7 +55,7 @@ from dfs.upgrade.levels import OURS
 log = logging.getLogger(__name__)
 
 LOG_AFTER_S = 10.0
-ANSWERED_S = 0.1  # until the answer to an order has left
+ANSWERED_S = 0.1  # until the answer to a command has left
 MASTERS_BEATS = 5  # heartbeats between two requests for the addresses of the masters
 
 
@@ -106,28 +106,28 @@ class ControlConnection:
         orders: Handlers,
         copying: Mapping[int, int],
     ) -> None:
-        """`orders`: handlers for the leader's other orders.
+        """`orders`: handlers for the leader's other commands.
 
         `copying`: chunks that are being copied here.
         """
         self._env, self._endpoint, self._config = env, endpoint, config
         self._store, self._address = store, address
-        self._other_orders, self._copying = orders, copying
+        self._other_handlers, self._copying = orders, copying
         self._limits = config.limits
         self.on_drained: Callable[[Collection[str]], None] = _ignore
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
-        self._hint = ""  # the leader's address, as a master has told it
+        self._hint = ""  # the leader's address, as a master has reported it
         self._remembered = RememberedMasters(env, config.data_dirs)
         self._epochs = DiskEpochs(env, store, config.limits.epoch_s)
-        self._watching = Watching(env, config.limits, store, self._register_again)
+        self._disks = DiskMonitor(env, config.limits, store, self._register_again)
         self._disks_changed = trio.Event()  # since the last registration began
         self._has_had_disk = any(d.writable for d in store.directories)
         self._loopback = ""
         self._masters: KnownMasters | None = None  # None: not read yet
         self._asked = ""  # the last address that was tried
         self._refusal = ""  # why a leader has refused this server; until one accepts it
-        self._alone_since: float | None = None  # no master has it; inf: the log says so
+        self._unregistered_since: float | None = None  # unregistered; inf: that was logged
         self._unknown: dict[int, float] = {}  # handle -> since when the master does not know it
 
     @property
@@ -153,7 +153,7 @@ class ControlConnection:
             nursery.start_soon(self._watch)
             nursery.start_soon(self._measure)
             nursery.start_soon(self._epochs.run)
-            nursery.start_soon(self._watching.run)
+            nursery.start_soon(self._disks.run)
             backoff = Backoff(self._env, self._config.rpc)
             followed = ""  # without a majority, a master names a dead leader again and again
             while True:
@@ -178,12 +178,12 @@ class ControlConnection:
                 await self._use_new_disks(connection)
                 await self._register(connection)
                 self._connection, registered, self._refusal = connection, True, ""
-                self._alone_since = None
+                self._unregistered_since = None
                 await self._report_all(connection, address)
                 nursery.start_soon(self._keep_tidy, connection)
                 nursery.start_soon(self._report_damage, connection)
                 nursery.start_soon(self._follow_masters, connection)
-                nursery.start_soon(self._tell_epochs, connection)
+                nursery.start_soon(self._report_epochs, connection)
                 nursery.start_soon(self._leave_for_new_disk, connection)
                 await connection.closed.wait()
             except Failure as error:
@@ -216,15 +216,15 @@ class ControlConnection:
         timeout_s = self._limits.control_timeout_s
         while True:
             try:
-                told: Masters = (await connection.call(GetMasters(), timeout_s=timeout_s)).message
+                reply: Masters = (await connection.call(GetMasters(), timeout_s=timeout_s)).message
             except Failure as error:
                 log.debug("%s: who the masters are: %s", self._env.name, error.message)
             else:
-                self.on_drained(told.drained)
-                await self._remember(told.addresses)
+                self.on_drained(reply.drained)
+                await self._remember(reply.addresses)
             await self._env.clock.sleep(MASTERS_BEATS * self._board.heartbeat_s)
 
-    async def _tell_epochs(self, connection: Connection) -> None:
+    async def _report_epochs(self, connection: Connection) -> None:
         """Report new epochs, so that a copy of a disk is soon known to be old."""
         timeout_s = self._limits.control_timeout_s
         while True:
@@ -235,7 +235,7 @@ class ControlConnection:
             try:
                 await connection.call(message, timeout_s=timeout_s)
             except Failure as error:
-                log.debug("%s: epochs not told yet: %s", self._env.name, error.message)
+                log.debug("%s: epochs not reported yet: %s", self._env.name, error.message)
                 if error.code is Code.BAD_MESSAGE:  # the master runs an older version of dfs
                     return
                 self._epochs.written.set()
@@ -250,26 +250,26 @@ class ControlConnection:
         if error.code is Code.NOT_LEADER:
             self._hint = error.detail
         for_operators = error.code in (Code.CONFIG, Code.UNAUTHENTICATED)
-        self._tell_if_alone(error, address)
-        is_news = for_operators and error.message != self._refusal
-        level = logging.ERROR if is_news else logging.DEBUG
+        self._log_if_unregistered(error, address)
+        is_new = for_operators and error.message != self._refusal
+        level = logging.ERROR if is_new else logging.DEBUG
         log.log(level, "%s: master at %s: %s", self._env.name, address, error.message)
         if for_operators:
             self._refusal = error.message
 
-    def _tell_if_alone(self, error: Failure, address: str) -> None:
-        """Say once why no master has this server, after longer than an election takes."""
+    def _log_if_unregistered(self, error: Failure, address: str) -> None:
+        """Log once why no master accepts this server, after longer than an election takes."""
         now = self._env.clock.monotonic()
-        if self._alone_since is None:
-            self._alone_since = now
-        elif now - self._alone_since >= LOG_AFTER_S:
+        if self._unregistered_since is None:
+            self._unregistered_since = now
+        elif now - self._unregistered_since >= LOG_AFTER_S:
             text = "%s: no master has taken this server for %.0f s; the last one asked, %s: %s"
-            log.info(text, self._env.name, now - self._alone_since, address, error.message)
-            self._alone_since = math.inf
+            log.info(text, self._env.name, now - self._unregistered_since, address, error.message)
+            self._unregistered_since = math.inf
 
     async def _use_new_disks(self, connection: Connection) -> None:
         """Use the empty data directories, unless they may be mount points of missing disks."""
-        if not self._watching.missing():
+        if not self._disks.missing():
             return
         question = CountMissingDisks(self._config.id, tuple(dict(self._epochs.present())))
         try:
@@ -278,12 +278,12 @@ class ControlConnection:
         except Failure as failure:
             if failure.code is not Code.BAD_MESSAGE:
                 raise
-            count = 0  # a leader before 0.4.0 can neither tell, nor pass on `dfs disk accept`
+            count = 0  # a leader before 0.4.0 knows neither this, nor `dfs disk accept`
         if not count:
-            await self._watching.use_empty()
+            await self._disks.use_empty()
             if not self._has_had_disk:
                 self._store.must_be_usable()
-        for directory in self._watching.missing():
+        for directory in self._disks.missing():
             text = "%s: %s is not used: %s, and this server lacks a disk that it has had. Mount "
             text += "the disk. If this is its replacement, run `dfs disk accept %d %s`"
             path = directory.path
@@ -333,7 +333,7 @@ class ControlConnection:
     async def _report_all(self, connection: Connection, address: str) -> None:
         """Report all replicas. Heartbeats begin first, since this may take a while."""
         self._board.refused_by, self._board.leader = "", address
-        self._store.take_news()  # new replicas are part of the full report
+        self._store.take_unreported()  # new replicas are part of the full report
         reports = self._store.reports()
         pages = self._pages(reports) or [()]
         self._unknown.clear()
@@ -359,14 +359,13 @@ class ControlConnection:
         return answer.delete
 
     async def _keep_tidy(self, connection: Connection) -> None:
-        """Report new replicas, and delete those that the master does not know, as long as the
-        connection lasts.
+        """Report new replicas, and delete those that the master does not know, while connected.
 
         A delayed packet may create a replica again that was deleted. A new replica may have missed
         a change of version, and cannot be read until the master knows that. So reports never wait
-        for the end of a grace. A copy is reported again and again until it is a member of its set:
-        its chunk may be deleted, or the master may give the copy up. If there are two replicas of
-        one chunk, the older one is deleted.
+        for the end of a grace period. A copy is reported again and again until it is a member of
+        its set: its chunk may be deleted, or the master may give the copy up. If there are two
+        replicas of one chunk, the older one is deleted.
         """
         every_s = self._limits.unknown_grace_s
         if self._unknown:
@@ -378,10 +377,10 @@ class ControlConnection:
             oldest = next(iter(self._unknown.values()), math.inf)
             left_s = min(joining_due, oldest + every_s) - self._env.clock.monotonic()
             if not unreported and left_s > 0:
-                await self._env.clock.wait(self._store.news, left_s)
+                await self._env.clock.wait(self._store.has_unreported, left_s)
             # Wait for more, so that one report has many.
             await self._env.clock.sleep(self._board.heartbeat_s)
-            unreported += self._store.take_news()
+            unreported += self._store.take_unreported()
             if self._env.clock.monotonic() >= joining_due:
                 joining_due = self._env.clock.monotonic() + every_s
                 await self._store.delete_spares()
@@ -411,7 +410,7 @@ class ControlConnection:
                 log.warning(text, self._env.name, len(due), error.message)
                 await self._env.clock.sleep(limits.heartbeat_s)
             else:
-                damage.told(due, limits.suspicion_repeat_s)
+                damage.reported(due, limits.suspicion_repeat_s)
 
     async def _report_new(self, connection: Connection, handles: list[int]) -> bool:
         """Report replicas made since the full report. Returns whether that succeeded."""
@@ -424,15 +423,14 @@ class ControlConnection:
         return True
 
     async def _delete_unknown(self, connection: Connection) -> None:
-        """Ask again about replicas that were unknown for the grace, and delete those that
-        still are.
+        """Delete replicas that the master still does not know after the grace period.
 
         They may be copies, of which the master learns once they are complete.
         """
         now, grace_s = self._env.clock.monotonic(), self._limits.unknown_grace_s
         due = [handle for handle, since in self._unknown.items() if now - since >= grace_s]
         for handle in due:
-            del self._unknown[handle]  # an answer that it is unknown begins a new grace
+            del self._unknown[handle]  # an answer that it is unknown begins a new grace period
         for replicas in self._pages(self._store.reports(sorted(due))):
             try:
                 unknown = await self._report(connection, replicas, last=True)
@@ -450,10 +448,10 @@ class ControlConnection:
 
     def _orders(self) -> Handlers:
         own: Handlers = {DeleteReplicas: self._delete_replicas, AcceptDisk: self._accept_disk}
-        return {**own, **self._other_orders}
+        return {**own, **self._other_handlers}
 
     async def _accept_disk(self, request: Request) -> Done:
-        await self._watching.accept(request.message.disk)
+        await self._disks.accept(request.message.disk)
         return Done()
 
     async def _delete_replicas(self, request: Request) -> Deleted:

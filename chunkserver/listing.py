@@ -105,9 +105,9 @@ class Listing:
             if not more:
                 return digest
             block += _BLOCKS_AT_A_TIME
-            due_s = _BLOCKS_AT_A_TIME * BLOCK_BYTES / self._limits.verify_bytes_per_s
+            expected_s = _BLOCKS_AT_A_TIME * BLOCK_BYTES / self._limits.verify_bytes_per_s
             took_s = self._env.clock.monotonic() - started
-            await self._env.clock.sleep(max(0.0, due_s - took_s))
+            await self._env.clock.sleep(max(0.0, expected_s - took_s))
         return digest
 
     async def _in_turn(self, handle: int, block: int) -> tuple[bool, str]:

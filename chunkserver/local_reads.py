@@ -1,4 +1,4 @@
-"""Tells clients on the same machine where a replica's file is, so that they read it themselves.
+"""Gives clients on the same machine the path of a replica's file, so that they read it directly.
 
 A client verifies what it reads, and asks this server if that fails. It asks for the file again
 after each change of the chunk (`dfs.client.chunks.local_reads`). It reads only what is in the page

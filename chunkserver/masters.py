@@ -1,4 +1,4 @@
-"""This server's knowledge of its masters, in small files in each data directory.
+"""Stores what this server knows of its masters, in small files in each data directory.
 
     DIR/masters     "dfsmasters 1", then a line for each address: where the masters are, as the
                     leader last said
@@ -16,7 +16,7 @@ would have them deleted. So a server that has registered with the new group refu
 the old one. The highest lineage on any disk counts.
 
 If all masters are started on empty disks, they begin a new cluster. It has the same name, and does
-not know the chunks here either. So a server tells which cluster its data belongs to, and other
+not know the chunks here either. So a server reports which cluster its data belongs to, and other
 clusters refuse the server.
 """
 

@@ -78,7 +78,7 @@ class ChunkserverMetrics:
         )
         yield counter(
             "dfs_chunkserver_checksum_mismatches",
-            "Data that did not match its checksum: on its way here (packet), on disk (replica).",
+            "Data that did not match its checksum: in transit (packet), on disk (replica).",
             {"packet": store.damaged_packets, "replica": store.damaged_reads},
             ("where",),
         )
@@ -104,7 +104,7 @@ class ChunkserverMetrics:
         )
         yield gauge(
             "dfs_chunkserver_disk_free_bytes",
-            "Room for new data, the reserve not counted.",
+            "Free space for new data, the reserve not counted.",
             _by_disk(disks, lambda d: d.free_bytes),
             label,
         )
@@ -122,7 +122,7 @@ class ChunkserverMetrics:
         )
         yield gauge(
             "dfs_chunkserver_disk_stalled_seconds",
-            "For how long the disk has owed an answer.",
+            "For how long the disk has made no progress.",
             _by_disk(disks, lambda d: _since(d.lane.busy_since, now)),
             label,
         )
@@ -175,7 +175,7 @@ class ChunkserverMetrics:
         )
         yield of_disks(
             "dfs_chunkserver_damaged_blocks",
-            "Blocks known to be damaged and not mended yet.",
+            "Blocks known to be damaged and not repaired yet.",
             lambda d: d.damaged_blocks,
         )
         yield counter(

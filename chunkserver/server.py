@@ -1,4 +1,4 @@
-"""Puts a chunkserver together from its parts.
+"""Assembles a chunkserver from its parts.
 
 `run` works with any `Env`, real or simulated, until it is cancelled or `stop` is set. Then the
 server stops answering, and syncs as much as it can in a limited time.
@@ -13,7 +13,7 @@ import trio
 
 from chunkserver.advertised_address import own_address
 from chunkserver.data_path import DataPath
-from chunkserver.disk.moving import Moving
+from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
 from chunkserver.frozen import fence_while_away, sync_frozen
 from chunkserver.leader import ControlConnection
@@ -103,7 +103,7 @@ class ChunkServer:
                 },
                 copier.busy,
             )
-            moving = Moving(self._env, self._config.limits, self.store)
+            moving = ReplicaMover(self._env, self._config.limits, self.store)
             control.on_drained = moving.drain
             self.metrics.control = control
             data_path.fence.confirmed_at = control.confirmed_at

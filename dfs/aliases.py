@@ -194,29 +194,46 @@ MODULES = {
 # Present module -> "old=new ...". `Class.old=new` is a method; `old=module:new` is in another
 # module, and `old=module:` has the same name there.
 NAMES = {
+    "chunkserver.data_path": "TOLD_PER_TIMEOUT=REPORTS_PER_TIMEOUT",
+    "chunkserver.disk.blocks": "Blocks.forget=drop_cache Blocks.cut=truncate",
     "chunkserver.disk.chunk_queues": "Turns=ChunkQueues",
+    "chunkserver.disk.damage": "Damage.told=reported",
     "chunkserver.disk.datadir": (
         "DataDir.make_room_for_name=free_space_for_name DataDir.has_room_for=has_space_for"
     ),
-    "chunkserver.disk.deferred_size": "ToldEnd=DeferredSize",
+    "chunkserver.disk.deferred_size": "ToldEnd=DeferredSize DeferredSize.tell=advance",
     "chunkserver.disk.incoming": "Arrivals=IncomingReplicas",
+    "chunkserver.disk.moving": "Moving=ReplicaMover",
+    "chunkserver.disk.quarantine": "Kept=QuarantineEntry",
     "chunkserver.disk.replica": (
-        "Replica.told_end=deferred_size Replica.tell_end=store_deferred_size"
+        "Replica.told_end=deferred_size Replica.tell_end=store_deferred_size Replica.cut=truncate"
     ),
-    "chunkserver.disk.store": "Entry=ReplicaEntry",
+    "chunkserver.disk.store": (
+        "Entry=ReplicaEntry Store.cut=truncate Store.take_news=take_unreported "
+        "Store.unsettle=fence_until_resync"
+    ),
     "chunkserver.leader": "TOLD_AFTER_S=LOG_AFTER_S",
     "chunkserver.local_reads": "Neighbours=LocalReads",
+    "chunkserver.resync.compare": "Cure=BlockRepair cures=block_repairs",
     "chunkserver.resync.member": "SettlingMember=ResyncMember",
     "chunkserver.resync.source": "SettlingSource=ResyncSource",
     "chunkserver.scrub.precheck": "Survey=Precheck",
+    "chunkserver.scrub.throttle": "Pace=Throttle",
     "dfs.cli.files.changes": "tell=print_changes",
     "dfs.cli.files.cluster_side": (
         "TOKEN_BYTES=dfs.files.user_files: CAPABILITY=dfs.retired: "
         "S3_RECORD=dfs.files.encrypted:RECORD inherit=dfs.retired:"
     ),
     "dfs.cli.files.copy_options": "Manner=CopyOptions",
+    "dfs.cli.measurements": "ROOM_BYTES=SPACE_BYTES forget_pages=drop_cached_pages",
     "dfs.cli.operators.chunkserver_queries": "Told=ServerReply",
+    "dfs.cli.operators.drain": "Pace=DrainRate",
+    "dfs.cli.operators.fsck": "told=finding_line Repair.told=lines",
+    "dfs.cli.operators.fsck_client": "Checked.mendable=repairable Checks.mend=repair",
     "dfs.cli.operators.key": "Told=ServerKeys",
+    "dfs.cli.operators.lease_tables": "WORTH_TELLING_S=SHOWN_FROM_S",
+    "dfs.cli.operators.notices": "Steady=Debouncer",
+    "dfs.cli.operators.watch": "Memory=StateFile StateFile.told=load",
     "dfs.cli.target": "Session=CommandSession",
     "dfs.client.chunks.holes": "told_data_map=reported_data_map",
     "dfs.client.chunks.local_reads": "Neighbours=LocalChunks",
@@ -254,7 +271,9 @@ NAMES = {
     ),
     "dfs.gateway.web.thumbnail_worker": "NOBODY=dfs.gateway.web.confinement:",
     "dfs.gateway.web.zip_format": "Entry=ZipEntry",
-    "dfs.local.up": "Wish=UpOptions",
+    "dfs.local.down": "Tell=Report",
+    "dfs.local.gateway": "Tell=Report",
+    "dfs.local.up": "Wish=UpOptions Tell=Report",
     "dfs.namespace.acls": "Entry=AclEntry",
     "dfs.namespace.directories": "Entry=DirectoryEntry",
     "dfs.namespace.locks": "first_in_the_way=first_conflict",
@@ -264,11 +283,24 @@ NAMES = {
     "dfs.upgrade.directories": "check_way_back=check_can_undo",
     "dfs.upgrade.masters": "Place=LogPosition",
     "fuse.command": "FORCED_TIMES=fuse.unmounting: SILENT_S=fuse.unmounting:",
-    "fuse.kernel_cache": (
-        "PAGES_S=dfs.retired: KernelCache.forget=invalidate KernelCache.forget_all=invalidate_all"
+    "fuse.invalidation": (
+        "ForgetInode=InvalidateInode ForgetName=InvalidateName ForgetPages=InvalidatePages"
     ),
+    "fuse.kernel_cache": (
+        "PAGES_S=dfs.retired: KernelCache.forget=invalidate KernelCache.forget_all=invalidate_all "
+        "ON_WAY_S=IN_FLIGHT_S KernelCache.names_told=cached_names"
+    ),
+    "fuse.memory": "give_back_at_rest=trim_when_idle RESTING_REQUESTS=IDLE_REQUESTS",
     "fuse.mounting": "TOLD_AFTER_S=LOG_AFTER_S Place=MountOptions make_way=prepare_mountpoint",
-    "fuse.syscall_restarts": "Attempt.is_in_the_way=conflicts",
+    "fuse.mountpoints": "USERS_TOLD=USERS_MAX",
+    "fuse.pages": "Pages.are_out_of_the_way=may_be_ignored",
+    "fuse.processes": "Identity.as_told=as_dict",
+    "fuse.root": "SETTLED_AFTER_S=CHECKS_END_AFTER_S Root.settle=end_checks",
+    "fuse.set_id_credentials": "Changers=SetIdCredentials",
+    "fuse.syscall_restarts": (
+        "Attempt.is_in_the_way=conflicts Words=Signature Restarts.until_forgotten=until_invalidated"
+    ),
+    "fuse.xattrs": "Xattrs.forget_capability=invalidate_capability",
     "master.check.collector": "Ledger.mend_of=remedy_of",
     "master.check.findings": "Settle=ResyncChunk Mend=Remedy",
     "master.check.repair": "Mending=FindingRepair",

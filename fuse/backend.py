@@ -46,11 +46,11 @@ class BackendFile(Protocol):
         ...
 
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
-        """A short cut for `read`. None: `read` has to be called."""
+        """A fast path for `read`. None: `read` has to be called."""
         ...
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
-        """A short cut for `write`. False: `write` has to be called."""
+        """A fast path for `write`. False: `write` has to be called."""
         ...
 
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
@@ -73,7 +73,7 @@ class BackendFile(Protocol):
         *,
         grows: bool = False,
     ) -> None:
-        """Punch a hole, write zeros, or reserve room."""
+        """Punch a hole, write zeros, or reserve space."""
         ...
 
     async def clone(
@@ -159,7 +159,7 @@ class Backend(Protocol):
 
     def known_name(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to; 0 if the name does not exist; None if only `lookup` can
-        tell."""
+        find out."""
         ...
 
     def known_attributes(self, inode: int) -> Attributes | None:

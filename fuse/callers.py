@@ -1,6 +1,6 @@
 """The credentials of the program that has sent a request.
 
-The kernel tells the user and group of a request, but not the supplementary groups. Those have to be
+The kernel sends the user and group of a request, but not the supplementary groups. Those have to be
 read from /proc. The kernel has checked permissions already (`default_permissions`), and the master
 checks again where it must. So the groups are read only where they change the outcome, or when the
 master has refused without them.
@@ -40,6 +40,7 @@ from dfs.messages.operations import (
 from dfs.namespace import acls
 from dfs.namespace.permissions import READ, WRITE
 from fuse.backend import Backend
+from fuse.kernel import is_at_least
 from fuse.processes import groups_of
 
 Change = (
@@ -129,8 +130,7 @@ def needs_groups(ctx: pyfuse3.RequestContext, mode: int | None, gid: int | None)
 
 def kernel_checks_setgid() -> bool:
     """Whether the kernel itself checks the caller's groups when a new file is made setgid."""
-    major, minor = os.uname().release.split(".")[:2]
-    return (int(major), int(minor)) >= CHECKS_SETGID
+    return is_at_least(CHECKS_SETGID)
 
 
 def wanted_by(flags: int) -> int:

@@ -4,7 +4,7 @@
 handler returns the answer, or a coroutine that finds it. The coroutine runs in a task of its own,
 not in one of pyfuse3's tasks. So a program that waits for a lock does not delay other requests.
 
-Any signal interrupts a program that waits for a lock. Other requests are given up only when their
+Any signal interrupts a program that waits for a lock. Other requests are cancelled only when their
 program is killed (`fuse.killed_callers`).
 
 Without the compiled part the kernel handles file locks by itself, and other mounts do not see them.

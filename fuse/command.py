@@ -4,8 +4,8 @@
 mount answers. Until then the child writes errors to the user's standard error, so a failure is one
 clear line. Afterwards the child writes to its log file only.
 
-With `--keep` the child stays as a keeper (`fuse.supervisor`), and starts the mount's processes as
-its own children.
+With `--keep` the child stays as a supervisor (`fuse.supervisor`), and starts the mount's processes
+as its own children.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ def preload() -> None:
     metavar="OPTIONS",
     help="As in /etc/fstab: ro,noexec,nosuid,nodev,noatime,allow_other,remount …",
 )
-@click.option("--foreground", is_flag=True, help="Stay, and log to standard error.")
+@click.option(
+    "--foreground", is_flag=True, help="Stay in the foreground, and log to standard error."
+)
 @click.option(
     "--allow-other/--no-allow-other",
     default=None,
@@ -64,7 +66,9 @@ def preload() -> None:
 )
 @click.option("--sync", is_flag=True, help="Make every change durable before the call returns.")
 @click.option("--local-locks", is_flag=True, help="Accept file locks that other mounts do not see.")
-@click.option("--keep", is_flag=True, help="Stay, and replace the mount's process if it dies.")
+@click.option(
+    "--keep", is_flag=True, help="Supervise the mount's process, and restart it if it dies."
+)
 @click.option("--log-file", metavar="FILE", help="Where to log when in the background.")
 @click.option("--verbose", is_flag=True, help="Log debug lines too.")
 @click.option(
@@ -91,9 +95,9 @@ def mount(
 ) -> None:
     """Mount the cluster at DIR.
 
-    Returns once the mount answers. A mount that is there already is left as it is; when it has
-    other options than those asked for, that is an error. SIGHUP has the mount's process read its
-    configuration again and open its log file anew.
+    Returns once the mount answers. An existing mount is left as it is; if it has other options than
+    those asked for, that is an error. SIGHUP makes the mount's process reload its configuration and
+    reopen its log file.
     """
     asked = _options(options, allow_other, sync=sync, local_locks=local_locks)
     if asked.remount:
@@ -116,7 +120,7 @@ def mount(
         from dfs.runtime.real.sd_notify import Ready
 
         serve, ready = partial(_serve, reloading, place, sys.stderr), Ready().started
-        sys.exit(_kept(place, serve, ready) if keep else serve(ready))
+        sys.exit(_supervised(place, serve, ready) if keep else serve(ready))
     log_path = log_file or _default_log_path(place.mountpoint)
     sys.exit(_start_in_background(reloading, place, log_path, keep=keep))
 
@@ -238,7 +242,7 @@ def _is_mounted(place: MountOptions) -> bool:
 
 
 def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int]) -> None:
-    """Fail if the existing mount has another name for the snapshots. Older mounts tell none."""
+    """Fail if the existing mount has another name for the snapshots. Older mounts report none."""
     name = about.get("snapshots")
     if name is not None and name != os.fsdecode(asked):
         fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")
@@ -277,7 +281,7 @@ def _serve(
     return run_process(serve, hurry, reload)
 
 
-def _kept(
+def _supervised(
     place: MountOptions, serve: Callable[[Callable[[], None]], int], on_ready: Callable[[], None]
 ) -> int:
     from dfs.daemon.process import log_to_stderr
@@ -341,7 +345,7 @@ def _be_the_process(
     def serve(ready: Callable[[], None]) -> int:
         return _serve(reloading, place, log_file, ready)
 
-    def serve_kept(its_ready: Callable[[], None]) -> int:
+    def serve_supervised(its_ready: Callable[[], None]) -> int:
         def leave() -> None:
             _leave_the_terminal(log_file)
             its_ready()
@@ -353,7 +357,7 @@ def _be_the_process(
         os.setsid()
         os.chdir("/")
         _leave_the_session(reloading.config, place)
-        code = _kept(place, serve_kept, on_ready) if keep else serve(on_ready)
+        code = _supervised(place, serve_supervised, on_ready) if keep else serve(on_ready)
     except BaseException:
         import traceback
 

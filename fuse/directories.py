@@ -9,7 +9,7 @@ copies files within the directory while listing it might never come to an end.
 
 Nothing is kept between requests, on purpose. The answer contains attributes, and the kernel takes
 them as current at the time of its request. Attributes that were fetched earlier could show a file
-with an old size, and the kernel would cut off its pages.
+with an old size, and the kernel would truncate its pages.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from fuse.removals import Removals
 
 # Entries fetched for the first request of an open directory. So many fit the 32 KiB in which glibc
 # asks (152 bytes each, and the name). How many really fit turns out then: older kernels take no
-# more than a page, newer ones up to 1 MiB, and pyfuse3 does not tell.
+# more than a page, newer ones up to 1 MiB, and pyfuse3 does not report the size.
 FIRST_LIMIT = 192
 MAX_LIMIT = 2048
 DOTS = (b".", b"..")

@@ -1,7 +1,7 @@
 """Converts attributes and file system figures into the kernel's form, and its changes into ours.
 
 Timeouts are 0 here: `fuse.kernel_cache` decides for how long the kernel may cache something. FUSE's
-inode numbers are those of the file system. Those of the present are never used again, so they have
+inode numbers are those of the file system. Those of live files are never reused, so they have
 the generation number 0, which pyfuse3 sets. In a snapshot the generation is the snapshot's number.
 """
 
@@ -113,15 +113,15 @@ def changes_of(
         uid=attr.st_uid if fields.update_uid else None,
         gid=attr.st_gid if fields.update_gid else None,
         size_bytes=attr.st_size if fields.update_size else None,
-        atime_ns=_kept(attr.st_atime_ns) if sets_atime and not now[0] else None,
-        mtime_ns=_kept(attr.st_mtime_ns) if sets_mtime and not now[1] else None,
+        atime_ns=_clamped(attr.st_atime_ns) if sets_atime and not now[0] else None,
+        mtime_ns=_clamped(attr.st_mtime_ns) if sets_mtime and not now[1] else None,
         atime_now=sets_atime and now[0],
         mtime_now=sets_mtime and now[1],
         through_handle=through_handle,
     )
 
 
-def _kept(time_ns: int) -> int:
+def _clamped(time_ns: int) -> int:
     """The nearest time that can be stored, as on other Linux file systems.
 
     Archives may have any time.

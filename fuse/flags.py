@@ -35,7 +35,7 @@ class MountFlags:
         self._is_checked = is_at_least(CHECKS_FLAGS)
 
     def ioctl(
-        self, inode: int, handle: int, command: int, flags: int, data: bytes, room_bytes: int
+        self, inode: int, handle: int, command: int, flags: int, data: bytes, capacity_bytes: int
     ) -> Coroutine[Any, Any, tuple[int, bytes]]:
         """Carry out an ioctl. Returns its result and data.
 

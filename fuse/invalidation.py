@@ -1,4 +1,4 @@
-"""Tells the kernel to forget cached names, attributes and pages, and of new sizes.
+"""Invalidates the kernel's cached names, attributes and pages, and notifies it of new sizes.
 
 The kernel carries out such a notice while it is being sent. For a name it takes the lock of the
 directory, which a request in progress may hold. If a handler sent the notice, or if the event loop
@@ -35,16 +35,16 @@ BATCH = 256
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetInode:
-    """Forget an inode's cached attributes, and also its pages unless `attributes_only`."""
+class InvalidateInode:
+    """Invalidate an inode's cached attributes, and also its pages unless `attributes_only`."""
 
     inode: int
     attributes_only: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetName:
-    """Forget what the kernel has cached of a name: its inode, or its absence.
+class InvalidateName:
+    """Invalidate what the kernel has cached of a name: its inode, or its absence.
 
     With `look_again` the kernel keeps this, but asks the mount before it uses it.
     """
@@ -55,8 +55,8 @@ class ForgetName:
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetPages:
-    """Forget the pages that hold these bytes. Pages changed through a mapping are written first."""
+class InvalidatePages:
+    """Invalidate the pages of these bytes. Those changed through a mapping are written first."""
 
     inode: int
     offset: int
@@ -65,7 +65,7 @@ class ForgetPages:
 
 @dataclass(frozen=True, slots=True)
 class Grow:
-    """Forget a file's attributes and pages, and take it for at least so long."""
+    """Invalidate a file's attributes and pages, and raise its size to at least this."""
 
     inode: int
     size_bytes: int
@@ -78,7 +78,7 @@ class AskSize:
     inode: int
 
 
-Notice = ForgetInode | ForgetName | ForgetPages | Grow | AskSize
+Notice = InvalidateInode | InvalidateName | InvalidatePages | Grow | AskSize
 
 
 class Kernel(Protocol):
@@ -198,7 +198,7 @@ class Invalidation:
         """Queue notices that nobody waits for.
 
         There is no limit, since each of them matters, and there are no more than the names and
-        inodes that the kernel was told. Does nothing if the mount is ending.
+        inodes that the kernel has cached. Does nothing if the mount is ending.
         """
         if not self._stopped:
             self._queue.extend((notice, trio.Event()) for notice in notices)
@@ -243,9 +243,9 @@ class Invalidation:
 
     def _send_one(self, notice: Notice) -> None:
         match notice:
-            case ForgetInode(inode, attributes_only):
+            case InvalidateInode(inode, attributes_only):
                 self._kernel.invalidate_inode(inode, attributes_only)
-            case ForgetPages(inode, offset, length_bytes):
+            case InvalidatePages(inode, offset, length_bytes):
                 self._kernel.invalidate_pages(inode, offset, length_bytes)
             case Grow(inode, size_bytes):
                 # The page with the old end has zeros behind it, so it has to go first.
@@ -255,7 +255,7 @@ class Invalidation:
                 self._kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
             case AskSize(inode):
                 self._kernel.ask_size(inode)
-            case ForgetName(parent, name, look_again=True):
+            case InvalidateName(parent, name, look_again=True):
                 self._kernel.expire_entry(parent, name)
-            case ForgetName(parent, name):
+            case InvalidateName(parent, name):
                 self._kernel.invalidate_entry(parent, name)

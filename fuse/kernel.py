@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 # From here on the kernel checks who may change a file's flags (vfs_fileattr_set). Older ones leave
-# that to the file system, but do not tell it who asks.
+# that to the file system, but do not identify the caller.
 CHECKS_FLAGS = (5, 13)
 # From here on a write past the page cache drops the cached pages of the same range. With older ones
 # programs would go on reading the old bytes.

@@ -1,21 +1,21 @@
-"""Tells the kernel what it may cache and for how long, and has it forget that.
+"""Decides what the kernel may cache and for how long, and invalidates it on a recall.
 
 The kernel caches names (absent ones, too), attributes and pages. It may do so as long as this
 client may answer from the rows behind them (`docs/internals/leases.md`), and a little less, since
 it reads the clock later. Every answer with a name or attributes goes through this module. So the
-mount knows what the kernel was told, and a recall concerns nothing else.
+mount knows what the kernel has cached, and a recall concerns nothing else.
 
-Names: to forget one, the kernel takes the lock of its directory. An operation of this mount may
-hold that lock while it waits for the cluster. Such an operation gives way
+Names: to invalidate one, the kernel takes the lock of its directory. An operation of this mount may
+hold that lock while it waits for the cluster. Such an operation is restarted
 (`fuse.syscall_restarts`). No recall waits longer than the name may be cached. Once other clients
 have changed names in a directory, the kernel may cache none of its names for a while. It asks the
-mount each time, and there is nothing to forget.
+mount each time, and there is nothing to invalidate.
 
-Pages: before the kernel forgets pages, it writes out those that were changed through a mapping.
+Pages: before the kernel invalidates pages, it writes out those that were changed through a mapping.
 That may need the very file that another client waits for, so the mount may wait only a moment.
 Each read asks for attributes first, and drops the pages if these have changed.
 
-Attributes are forgotten at once. The exception is an answer that is still on its way: the kernel
+Attributes are invalidated at once. The exception is an answer that is still in flight: the kernel
 does not know the inode yet, so the notice is repeated until it does.
 """
 
@@ -41,17 +41,17 @@ from dfs.messages.sizes import NewSize
 from dfs.runtime import Env
 from fuse.backend import Backend
 from fuse.entries import entry_of
-from fuse.invalidation import ForgetInode, ForgetName, Invalidation, Kernel
+from fuse.invalidation import InvalidateInode, InvalidateName, Invalidation, Kernel
 from fuse.sizes import Sizes
 from fuse.syscall_restarts import Attempt, Restarts
 
 MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
-MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is forgotten
+MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is invalidated
 WRITTEN_BACK_S = 10.0  # seconds to wait for changed pages, which arrive in other requests
 # Seconds without cached names in a directory in which other clients have just changed names.
 CONTESTED_S = 5.0
-ON_WAY_S = 0.05  # seconds within which the kernel may not have read an answer yet
-AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still on its way
+IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
+AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still in flight
 EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay noted
 
 
@@ -66,7 +66,7 @@ class KernelCache:
         # directory -> name -> when it expires (monotonic)
         self._names: dict[int, dict[bytes, float]] = {}
         self._in_turn: deque[tuple[float, int, bytes]] = deque()
-        # Names that lead to directories -> since when an answer with them may be on its way.
+        # Names that lead to directories -> since when an answer with them may be in flight.
         self._of_directories: dict[tuple[int, bytes], float] = {}
         # directory -> until when its names are not cached (monotonic)
         self._contested: dict[int, float] = {}
@@ -74,7 +74,9 @@ class KernelCache:
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
         self._is_over = False
-        self._lookups: dict[int, int] = {}  # inode -> number of answers that told the kernel of it
+        self._lookups: dict[
+            int, int
+        ] = {}  # inode -> number of answers that named it (its lookup count)
         # directory -> the name under which the kernel knows it
         self._places: dict[int, tuple[int, bytes]] = {}
         # the reverse: name -> the directory that it led to last
@@ -82,9 +84,9 @@ class KernelCache:
         self._were: dict[int, Attributes] = {}  # directory -> its attributes in the last answer
         self.sizes = Sizes(env.clock, backend, self.pages, self.asks)
         self.restarts = Restarts(
-            env.clock, self._at, self._forget_attributes, self._forget_names_of
+            env.clock, self._at, self._invalidate_attributes, self._invalidate_names_of
         )
-        # Files without capabilities. Nobody can add one without this mount being told first.
+        # Files without capabilities. Nobody can add one without a recall from this mount.
         self.without_capability: set[int] = set()
 
     def mount_is_over(self) -> None:
@@ -92,12 +94,12 @@ class KernelCache:
         written."""
         self._is_over = True
 
-    def names_told(self) -> int:
+    def cached_names(self) -> int:
         """The number of names that the kernel may have cached."""
         self._drop_old(self._clock.monotonic())
         return sum(map(len, self._names.values()))
 
-    # -- telling
+    # -- answers to the kernel
 
     def attributes(self, attributes: Attributes) -> pyfuse3.EntryAttributes:
         """An inode's attributes for the kernel, with the time for which it may cache them."""
@@ -108,7 +110,7 @@ class KernelCache:
         self, now: float, attributes: Attributes, trust_s: float
     ) -> pyfuse3.EntryAttributes:
         entry, inode = entry_of(attributes), attributes.inode
-        self.sizes.told[inode] = attributes.size_bytes
+        self.sizes.sent[inode] = attributes.size_bytes
         if inode in self.restarts.returning or _loses_set_id_bits(attributes.mode):
             return entry
         timeout_s = self._allowed(trust_s)
@@ -153,7 +155,7 @@ class KernelCache:
         return old is not None and old != (directory, name)
 
     async def moved(self, directory: int, name: bytes, inode: int) -> None:
-        """The kernel finds a known directory under a new name. Have it forget the old name.
+        """The kernel finds a known directory under a new name. Invalidate the old name.
 
         Otherwise the kernel would answer ESTALE if a rename is in progress. The old name stays if
         it leads to another directory by now, since programs may work in that one.
@@ -162,7 +164,7 @@ class KernelCache:
         is_left = self._at.get(old) == inode
         self._put(inode, (directory, name))
         if is_left:
-            await self._name_forgotten(ForgetName(*old), MOVED_S)
+            await self._until_invalidated(InvalidateName(*old), MOVED_S)
 
     def _put(self, inode: int, place: tuple[int, bytes]) -> None:
         """Note the name under which the kernel knows the directory from now on."""
@@ -190,11 +192,11 @@ class KernelCache:
         return entry
 
     def known(self, inode: int) -> None:
-        """Count one more answer that has told the kernel of the inode."""
+        """Raise the inode's lookup count: one more answer has named it."""
         self._lookups[inode] = self._lookups.get(inode, 0) + 1
 
     def forgotten(self, inodes: Sequence[tuple[int, int]]) -> None:
-        """The kernel has forgotten inodes: for each, so many of the answers that told of it."""
+        """Handle the kernel's FORGET: lower each inode's lookup count by so much."""
         for inode, lookups in inodes:
             left = self._lookups.get(inode, 0) - lookups
             if left > 0:
@@ -203,7 +205,7 @@ class KernelCache:
                 self._lookups.pop(inode, None)
                 self._take_away(inode)
                 self._were.pop(inode, None)
-                self.sizes.told.pop(inode, None)
+                self.sizes.sent.pop(inode, None)
                 self._attributes.pop(inode, None)
 
     def removed(self, inode: int, failure: Failure) -> Attributes | None:
@@ -232,9 +234,9 @@ class KernelCache:
             if old in self._of_directories:
                 self._of_directories[new] = self._clock.monotonic()
             # If other clients change names here, these may have changed already. Programs may also
-            # work in these directories. So the kernel is only told to look again.
+            # work in these directories. So the names only expire.
             places = [place for place in (old, new) if self._is_contested(place[0])]
-            self.names.submit_all(ForgetName(*place, look_again=True) for place in places)
+            self.names.submit_all(InvalidateName(*place, look_again=True) for place in places)
 
     def _allowed(self, trust_s: float) -> float:
         """The time for which the kernel may cache what this client may use for `trust_s`."""
@@ -263,7 +265,7 @@ class KernelCache:
         return self._contested.get(directory, now) > now
 
     def _drop_old(self, now: float) -> None:
-        """Drop names that have expired. The kernel need not be told to forget them."""
+        """Drop names that have expired. They need no invalidation."""
         while self._in_turn and self._in_turn[0][0] < now:
             _, directory, name = self._in_turn.popleft()
             names = self._names.get(directory, {})
@@ -271,21 +273,21 @@ class KernelCache:
                 self._drop_name(directory, name)
 
     def _drop_name(self, directory: int, name: bytes) -> None:
-        """The kernel has forgotten the name."""
+        """The kernel no longer caches the name."""
         names = self._names[directory]
         del names[name]
         self._of_directories.pop((directory, name), None)
         if not names:
             del self._names[directory]
 
-    # -- forgetting: `Caches`
+    # -- invalidation: `Caches`
 
     def holds(self, inode: int) -> bool:
         """Whether the kernel may have cached anything of the inode, or of its names."""
         now = self._clock.monotonic()
         self._drop_old(now)
-        told = self._attributes.get(inode, now) > now or inode in self._names
-        return not self._is_over and (told or self._backend.is_open(inode))
+        cached = self._attributes.get(inode, now) > now or inode in self._names
+        return not self._is_over and (cached or self._backend.is_open(inode))
 
     def inodes(self) -> Collection[int]:
         """The inodes of which the kernel may have cached anything."""
@@ -296,7 +298,7 @@ class KernelCache:
         return (*self._names, *(i for i, until in self._attributes.items() if until > now))
 
     async def invalidate(self, changing: Collection[Changing]) -> None:
-        """Return when the kernel has forgotten these rows.
+        """Return when the kernel has invalidated these rows.
 
         Until then they stay listed. Another recall may ask for the same rows meanwhile, or again
         after the first one has given up.
@@ -305,39 +307,39 @@ class KernelCache:
             return
         self._contest(changing)
         self.without_capability.difference_update(rows.inode for rows in changing)
-        names = {rows.inode: told for rows in changing if (told := self._told_of(rows))}
+        names = {rows.inode: cached for rows in changing if (cached := self._cached_of(rows))}
         with self.restarts.wanting(names):
-            await self._forget(changing, names)
+            await self._invalidate(changing, names)
 
-    async def _forget(
+    async def _invalidate(
         self, changing: Collection[Changing], names: dict[int, list[tuple[bytes, float]]]
     ) -> None:
         async with trio.open_nursery() as nursery:
             for rows in changing:
                 for name, until in names.get(rows.inode, ()):
-                    nursery.start_soon(self._forget_name, rows, name, until)
+                    nursery.start_soon(self._invalidate_name, rows, name, until)
                 if rows.inode in self._attributes:
                     until = self._attributes[rows.inode]
-                    nursery.start_soon(self._forget_when_known, rows.inode, until)
+                    nursery.start_soon(self._invalidate_when_known, rows.inode, until)
                 if self._backend.is_open(rows.inode):
-                    self._forget_attributes(rows.inode)
+                    self._invalidate_attributes(rows.inode)
                     with suppress(Failure):  # the mount is ending, or the queue is full
-                        done = self.pages.submit(ForgetInode(rows.inode))
+                        done = self.pages.submit(InvalidateInode(rows.inode))
                         nursery.start_soon(self.sizes.until_done, done)
 
-    async def _forget_names_of(self, directories: Collection[int]) -> None:
-        """Return when the kernel has forgotten all names in these directories."""
+    async def _invalidate_names_of(self, directories: Collection[int]) -> None:
+        """Return when the kernel has invalidated all names in these directories."""
         every = [Changing(directory, wholly=True) for directory in directories]
-        names = {rows.inode: told for rows in every if (told := self._told_of(rows))}
+        names = {rows.inode: cached for rows in every if (cached := self._cached_of(rows))}
         if names:
             with self.restarts.wanting(names):
                 async with trio.open_nursery() as nursery:
                     for rows in every:
                         for name, until in names.get(rows.inode, ()):
-                            nursery.start_soon(self._forget_name, rows, name, until)
+                            nursery.start_soon(self._invalidate_name, rows, name, until)
 
     def attempt(self, operation: Operation) -> Attempt | None:
-        """How an operation that holds a lock of the kernel can give way; None if it cannot."""
+        """How an operation that holds a lock of the kernel can be restarted; None if it cannot."""
         return self.restarts.attempt(operation)
 
     def _contest(self, changing: Collection[Changing]) -> None:
@@ -350,31 +352,31 @@ class KernelCache:
         while self._contested and next(iter(self._contested.values())) < now:
             del self._contested[next(iter(self._contested))]
 
-    def _told_of(self, rows: Changing) -> list[tuple[bytes, float]]:
-        """Those of the names that the kernel was told, and when each expires."""
-        told = self._names.get(rows.inode, {})
-        names = tuple(told) if rows.wholly else rows.names
-        return [(name, told[name]) for name in names if name in told]
+    def _cached_of(self, rows: Changing) -> list[tuple[bytes, float]]:
+        """Those of the names that the kernel has cached, and when each expires."""
+        cached = self._names.get(rows.inode, {})
+        names = tuple(cached) if rows.wholly else rows.names
+        return [(name, cached[name]) for name in names if name in cached]
 
-    async def _forget_name(self, rows: Changing, name: bytes, until: float) -> None:
-        """Have the kernel forget a name.
+    async def _invalidate_name(self, rows: Changing, name: bytes, until: float) -> None:
+        """Invalidate a name.
 
         If the name leads to a directory and does not change itself, it only expires, so that
         programs can go on working in that directory. Before that the kernel has to read an answer
-        that is on its way, or it would cache the name again.
+        that is in flight, or it would cache the name again.
         """
         directory = rows.inode
-        told_at = self._of_directories.get((directory, name)) if rows.wholly else None
-        if told_at is not None:
-            await self._clock.sleep(max(0.0, told_at + ON_WAY_S - self._clock.monotonic()))
-        notice = ForgetName(directory, name, look_again=told_at is not None)
-        await self._name_forgotten(notice, max(0.0, until - self._clock.monotonic()))
-        # Otherwise the kernel was told the name again.
+        sent_at = self._of_directories.get((directory, name)) if rows.wholly else None
+        if sent_at is not None:
+            await self._clock.sleep(max(0.0, sent_at + IN_FLIGHT_S - self._clock.monotonic()))
+        notice = InvalidateName(directory, name, look_again=sent_at is not None)
+        await self._until_invalidated(notice, max(0.0, until - self._clock.monotonic()))
+        # Otherwise the kernel has cached the name again.
         if self._names.get(directory, {}).get(name) == until:
             self._drop_name(directory, name)
 
-    async def _name_forgotten(self, notice: ForgetName, seconds: float) -> None:
-        """Return when the kernel has forgotten the name, or after so many seconds.
+    async def _until_invalidated(self, notice: InvalidateName, seconds: float) -> None:
+        """Return when the kernel has invalidated the name, or after so many seconds.
 
         If the queue is full, this just waits until the name has expired.
         """
@@ -385,16 +387,16 @@ class KernelCache:
 
     async def until_written_back(self, inode: int) -> None:
         """Return when the kernel has handed over what programs have changed through mappings."""
-        await self._clock.wait(self.pages.submit(ForgetInode(inode)), WRITTEN_BACK_S)
+        await self._clock.wait(self.pages.submit(InvalidateInode(inode)), WRITTEN_BACK_S)
 
     def changed(self, inode: int) -> None:
         """A call has changed the inode's times without the kernel noticing: have it ask again."""
-        self._forget_attributes(inode)
+        self._invalidate_attributes(inode)
 
-    def _forget_attributes(self, inode: int) -> bool:
-        """Have the kernel forget the inode's attributes.
+    def _invalidate_attributes(self, inode: int) -> bool:
+        """Invalidate the inode's attributes.
 
-        Returns False if an answer with them may still be on its way.
+        Returns False if an answer with them may still be in flight.
         """
         try:
             self._kernel.invalidate_inode(inode, True)
@@ -402,14 +404,14 @@ class KernelCache:
             return inode not in self._lookups
         return True
 
-    async def _forget_when_known(self, inode: int, until: float) -> None:
-        while not self._forget_attributes(inode):
+    async def _invalidate_when_known(self, inode: int, until: float) -> None:
+        while not self._invalidate_attributes(inode):
             await self._clock.sleep(AGAIN_S)
         if self._attributes.get(inode) == until:
             del self._attributes[inode]
 
     def invalidate_all(self) -> None:
-        """Have the kernel forget everything that it was told.
+        """Invalidate everything that the kernel has cached.
 
         Normally all of it has expired. But if the machine has slept, the kernel's clock stood
         still, and so did the one that is read here.
@@ -417,12 +419,12 @@ class KernelCache:
         now = self._clock.monotonic()
         self._drop_old(now)
         self.names.submit_all(
-            ForgetName(directory, name, look_again=(directory, name) in self._of_directories)
+            InvalidateName(directory, name, look_again=(directory, name) in self._of_directories)
             for directory, names in self._names.items()
             for name in names
         )
         self.pages.submit_all(
-            ForgetInode(inode)
+            InvalidateInode(inode)
             for inode in self._lookups
             if self._attributes.get(inode, now) > now or self._backend.is_open(inode)
         )

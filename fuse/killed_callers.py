@@ -1,4 +1,4 @@
-"""Gives up the requests of programs that are being killed, so that these can end.
+"""Cancels the requests of programs that are being killed, so that these can end.
 
 The kernel does not let a process end before its request is answered, not even after SIGKILL. It
 does report a signal to the mount, but only the first one, and not which one it was. And programs do

@@ -1,8 +1,8 @@
 """File locks that programs take through the mount: flock(2), fcntl(2), OFD locks.
 
 Turns the kernel's requests into locks of `dfs.messages.locks`. The kernel gives each holder a
-number: to a process for fcntl(2), and to an open file for the others. It tells the mount when a
-process closes a file. Of an open file it tells only that its last descriptor is closed. So the
+number: to a process for fcntl(2), and to an open file for the others. It notifies the mount when a
+process closes a file. Of an open file it reports only that its last descriptor is closed. So the
 mount remembers through which handle a lock was taken. When that handle is released, its locks end,
 whatever their kind.
 """
@@ -76,7 +76,7 @@ class MountLocks:
     ) -> tuple[int, int, int, int]:
         """fcntl(2) with F_GETLK.
 
-        Returns type, start, length and pid of a lock that is in the way.
+        Returns type, start, length and pid of a conflicting lock.
         """
         end = start + length_bytes if length_bytes else ENDLESS
         wanted = Lock(LockKind.RANGE, owner, kind == fcntl.F_WRLCK, start, end, pid)
@@ -123,16 +123,16 @@ class MountLocks:
 
     async def _drop(self, inode: int, holders: Iterable[Holder]) -> None:
         """Release all locks of the holders. On this client all end before this first waits."""
-        untold = [self._locking.drop(inode, kind, owner) for kind, owner in holders]
-        for told in untold:
-            if told is not None:
-                await told()
+        reports = [self._locking.drop(inode, kind, owner) for kind, owner in holders]
+        for report in reports:
+            if report is not None:
+                await report()
 
 
-async def _wait_for(told: Callable[[], Awaitable[None]]) -> None:
+async def _wait_for(report: Callable[[], Awaitable[None]]) -> None:
     """Report an unlock to the masters. The unlock itself has happened, and cannot fail."""
-    await told()
+    await report()
 
 
-def _coroutine(told: Callable[[], Awaitable[None]] | None) -> Coroutine[Any, Any, None] | None:
-    return None if told is None else _wait_for(told)
+def _coroutine(report: Callable[[], Awaitable[None]] | None) -> Coroutine[Any, Any, None] | None:
+    return None if report is None else _wait_for(report)

@@ -1,4 +1,4 @@
-"""Returns memory to the system when a busy mount comes to rest.
+"""Returns memory to the system when a busy mount becomes idle.
 
 The C library keeps freed memory, since programs mostly need it again soon. By itself it returns
 only what lies at the end. After many programs have written at once, the rest may be hundreds of
@@ -13,13 +13,13 @@ from dfs.runtime import Env
 from fuse.calls import number_of_request
 
 LOOK_S = 10.0
-# Fewer requests between two looks are rest; returning memory delays whoever allocates any.
-RESTING_REQUESTS = 1000
+# With fewer requests between two checks the mount is idle. Returning memory delays allocations.
+IDLE_REQUESTS = 1000
 LANE = "memory"
 
 
-async def give_back_at_rest(env: Env) -> None:
-    """Return memory whenever the mount is at rest, until cancelled."""
+async def trim_when_idle(env: Env) -> None:
+    """Return memory whenever the mount is idle, until cancelled."""
     libc = ctypes.CDLL(None)
     if not hasattr(libc, "malloc_trim"):
         return  # this C library has no such function
@@ -27,6 +27,6 @@ async def give_back_at_rest(env: Env) -> None:
     while True:
         await env.clock.sleep(LOOK_S)
         before, seen = seen, number_of_request()
-        if seen != given_at and seen - before < RESTING_REQUESTS:
+        if seen != given_at and seen - before < IDLE_REQUESTS:
             await env.run_blocking(lambda: libc.malloc_trim(0), LANE)
             given_at = seen

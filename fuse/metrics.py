@@ -21,10 +21,10 @@ Handler = Callable[..., Awaitable[Any]]
 
 
 class FuseMeter:
-    """The metrics of one mount. `names_told`: how many names its kernel may have cached."""
+    """The metrics of one mount. `cached_names`: how many names its kernel may have cached."""
 
-    def __init__(self, env: Env, names_told: Callable[[], int] = lambda: 0) -> None:
-        self._clock, self._names_told = env.clock, names_told
+    def __init__(self, env: Env, cached_names: Callable[[], int] = lambda: 0) -> None:
+        self._clock, self._cached_names = env.clock, cached_names
         self._timings = TimingsByName()
         self._errors = CountsByName()
 
@@ -64,4 +64,4 @@ class FuseMeter:
             ("errno",),
         )
         about = "Names, absent ones too, that the kernel may answer for by itself."
-        yield gauge("dfs_fuse_kernel_names", about, self._names_told())
+        yield gauge("dfs_fuse_kernel_names", about, self._cached_names())

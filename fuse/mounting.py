@@ -1,13 +1,13 @@
-"""The life of one mount, from an empty directory to a clean end.
+"""The lifecycle of one mount: mounts, serves, and unmounts without losing data.
 
-A mount ends when it is unmounted from outside, or when its process is told to stop. In the second
-case it unmounts itself while it still serves, because the kernel then writes out the pages that
-programs have changed through mappings. If a program uses the mount, the kernel refuses that. Then
-the process flushes everything and detaches the mount, and the program's files fail with ENOTCONN
-from then on.
+A mount ends when it is unmounted from outside, or when its process gets a signal to stop. In the
+second case it unmounts itself while it still serves, because the kernel then writes out the pages
+that programs have changed through mappings. If a program uses the mount, the kernel refuses that.
+Then the process flushes everything and detaches the mount, and the program's files fail with
+ENOTCONN from then on.
 
 In both cases the process ends when all written data is durable. It ends earlier after
-`sync_timeout_s`, or if it is told to hurry.
+`sync_timeout_s`, or on a second signal.
 
 The order at the end matters. No invalidation may be in the kernel when the session is destroyed.
 All requests of the kernel are answered before the files that they left open are closed.
@@ -43,7 +43,7 @@ from fuse.backend import Backend
 from fuse.calls import Calls
 from fuse.invalidation import MountedKernel
 from fuse.kernel_cache import KernelCache
-from fuse.memory import give_back_at_rest
+from fuse.memory import trim_when_idle
 from fuse.metrics import FuseMeter
 from fuse.operations import Operations
 from fuse.processes import own_identity
@@ -57,7 +57,7 @@ LOG_AFTER_S = 1.0  # seconds of waiting at the end, after which this is logged
 
 @dataclass(frozen=True, slots=True)
 class MountOptions:
-    """The place and the options of a mount."""
+    """The mount point and the options of a mount."""
 
     mountpoint: str  # absolute, without symlinks
     cluster: str
@@ -88,7 +88,7 @@ async def run(
     on_ready: Callable[[], None],
     hurry: trio.Event | None = None,
 ) -> None:
-    """Mount the cluster, and serve until unmounted or told to stop. Raises Failure.
+    """Mount the cluster, and serve until unmounted or `stop` is set. Raises Failure.
 
     Once `hurry` is set, the mount ends without waiting for anything.
     """
@@ -168,7 +168,7 @@ class Mounting:
         hurry: trio.Event | None = None,
     ) -> None:
         about: dict[str, str | int] = {
-            **own_identity().as_told(),
+            **own_identity().as_dict(),
             "cluster": place.cluster,
             "mountpoint": place.mountpoint,
             "sync": place.sync,
@@ -198,7 +198,7 @@ class Mounting:
         self._backend = backend
         backend.access_times.policy = place.atime
         backend.access_times.of_directories = "nodiratime" not in place.kernel_options
-        self.meter = FuseMeter(env, self.kernel_cache.names_told)
+        self.meter = FuseMeter(env, self.kernel_cache.cached_names)
         self.meter.watch(self.operations)
         self._env = env
         self._config = config
@@ -232,9 +232,9 @@ class Mounting:
                 nursery.start_soon(self.kernel_cache.sizes.run)
                 nursery.start_soon(self._calls.run)
                 nursery.start_soon(self.operations.waiting.run, self._env.clock)
-                nursery.start_soon(give_back_at_rest, self._env)
+                nursery.start_soon(trim_when_idle, self._env)
                 nursery.start_soon(self._when_started, on_ready, known)
-                nursery.start_soon(self._unmount_when_told, stop, fast, nursery.cancel_scope)
+                nursery.start_soon(self._unmount_on_stop, stop, fast, nursery.cancel_scope)
                 nursery.start_soon(self._end_when_late, stop, nursery.cancel_scope)
                 if fast is not None:
                     nursery.start_soon(self._end_when_unmounted, fast, nursery.cancel_scope)
@@ -252,7 +252,7 @@ class Mounting:
         with self._env.clock.move_on_after(self._seconds_left()) as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._cancel_when_hurried, scope)
-                nursery.start_soon(self._tell_what_is_waited_for)
+                nursery.start_soon(self._log_what_is_unwritten)
                 await self.operations.close()
                 try:
                     await self._backend.sync_all()
@@ -272,7 +272,7 @@ class Mounting:
         await self._hurry.wait()
         scope.cancel()
 
-    async def _tell_what_is_waited_for(self) -> None:
+    async def _log_what_is_unwritten(self) -> None:
         await self._env.clock.sleep(LOG_AFTER_S)
         log.warning(
             "%s: waiting for the cluster to take what was written, for %.0f s at most: %s. Another"
@@ -326,7 +326,7 @@ class Mounting:
         if known is None:
             on_ready()
         else:
-            await self.operations.root.settle(self._env.clock)
+            await self.operations.root.end_checks(self._env.clock)
 
     def _raise_read_ahead(self) -> None:
         try:
@@ -334,7 +334,7 @@ class Mounting:
         except OSError as error:
             log.debug("read-ahead stays as it is: %s", error)
 
-    async def _unmount_when_told(
+    async def _unmount_on_stop(
         self, stop: trio.Event, fast: waiter.Waiter | None, session: trio.CancelScope
     ) -> None:
         await stop.wait()

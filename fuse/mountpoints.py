@@ -38,7 +38,7 @@ FLAGS = {  # of mount(2)
     "noatime": 1024,
     "nodiratime": 2048,
 }
-USERS_TOLD = 5
+USERS_MAX = 5
 SYMLINKS_MAX = 40
 
 
@@ -110,7 +110,7 @@ def users_of(mountpoint: str) -> list[tuple[int, str]]:
     may see them."""
     found: list[tuple[int, str]] = []
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        if len(found) < USERS_TOLD and _uses(pid, mountpoint):
+        if len(found) < USERS_MAX and _uses(pid, mountpoint):
             with suppress(OSError):
                 found.append((pid, Path(f"/proc/{pid}/comm").read_text().strip()))
     return found
@@ -143,7 +143,7 @@ def kept_by(device: str) -> list[tuple[int, str]]:
             table = os.fsdecode(Path(f"/proc/{pid}/mountinfo").read_bytes())
             if any(entry.device == device for entry in parse(table)):
                 found.append((pid, Path(f"/proc/{pid}/comm").read_text().strip()))
-    return found[:USERS_TOLD]
+    return found[:USERS_MAX]
 
 
 def is_anywhere(device: str) -> bool:

@@ -4,8 +4,8 @@ A handler turns the kernel's arguments into one call of the client library, and 
 kernel's form. Decisions are made by the client and the masters. Invariants:
 - A handler raises nothing but `FUSEError` (`fuse.errors.handler`).
 - The attributes in an answer are never older than its request, and include what this mount has
-  written and not yet flushed. The kernel trusts them, and cuts its pages to that size.
-- A handler never tells the kernel to forget anything, since that would deadlock.
+  written and not yet flushed. The kernel trusts them, and truncates its pages to that size.
+- A handler never invalidates the kernel's caches, since that would deadlock.
   `fuse.kernel_cache` does it.
 - With `default_permissions` the kernel has checked the mode bits before it asks.
 
@@ -71,7 +71,7 @@ from fuse.locks import MountLocks
 from fuse.pages import Pages
 from fuse.removals import Removals
 from fuse.root import Root
-from fuse.set_id_credentials import Changers
+from fuse.set_id_credentials import SetIdCredentials
 from fuse.space import MountSpace
 from fuse.task_dump import describe_tasks
 from fuse.xattrs import CAPABILITY, SYNC_NAME, Xattrs
@@ -111,13 +111,13 @@ class Operations(pyfuse3.Operations):
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache)
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
-        self._handles = Handles(self._xattrs.forget_capability)
+        self._handles = Handles(self._xattrs.invalidate_capability)
         self._pages = Pages(self._handles, kernel_cache.pages)
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends
         self.locks = MountLocks(backend.locking, self._handles)
-        self._changers = Changers(backend)
-        self.space = MountSpace(self._handles, kernel_cache, self._changers, sync=sync)
+        self._credentials = SetIdCredentials(backend)
+        self.space = MountSpace(self._handles, kernel_cache, self._credentials, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
@@ -285,7 +285,7 @@ class Operations(pyfuse3.Operations):
     @handler
     async def getattr(self, inode: InodeT, ctx: Ctx) -> pyfuse3.EntryAttributes:
         if self._kernel_cache.restarts.returning:
-            await self._kernel_cache.restarts.until_forgotten(inode, ctx.pid)
+            await self._kernel_cache.restarts.until_invalidated(inode, ctx.pid)
         found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
         if inode == pyfuse3.ROOT_INODE:
             self.root.last = found
@@ -318,7 +318,7 @@ class Operations(pyfuse3.Operations):
     ) -> pyfuse3.EntryAttributes:
         now, by_handle = times_are_now(), fh is not None
         operation = changes_of(inode, attr, fields, now=now, through_handle=by_handle, ctx=ctx)
-        operation = self._changers.setting(operation)
+        operation = self._credentials.setting(operation)
         try:
             if callers.needs_groups(ctx, operation.mode, operation.gid):
                 groups = () if operation.gid is None else (operation.gid,)
@@ -438,7 +438,7 @@ class Operations(pyfuse3.Operations):
     @handler
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
         handle, data = self._handles.get(fh), None
-        if self._pages.are_out_of_the_way(handle):
+        if self._pages.may_be_ignored(handle):
             data = handle.file.read_at_once(off, size)
         if data is None:
             data = await self._read(handle, off, size)
@@ -462,7 +462,7 @@ class Operations(pyfuse3.Operations):
         flags, writer = how_written(handle.flags)
         if handle.file.attributes.flags & APPEND:
             flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
-        writer = self._changers.whole(handle.file.inode, writer)
+        writer = self._credentials.whole(handle.file.inode, writer)
         if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
             self.writes_begun += 1
             self.writes_ended += 1
@@ -476,7 +476,7 @@ class Operations(pyfuse3.Operations):
             return False
         if handle.is_direct and not self._xattrs.lacks_capability(handle.file.inode):
             return False
-        return self._pages.are_out_of_the_way(handle)
+        return self._pages.may_be_ignored(handle)
 
     @killable
     async def _write(
@@ -647,14 +647,14 @@ class Operations(pyfuse3.Operations):
 
     async def _change_xattr(self, operation: SetXattr | RemoveXattr, ctx: Ctx) -> None:
         if operation.name == CAPABILITY:
-            self._xattrs.forget_capability(operation.inode)
+            self._xattrs.invalidate_capability(operation.inode)
         try:
             await self._perform(operation, ctx)
         except Failure as failure:
             _raise_stale(failure)
         finally:
             if operation.name == CAPABILITY:
-                self._xattrs.forget_capability(operation.inode)
+                self._xattrs.invalidate_capability(operation.inode)
 
     async def _set_attributes(self, operation: SetAttributes, ctx: Ctx) -> Attributes:
         try:
@@ -750,14 +750,14 @@ class Operations(pyfuse3.Operations):
     async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
         write = flags & os.O_ACCMODE != os.O_RDONLY
         caller = callers.caller_of(ctx)
-        changer = self._changers.whole(inode, caller, ctx.pid) if flags & os.O_TRUNC else None
+        changer = self._credentials.whole(inode, caller, ctx.pid) if flags & os.O_TRUNC else None
         file = await self._backend.open_file(inode, caller, write=write)
-        cuts, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
+        truncates, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
         try:
-            check_open(file.attributes, inode, write=write, append=appends, cut=cuts)
-            if cuts:
-                cut = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
-                await self._backend.set_attributes(cut)
+            check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
+            if truncates:
+                change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
+                await self._backend.set_attributes(change)
         except BaseException:
             with trio.CancelScope(shield=True):
                 await file.close()

@@ -37,7 +37,7 @@ from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from dfs.runtime.lock import Lock
 from fuse.handles import Handle, Handles
-from fuse.invalidation import ForgetPages, Grow, Invalidation
+from fuse.invalidation import Grow, InvalidatePages, Invalidation
 from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
 
 Range = tuple[int, int]  # the first byte, and the one after the last
@@ -71,7 +71,7 @@ class _File:
 class Pages:
     """Reads and writes the open files of one mount.
 
-    `notices` tell the mount's kernel to drop pages. `kernel_drops`: the kernel itself drops pages
+    `notices` make the mount's kernel drop pages. `kernel_drops`: the kernel itself drops pages
     around direct writes.
     """
 
@@ -113,7 +113,7 @@ class Pages:
             if not reads:
                 del self._filling[handle.file.inode]
 
-    def are_out_of_the_way(self, handle: Handle) -> bool:
+    def may_be_ignored(self, handle: Handle) -> bool:
         """Whether the handle may read, or write in place, without regard to the kernel's pages."""
         inode = handle.file.inode
         if inode in self._files:
@@ -156,7 +156,7 @@ class Pages:
     def _is_written(
         self, handle: Handle, file: _File, offset: int, start: int, length_bytes: int
     ) -> trio.Event | None:
-        """Data was written at `start`, while the kernel believes that it is at `offset`.
+        """Data was written at `start`, while the kernel assumes that it is at `offset`.
 
         Returns an event to wait for, or None.
         """
@@ -195,7 +195,7 @@ class Pages:
     def _begin(self, inode: int) -> _File:
         file = self._files.get(inode)
         if file is None:
-            self._forget_idle()
+            self._drop_idle()
             file = self._files[inode] = _File()
         file.requests += 1
         return file
@@ -205,7 +205,7 @@ class Pages:
         if file.is_idle:
             del self._files[inode]
 
-    def _forget_idle(self) -> None:
+    def _drop_idle(self) -> None:
         """Remove files without requests whose pages are dropped by now."""
         for inode in [inode for inode, file in self._files.items() if file.is_idle]:
             del self._files[inode]
@@ -228,9 +228,9 @@ class Pages:
 
         The event is set when it has.
         """
-        return self._submit(ForgetPages(inode, start, stop - start))
+        return self._submit(InvalidatePages(inode, start, stop - start))
 
-    def _submit(self, notice: ForgetPages | Grow) -> trio.Event:
+    def _submit(self, notice: InvalidatePages | Grow) -> trio.Event:
         with suppress(Failure):  # the mount is ending, and its pages with it
             return self._notices.submit(notice, must=True)
         done = trio.Event()

@@ -28,7 +28,7 @@ class Identity:
     namespace: str  # "pid:[NUMBER]"
     started_ticks: int  # since the machine has started
 
-    def as_told(self) -> dict[str, str | int]:
+    def as_dict(self) -> dict[str, str | int]:
         """The fields for the mount's description of itself."""
         return asdict(self)
 
@@ -93,14 +93,14 @@ def identity_of(pid: int | str) -> Identity:
     return Identity(int(own[-1]), namespace, int(fields[_START_TIME]))
 
 
-def watch(told: Mapping[str, str | int]) -> int | None:
+def watch(about: Mapping[str, str | int]) -> int | None:
     """A pidfd of the process that a mount has described.
 
     None if the process has ended, or cannot be seen from this namespace or by this user.
     """
     try:
-        wanted = Identity(*(told[name] for name in Identity.__slots__))  # type: ignore[arg-type]
-    except KeyError:  # a mount of an earlier version tells only its pid
+        wanted = Identity(*(about[name] for name in Identity.__slots__))  # type: ignore[arg-type]
+    except KeyError:  # a mount of an earlier version reports only its pid
         return None
     if not shows_own_pids():
         return None

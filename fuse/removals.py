@@ -1,4 +1,4 @@
-"""Tells the trash when a program began to remove a directory.
+"""Tracks when a program began to remove a directory, so that the trash can group a tree.
 
 A program that removes a tree lists each directory before it empties it. So the directory had, at
 that listing, exactly the names that go with it, whatever was removed a moment earlier.

@@ -1,10 +1,10 @@
-"""The mounted directory itself: its attributes and the free space, also while no master answers.
+"""Serves the root directory's attributes and the free space, also while no master answers.
 
 umount(8), df(1) and `ls -l` of the parent directory ask for them, and must not hang with the
 cluster. So the last answers are kept, and used when no master answers.
 
 A mount may begin before any master has answered. Until then a stand-in is shown: a directory in
-which everybody may do everything, on a file system without any room. A program that looks into the
+which everybody may do everything, on a file system without any space. A program that looks into the
 directory waits for a master. The kernel has permitted this by the stand-in, so the program is then
 checked here, by the true owner and mode. Changes are always checked by the client and the masters.
 
@@ -29,7 +29,7 @@ from fuse.errors import refusal
 from fuse.kernel_cache import KernelCache
 
 INODE = pyfuse3.ROOT_INODE
-SETTLED_AFTER_S = 5.0  # a call goes on at once when its answer is there
+CHECKS_END_AFTER_S = 5.0  # a call goes on at once when its answer is there
 NO_SPACE = FsInfo(total_bytes=0, free_bytes=0, inodes_used=0, available_bytes=0)
 STAND_IN = Attributes(
     inode=INODE,
@@ -66,9 +66,9 @@ class Root:
         self.last, self._space = STAND_IN, NO_SPACE
         self.checks, self._kernel_cache.uncached = True, INODE
 
-    async def settle(self, clock: Clock) -> None:
+    async def end_checks(self, clock: Clock) -> None:
         """After the first answer, wait until no call goes on that the stand-in has permitted."""
-        await clock.sleep(SETTLED_AFTER_S)
+        await clock.sleep(CHECKS_END_AFTER_S)
         self.checks, self._kernel_cache.uncached = False, 0
 
     async def attributes(self) -> Attributes:

@@ -1,6 +1,6 @@
 """The credentials of a program that changes a file, as far as set-id bits depend on them.
 
-With most requests the kernel tells a user and a group. But whether the setgid bit is kept can
+With most requests the kernel sends a user and a group. But whether the setgid bit is kept can
 depend on the caller's supplementary groups, and root keeps set-id bits only with CAP_FSETID. Both
 have to be read from /proc, which takes longer than a small write. So they are read only for files
 with set-id bits.
@@ -28,7 +28,7 @@ NOT_ROOT = 65534  # "nobody", in place of root without CAP_FSETID; the file's ow
 FILE_SYSTEM_ID = 3  # index of the file system id among the four ids in /proc/PID/status
 
 
-class Changers:
+class SetIdCredentials:
     """Finds the credentials of programs that change files of one mount."""
 
     def __init__(self, backend: Backend) -> None:
@@ -84,7 +84,7 @@ def _without_set_id_bits(mode: int) -> tuple[int, int]:
 
 
 def _as_process(caller: Credentials, pid: int) -> Credentials:
-    """The caller with what /proc tells. Unchanged if the process is in another pid namespace."""
+    """The caller with what /proc shows. Unchanged if the process is in another pid namespace."""
     try:
         status = Path(f"/proc/{pid}/status").read_bytes()
     except (FileNotFoundError, ProcessLookupError):

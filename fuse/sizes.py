@@ -10,7 +10,7 @@ Invariant: the kernel's size of an open file is at least the true one.
 - There is no notice that makes a file shorter. A mount of root has the kernel ask for the size.
   Otherwise the kernel learns it from the first read that ends early (`fuse.pages`).
 
-The kernel is only ever told sizes that the file has had. With a larger one it would return zeros
+The kernel is only ever given sizes that the file has had. With a larger one it would return zeros
 that nobody wrote.
 """
 
@@ -48,7 +48,7 @@ class Sizes:
         self, clock: Clock, backend: Backend, pages: Invalidation, asks: Invalidation
     ) -> None:
         self._clock, self._backend, self._pages, self._asks = clock, backend, pages, asks
-        self.told: dict[int, int] = {}  # inode -> its size in the last answer to the kernel
+        self.sent: dict[int, int] = {}  # inode -> its size in the last answer to the kernel
         self.reads = 0  # requests in progress
         self._writes = Counter[int]()  # inode -> requests in progress
         # Whether programs can do nothing with the file but append to it.
@@ -67,8 +67,8 @@ class Sizes:
     async def opened(self, file: BackendFile) -> None:
         """The file may have grown between the kernel's last question and its open."""
         size_bytes = file.attributes.size_bytes
-        if not file.unchanged and size_bytes > self.told.get(file.inode, 0):
-            self.told[file.inode] = size_bytes
+        if not file.unchanged and size_bytes > self.sent.get(file.inode, 0):
+            self.sent[file.inode] = size_bytes
             await self.until_done(_submit(self._pages, Grow(file.inode, size_bytes)))
 
     async def take(self, size: NewSize) -> bool:

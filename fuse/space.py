@@ -1,4 +1,4 @@
-"""Room and holes of open files: fallocate(2), and lseek(2) with SEEK_DATA and SEEK_HOLE."""
+"""Handles fallocate(2), copy_file_range(2), and lseek(2) with SEEK_DATA and SEEK_HOLE."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfs.messages.common import Credentials
 from fuse.calls import caller_of_request
 from fuse.handles import Handles
 from fuse.kernel_cache import KernelCache
-from fuse.set_id_credentials import Changers
+from fuse.set_id_credentials import SetIdCredentials
 
 # fallocate(2)
 KEEP_SIZE = 0x01
@@ -34,13 +34,18 @@ MODES = {
 
 
 class MountSpace:
-    """Answers the requests for room, holes and copies that `fuse.calls` passes on."""
+    """Answers the requests for space, holes and copies that `fuse.calls` passes on."""
 
     def __init__(
-        self, handles: Handles, kernel_cache: KernelCache, changers: Changers, *, sync: bool = False
+        self,
+        handles: Handles,
+        kernel_cache: KernelCache,
+        credentials: SetIdCredentials,
+        *,
+        sync: bool = False,
     ) -> None:
         self._handles, self._kernel_cache, self._sync = handles, kernel_cache, sync
-        self._changers = changers
+        self._credentials = credentials
 
     def fallocate(
         self, inode: int, handle: int, mode: int, offset: int, length_bytes: int
@@ -49,7 +54,7 @@ class MountSpace:
 
         Modes that would move data (FALLOC_FL_COLLAPSE_RANGE and others) fail with EOPNOTSUPP.
         """
-        caller = self._changers.whole(inode, caller_of_request())
+        caller = self._credentials.whole(inode, caller_of_request())
         return self._fallocate(inode, handle, mode, offset, length_bytes, caller)
 
     async def _fallocate(
@@ -85,7 +90,7 @@ class MountSpace:
         If data has to be copied, this fails with EOPNOTSUPP, and the kernel copies it.
         """
         place = source_offset, offset, min(length_bytes, COPIED_AT_ONCE)
-        caller = self._changers.whole(inode, caller_of_request())
+        caller = self._credentials.whole(inode, caller_of_request())
         return self._copy(source, handle, place, caller)
 
     async def _copy(

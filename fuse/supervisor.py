@@ -1,8 +1,8 @@
-"""`dfs mount --keep`: a process that only replaces the mount's process when that dies.
+"""`dfs mount --keep`: a supervisor that restarts the mount's process when it dies.
 
 Programs that used the old mount have lost their open files. Programs that start later find the new
-mount in its place. Unmounting ends both processes, and so does ending the keeper. SIGHUP has both
-open their log file anew, and the mount's process read its configuration again.
+mount in its place. Unmounting ends both processes, and so does ending the supervisor. SIGHUP has
+both reopen their log file, and the mount's process reload its configuration.
 """
 
 from __future__ import annotations
@@ -38,23 +38,23 @@ def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
     mount answers. `ready` is called in this process when the first mount answers. If the first one
     never answers, no other is started.
     """
-    keeper = _Keeper()
+    supervisor = _Supervisor()
     pause_s, was_ready = FIRST_PAUSE_S, False
     while True:
         began = time.monotonic()
-        is_ready, code = keeper.run(serve, _nothing if was_ready else ready)
+        is_ready, code = supervisor.run(serve, _nothing if was_ready else ready)
         was_ready = was_ready or is_ready
         if code == 0 or not was_ready:
             return code
-        if keeper.is_over:
+        if supervisor.is_over:
             _clear(mountpoint)
             return 0
         is_left = mountpoints.mounted_at(mountpoint) is not None  # by a killed process
         pause_s = FIRST_PAUSE_S if time.monotonic() - began > LASTED_S else pause_s
         text = "%s: its process has ended (%s): another one starts in %.1f s"
         log.error(text, mountpoint, f"signal {-code}" if code < 0 else f"exit code {code}", pause_s)
-        keeper.rest(pause_s)
-        if keeper.is_over:
+        supervisor.rest(pause_s)
+        if supervisor.is_over:
             _clear(mountpoint)
             return 0
         if is_left and mountpoints.mounted_at(mountpoint) is None:
@@ -70,7 +70,7 @@ def _clear(mountpoint: str) -> None:
             mountpoints.unmount(mountpoint, lazy=True)
 
 
-class _Keeper:
+class _Supervisor:
     """Runs one child at a time, and passes on the signals that are to end this process."""
 
     def __init__(self) -> None:
@@ -93,8 +93,8 @@ class _Keeper:
                 os.close(receive)
                 _be_the_child(serve, send)
         os.close(send)
-        with os.fdopen(receive, "rb") as news:
-            is_ready = news.read(1) != b""
+        with os.fdopen(receive, "rb") as pipe:
+            is_ready = pipe.read(1) != b""
         if is_ready:
             ready()
         _, status = os.waitpid(self._child, 0)

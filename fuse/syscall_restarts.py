@@ -1,12 +1,12 @@
-"""Has the kernel restart system calls, so that it can forget names of their directories.
+"""Has the kernel restart system calls, so that it can invalidate names in their directories.
 
-To forget a name the kernel takes the lock of its directory. The `unlink` (or `rename`, `mkdir`) of
-a program holds that lock until this mount answers. The answer may have to wait for another client,
-and that client may wait until this kernel has forgotten the name. So an operation that waits, and
-has had no effect, is withdrawn and answered with ESTALE:
+To invalidate a name the kernel takes the lock of its directory. The `unlink` (or `rename`, `mkdir`)
+of a program holds that lock until this mount answers. The answer may have to wait for another
+client, and that client may wait until this kernel has invalidated the name. So an operation that
+waits, and has had no effect, is withdrawn and answered with ESTALE:
 1. The kernel releases the lock, and restarts the system call once. The program does not notice.
 2. Before the kernel takes the lock again, it asks for the directory's attributes, to check
-   permissions. The mount answers once the names are forgotten (`until_forgotten`).
+   permissions. The mount answers once the names are invalidated (`until_invalidated`).
 3. The second attempt is never answered with ESTALE, because the program would see that. This is not
    needed either: `fuse.kernel_cache` lets the kernel cache no names of the directory for a while.
 
@@ -34,27 +34,27 @@ HELD_S = 5.0  # seconds that its question before the restart waits at most; name
 UNKNOWN_HELD_S = 0.02  # the same if the caller is not known, and may hold the lock
 
 Request = list[int]  # a request, identified by the list object; its item is the thread that waits
-Words = tuple[type[Operation], tuple[tuple[int, tuple[bytes, ...]], ...]]
+Signature = tuple[type[Operation], tuple[tuple[int, tuple[bytes, ...]], ...]]
 
 
 class Attempt:
     """An operation that a program waits for, and the directories that the kernel has
     locked for it."""
 
-    __slots__ = ("_restarts", "directories", "thread", "words")
+    __slots__ = ("_restarts", "directories", "signature", "thread")
 
     def __init__(
-        self, restarts: Restarts, thread: int, words: Words, directories: frozenset[int]
+        self, restarts: Restarts, thread: int, signature: Signature, directories: frozenset[int]
     ) -> None:
-        self._restarts, self.thread, self.words = restarts, thread, words
+        self._restarts, self.thread, self.signature = restarts, thread, signature
         self.directories = directories
 
     def conflicts(self) -> bool:
-        """Whether the kernel has to forget names, and cannot until this operation is answered."""
+        """Whether the kernel has to invalidate names, but must wait for this operation."""
         return self._restarts.wants_any(self.directories)
 
     def watched(self) -> AbstractContextManager[None]:
-        """A context that is cancelled as soon as the operation is in the way."""
+        """A context that is cancelled as soon as the operation conflicts with a recall."""
         return self._restarts.watching(self.directories)
 
     def begin_again(self) -> Failure:
@@ -73,33 +73,36 @@ class Restarts:
         self,
         clock: Clock,
         directory_at: Mapping[tuple[int, bytes], int],
-        forget_attributes: Callable[[int], object],
-        forget_names: Callable[[Collection[int]], Awaitable[None]],
+        invalidate_attributes: Callable[[int], object],
+        invalidate_names: Callable[[Collection[int]], Awaitable[None]],
     ) -> None:
         """`directory_at`: the directories that the kernel knows, by name.
 
-        The other two functions have the kernel forget a directory's attributes or names.
+        The other two functions invalidate a directory's attributes or names.
         """
         self._clock, self._directory_at = clock, directory_at
-        self._forget_attributes, self._forget_names = forget_attributes, forget_names
+        self._invalidate_attributes, self._invalidate_names = (
+            invalidate_attributes,
+            invalidate_names,
+        )
         # The request that this task handles.
         self.request: Callable[[], Request | None] = lambda: None
         self._wanted: dict[int, int] = {}  # directory -> number of recalls that wait for the kernel
         self._watched: dict[trio.CancelScope, frozenset[int]] = {}
-        self._forgotten = Broadcast()  # tells whenever a recall has ended
+        self._invalidated = Broadcast()  # fires whenever a recall has ended
         # An operation answered with ESTALE -> until when this is remembered, and the second
         # attempt.
-        self._again: dict[tuple[int, Words], tuple[float, Request | None]] = {}
+        self._again: dict[tuple[int, Signature], tuple[float, Request | None]] = {}
         # Directory -> until when threads are expected to ask for its attributes. For each thread:
-        # the directories in which names have to be forgotten first. The kernel caches no attributes
-        # of it.
+        # the directories in which names have to be invalidated first. The kernel caches no
+        # attributes of it.
         self.returning: dict[int, tuple[float, dict[int, frozenset[int]]]] = {}
 
-    # -- the kernel has to forget names
+    # -- the kernel has to invalidate names
 
     @contextmanager
     def wanting(self, directories: Collection[int]) -> Iterator[None]:
-        """The kernel has to forget names of these directories.
+        """The kernel has to invalidate names of these directories.
 
         Cancel operations that keep them locked.
         """
@@ -115,15 +118,15 @@ class Restarts:
                 self._wanted[directory] -= 1
                 if not self._wanted[directory]:
                     del self._wanted[directory]
-            self._forgotten.notify_all()
+            self._invalidated.notify_all()
 
     def wants_any(self, directories: frozenset[int]) -> bool:
-        """Whether the kernel has to forget names of any of these directories now."""
+        """Whether the kernel has to invalidate names of any of these directories now."""
         return not directories.isdisjoint(self._wanted)
 
     @contextmanager
     def watching(self, directories: frozenset[int]) -> Iterator[None]:
-        """A context that is cancelled once the kernel has to forget names of these directories."""
+        """A context that is cancelled once the kernel has to invalidate names in these."""
         scope = trio.CancelScope()
         if self.wants_any(directories):
             scope.cancel()
@@ -147,10 +150,10 @@ class Restarts:
         directories = self._locked_by(operation)
         if not directories:
             return None
-        words = type(operation), tuple(named(operation).items())
-        if self._is_second(request, words) or is_of_kernel(request[0]):
+        signature = type(operation), tuple(named(operation).items())
+        if self._is_second(request, signature) or is_of_kernel(request[0]):
             return None
-        return Attempt(self, request[0], words, directories)
+        return Attempt(self, request[0], signature, directories)
 
     def _locked_by(self, operation: Operation) -> frozenset[int]:
         """The directories that the kernel locks for the operation.
@@ -163,31 +166,31 @@ class Restarts:
             locked.update(self._directory_at[at] for at in places if at in self._directory_at)
         return frozenset(locked)
 
-    def _is_second(self, request: Request, words: Words) -> bool:
+    def _is_second(self, request: Request, signature: Signature) -> bool:
         """Whether this is the second attempt of an operation that was answered with ESTALE.
 
-        A thread does one thing after the other, so its next request tells that the second attempt
+        A thread does one thing after the other, so its next request shows that the second attempt
         is over. That is not known for unknown callers. For these the same operation gets no ESTALE
         for a while.
         """
-        known = self._again.get((request[0], words))
+        known = self._again.get((request[0], signature))
         if known is None or known[0] < self._clock.monotonic():
             return False
         until, second = known
         if second is None:
-            self._again[request[0], words] = until, request
-            self._has_returned(request[0], words)
+            self._again[request[0], signature] = until, request
+            self._has_returned(request[0], signature)
         elif second is not request and request[0]:
-            del self._again[request[0], words]
+            del self._again[request[0], signature]
             return False
         return True
 
-    def _has_returned(self, thread: int, words: Words) -> None:
+    def _has_returned(self, thread: int, signature: Signature) -> None:
         """The thread has restarted its call.
 
         Its next questions are not delayed: it may hold the lock.
         """
-        for directory in named_in(words):
+        for directory in named_in(signature):
             self._take_out(directory, thread)
 
     def note(self, attempt: Attempt) -> None:
@@ -195,11 +198,11 @@ class Restarts:
         now = self._clock.monotonic()
         while self._again and next(iter(self._again.values()))[0] < now:
             del self._again[next(iter(self._again))]
-        self._again.pop((attempt.thread, attempt.words), None)
-        self._again[attempt.thread, attempt.words] = now + REMEMBERED_S, None
-        for directory in named_in(attempt.words):
+        self._again.pop((attempt.thread, attempt.signature), None)
+        self._again[attempt.thread, attempt.signature] = now + REMEMBERED_S, None
+        for directory in named_in(attempt.signature):
             # Otherwise the kernel would not ask before it takes the lock.
-            self._forget_attributes(directory)
+            self._invalidate_attributes(directory)
             _, threads = self.returning.get(directory, (0.0, {}))
             self.returning[directory] = (
                 now + HELD_S,
@@ -208,10 +211,10 @@ class Restarts:
 
     # -- the kernel's question before the restart
 
-    async def until_forgotten(self, directory: int, thread: int) -> None:
+    async def until_invalidated(self, directory: int, thread: int) -> None:
         """Called when a thread asks for the directory's attributes.
 
-        If the thread is about to restart an operation, return when the kernel has forgotten the
+        If the thread is about to restart an operation, return when the kernel has invalidated the
         names that it has to. The recall that wanted this may have given up meanwhile, and will come
         again.
         """
@@ -220,13 +223,13 @@ class Restarts:
             return
         with self._clock.move_on_after(HELD_S if thread else UNKNOWN_HELD_S):
             while self.wants_any(directories):
-                await self._forgotten.wait()
-            await self._forget_names(directories)
+                await self._invalidated.wait()
+            await self._invalidate_names(directories)
 
     def _take_out(self, directory: int, thread: int) -> frozenset[int] | None:
         """The thread has returned to the directory.
 
-        Returns the directories in which names have to be forgotten first; None if it was not
+        Returns the directories in which names have to be invalidated first; None if it was not
         expected.
         """
         until, threads = self.returning.get(directory, (0.0, {}))
@@ -236,6 +239,6 @@ class Restarts:
         return directories
 
 
-def named_in(words: Words) -> tuple[int, ...]:
+def named_in(signature: Signature) -> tuple[int, ...]:
     """The directories in which the operation names something."""
-    return tuple(directory for directory, names in words[1] if names)
+    return tuple(directory for directory, names in signature[1] if names)

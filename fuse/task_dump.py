@@ -1,4 +1,4 @@
-"""Describes where every task of the event loop stands, to find out why a mount hangs."""
+"""Dumps the stack of every task in the event loop, to find out why a mount hangs."""
 
 from __future__ import annotations
 

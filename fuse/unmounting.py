@@ -1,9 +1,9 @@
 """`dfs umount`, `dfs sync`, and the helper that umount(8) runs.
 
-The kernel does not tell a FUSE file system about umount(2) until it is over. So these commands have
-the mount make everything durable first, then unmount it, and then wait until its process has ended.
-A process that cannot be seen from here (from within another container) is neither waited for nor
-signalled.
+The kernel does not notify a FUSE file system about umount(2) until it is over. So these commands
+have the mount make everything durable first, then unmount it, and then wait until its process has
+ended. A process that cannot be seen from here (from within another container) is neither waited for
+nor signalled.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 EXIT_FAILED = 1
 EXIT_UMOUNT_FAILED = 32  # of umount(8)
-FORCED_TIMES = 20  # for so many seconds the process is told again and again to end at once
+FORCED_TIMES = 20  # for so many seconds the process is signalled again and again to end at once
 SILENT_S = 5.0  # seconds that a command waits without printing anything
 HELPER_WAIT_S = 75.0  # for the process to end: more than `mount.sync_timeout_s`
 
@@ -54,7 +54,7 @@ def umount(directory: str, lazy: bool, force: bool) -> None:
 
 
 def _end_at_once(mounted: Mounted) -> None:
-    """Abort the mount, and tell its process not to write what it still has."""
+    """Abort the mount, and signal its process not to write what it still has."""
     from dfs.daemon.process import AGAIN_S
     from fuse import mountpoints, processes
 
@@ -121,7 +121,7 @@ def _by_whom(mountpoint: str) -> str:
 def sync(directory: str) -> None:
     """Make everything durable that was written through the mount that DIR is on.
 
-    sync(1) does not do this: the kernel does not tell the mount about it.
+    sync(1) does not do this: the kernel does not notify the mount about it.
     """
     from fuse import mountpoints
 
@@ -159,21 +159,21 @@ def _unmount(mounted: Mounted, *, lazy: bool) -> None:
 
 
 def _wait_for_end(process: int, mounted: Mounted) -> None:
-    """Wait for the mount's process. If that takes a while, tell why."""
+    """Wait for the mount's process. If that takes a while, print why."""
     from fuse import mountpoints
 
     if select.select([process], [], [], SILENT_S)[0]:
         return
-    keepers = mountpoints.kept_by(mounted.device)
-    names = ", ".join(f"{name} ({pid})" for pid, name in keepers)
-    why = f": other mount namespaces still have it, those of {names}" if keepers else ""
+    holders = mountpoints.kept_by(mounted.device)
+    names = ", ".join(f"{name} ({pid})" for pid, name in holders)
+    why = f": other mount namespaces still have it, those of {names}" if holders else ""
     text = f"{mounted.mountpoint} is unmounted here; waiting for its process to end{why}"
     click.echo(f"dfs: {text}. It can be interrupted", err=True)
     select.select([process], [], [])
 
 
 def _sync(mountpoint: str) -> str | None:
-    """Make everything durable. Returns what to tell the user if that fails, else None.
+    """Make everything durable. Returns a message for the user if that fails, else None.
 
     The mount does this again when it ends, but can report no errors then.
     """
@@ -185,8 +185,8 @@ def _sync(mountpoint: str) -> str | None:
         f"dfs: waiting for the cluster to take what was written at {mountpoint}; see `dfs status`."
         " It can be interrupted"
     )
-    told = Timer(SILENT_S, click.echo, (text,), {"err": True})
-    told.start()
+    timer = Timer(SILENT_S, click.echo, (text,), {"err": True})
+    timer.start()
     # Python's own handler would run only after the call that it is meant to interrupt.
     before = signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
@@ -195,7 +195,7 @@ def _sync(mountpoint: str) -> str | None:
         return f"not everything is durable: {error.strerror}; see the mount's log"
     finally:
         signal.signal(signal.SIGINT, before)
-        told.cancel()
+        timer.cancel()
     return None
 
 

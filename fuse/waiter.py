@@ -1,4 +1,4 @@
-"""How the tasks of a mount wait for the kernel's next request.
+"""Waits for the kernel's next request, with less overhead than pyfuse3.
 
 pyfuse3 runs up to `max_tasks` tasks. Each waits until /dev/fuse is readable, reads one request and
 handles it. pyfuse3's own waiter takes a lock, registers with epoll and reschedules for every

@@ -1,4 +1,4 @@
-"""Extended attributes as the kernel asks for them.
+"""Handles the kernel's requests for extended attributes.
 
 The kernel asks for `security.capability` before every write through the page cache. The mount
 remembers that a file has none while it has the file open for writing, until another client changes
@@ -133,6 +133,6 @@ class Xattrs:
                 raise
         self.has_no_capability(inode)
 
-    def forget_capability(self, inode: int) -> None:
+    def invalidate_capability(self, inode: int) -> None:
         """The file may have a capability from now on."""
         self._without_capability.discard(inode)

@@ -1,7 +1,7 @@
 """The checksum table of one replica file, with an entry for each block, in memory and on disk.
 
-`format` describes its place in the file and the meaning of an entry. The table in memory counts.
-`write` brings it to the file, at the moment that the caller chooses.
+`format` describes its place in the file and the meaning of an entry. The table in memory is
+authoritative. `write` stores it in the file, when the caller chooses.
 """
 
 from __future__ import annotations

@@ -188,16 +188,15 @@ class Blocks:
             return 0
         return layout.block_bits(there // BLOCK_BYTES, layout.block_count(self.length_bytes))
 
-    def forget(self, blocks: int) -> None:
-        """Have the next reads of the checksum table and of these blocks come from the
-        disk itself."""
+    def drop_cache(self, blocks: int) -> None:
+        """Drop the checksum table and these blocks from the page cache."""
         self._file.forget(0, DATA_OFFSET)
         if blocks:
             first, stop = (blocks & -blocks).bit_length() - 1, blocks.bit_length()
             self._file.forget(DATA_OFFSET + first * BLOCK_BYTES, (stop - first) * BLOCK_BYTES)
 
     def verify(self, block: int) -> bool:
-        """Whether the block matches its checksum. Call `forget` before.
+        """Whether the block matches its checksum. Call `drop_cache` first.
 
         A block that was marked as damaged is no longer if it matches.
         """
@@ -341,15 +340,15 @@ class Blocks:
         self.damaged |= 1 << block
 
     def last_entry_at(self, length_bytes: int, *, verified: bool) -> int | None:
-        """The checksum of the last block, were the replica cut there; None when it stays whole."""
+        """The checksum of the last block, after a truncation there; None if it is unchanged."""
         block, filled = divmod(length_bytes, BLOCK_BYTES)
         if not filled or length_bytes >= self.length_bytes:
             return None
         content = self._read_verified(block) if verified else self._read_unverified(block)
         return checksum(memoryview(content)[:filled])
 
-    def cut(self, length_bytes: int, last_entry: int | None) -> None:
-        """Nothing is left beyond that length."""
+    def truncate(self, length_bytes: int, last_entry: int | None) -> None:
+        """Remove all data and checksums beyond that length."""
         self._file.truncate(DATA_OFFSET + length_bytes)
         self.length_bytes = length_bytes
         self._table.drop_beyond(length_bytes)

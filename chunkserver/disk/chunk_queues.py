@@ -1,4 +1,4 @@
-"""Queues the work on each chunk: first come, first served."""
+"""Serializes the work on each chunk with a first-in, first-out lock. Its holder has the turn."""
 
 from __future__ import annotations
 

@@ -1,18 +1,18 @@
-"""The damaged or differing replicas on this server, and the reports about them to the leader.
+"""Tracks this server's damaged or differing replicas, and schedules reports to the leader.
 
 Readers, writes and the scrub find damage through a `Replica`. Its `blocks` compare checksums,
 refuse what does not match, and remember it. `store` reports it here. When new damaged blocks are
 found, one report for the replica and its version is due. It is repeated until the replica is
-repaired, or its version changes, which shows that the leader has had the chunk settled. If blocks
+repaired, or its version changes, which shows that the leader has had the chunk resynced. If blocks
 are still damaged after that, no replica had them whole. They are reported again only when the next
-pass of the scrub finds them. Otherwise chunk and leader would go round in circles.
+pass of the scrub finds them. Otherwise reports and resyncs would repeat for ever.
 
 A replica may also differ from the others of its chunk, because a link of the chain or a disk failed
 during a change. This is reported after some time. The client that wrote normally reports it itself,
 but it may be dead.
 
 A replica may be lost as a whole (its file is missing, or was set aside). This is reported until
-there is a replica again, or until the leader has been told `LOST_REPORTS` times. Version 0 stands
+there is a replica again, or until it has been reported `LOST_REPORTS` times. Version 0 stands
 for a replica that could not even be read.
 """
 
@@ -40,11 +40,11 @@ class _Due:
     lost: bool
     damaged: bool = True
     address: str = ""  # the link or server that failed a change
-    told: int = 0
+    reports: int = 0
 
 
 class Damage:
-    """All that is known, by handle. At most `max_due` reports wait."""
+    """The known damage, by handle. At most `max_due` reports wait."""
 
     def __init__(self, env: Env, max_due: int) -> None:
         self._env, self._max_due = env, max_due
@@ -120,12 +120,12 @@ class Damage:
         ready = sorted(handle for handle, due in self._due.items() if due.at <= now)
         return [_suspicion(handle, self._due[handle]) for handle in ready[:limit]]
 
-    def told(self, suspicions: list[Suspicion], repeat_s: float) -> None:
+    def reported(self, suspicions: list[Suspicion], repeat_s: float) -> None:
         """The leader has received these reports."""
         for suspicion in suspicions:
             due = self._due.get(suspicion.handle)
             if due is not None and due.version == suspicion.version:
-                due.told += 1
+                due.reports += 1
                 due.at = self._env.clock.monotonic() + repeat_s
 
     def next_in_s(self) -> float | None:
@@ -137,7 +137,7 @@ class Damage:
         """Report everything again, to a new leader."""
         now = self._env.clock.monotonic()
         for due in self._due.values():
-            due.at, due.told = now, 0
+            due.at, due.reports = now, 0
 
 
 def _suspicion(handle: int, due: _Due) -> Suspicion:
@@ -145,7 +145,7 @@ def _suspicion(handle: int, due: _Due) -> Suspicion:
 
 
 def _is_over(due: _Due, version: int | None) -> bool:
-    """Whether the leader need not be told again."""
+    """Whether the report is obsolete."""
     if due.lost:
-        return version is not None or due.told >= LOST_REPORTS
+        return version is not None or due.reports >= LOST_REPORTS
     return version != due.version

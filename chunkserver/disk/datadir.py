@@ -5,7 +5,7 @@
     DIR/replicas/H/HANDLE      one file per replica, see `format`; HANDLE is 16 hex digits, H the
                                handle shifted right by 12 bits in hex: 4096 consecutive chunks share
                                a directory
-    DIR/arriving/HANDLE        replicas that are being moved here from another disk, see `arrivals`
+    DIR/arriving/HANDLE        replicas that are being moved here from another disk, see `incoming`
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
     DIR/masters, DIR/lineage, DIR/cluster
@@ -13,7 +13,7 @@
     DIR/epoch                  "dfsepoch 1 ", a number that rises, a newline; 0 without the file:
                                it identifies an old copy of the directory, see `epochs`
     DIR/old                    "dfsold 1", then a line for each replica of an old copy that is not
-                               settled yet: its handle in hex
+                               resynced yet: its handle in hex
 
 identity.json: {"magic": "dfs chunkserver data directory", "format": 1, "cluster": NAME,
 "server": ID, "directory": 32 hex digits}.
@@ -22,7 +22,7 @@ If a disk answers a change with EIO or EROFS, it becomes read-only and unhealthy
 restarts: after a failed sync nobody knows what the page cache still holds. A block that the disk
 cannot read is a damaged block. The disk counts as failed only after `read_errors_max` of them.
 
-An empty directory is not written to before it is known to be no mere mount point (`watching`). A
+An empty directory is not written to before it is known to be more than a mount point (`monitor`). A
 directory that loses its identity while the server runs has failed.
 
 A replica is deleted only if the master has ordered it (`remove`), and set aside only if it is
@@ -68,7 +68,7 @@ IDENTITY_FORMAT = 1
 _EPOCH, _EPOCH_MAGIC = "epoch", b"dfsepoch 1 "
 _OLD, _OLD_MAGIC = "old", b"dfsold 1\n"
 _HANDLES_PER_DIRECTORY_BITS = 12
-# Decay damages a header now and then. It does not damage so many at once, and every tenth.
+# Bit rot damages a header now and then, but never this many and a tenth of all.
 _MANY_DAMAGED, _DAMAGED_SHARE = 4, 10
 _KEPT_FREE = 0.05  # with less free space, `dfs status` calls a disk nearly full
 _AMPLE_BYTES = 1 << 30  # free space in which several new chunks can grow at the same time
@@ -86,7 +86,7 @@ class DataDir:
         self.quarantine = Quarantine(env, f"{path}/quarantine", limits.quarantine_bytes)
         self.identity = ""  # from identity.json; "" until it is known
         self.epoch = 0
-        self.old: frozenset[int] = frozenset()  # replicas of an old copy that are not settled yet
+        self.old: frozenset[int] = frozenset()  # replicas of an old copy that are not resynced yet
         self.vouched = False  # a leader has decided whether this is an old copy
         self.is_behind = False  # the disk has failed, and its replicas are made anew on other disks
         self.emptying = Emptying.UNTOLD  # from then on it gets new replicas only if no other can
@@ -234,7 +234,7 @@ class DataDir:
         """The headers of all replicas here, with corrected lengths. Damaged files are set aside.
 
         Raises Failure, and leaves all files in place: CONFIG if another version of dfs has written
-        one of them, DISK if so many have no valid header that decay cannot be the reason.
+        one of them, DISK if so many have no valid header that bit rot cannot be the reason.
         """
         found: list[Header] = []
         damaged: dict[int, str] = {}
@@ -306,8 +306,8 @@ class DataDir:
         """Create a replica without data. Its existence is durable. A file in its place is set
         aside.
 
-        So after a power loss a missing replica means a loss. A replica that has lost its data tells
-        so itself: data that was never synced may be old, but this must not be an error.
+        So after a power loss a missing replica means a loss. A replica that has lost data shows
+        that in its header: data that was never synced may be old, but this must not be an error.
         """
         self.take(DATA_OFFSET)
         path = self.replica_path(handle)
@@ -317,7 +317,7 @@ class DataDir:
             file = self._env.disk.open(path, write=True, create=True)
         if file.size() > layout.HEADER_BYTES:
             file.close()
-            self.set_aside(handle, "in the way of a new replica")
+            self.set_aside(handle, "conflicts with a new replica")
             file = self._env.disk.open(path, write=True, create=True)
         about, boot = self._about(path), self._boot
         replica = Replica.create(file, handle, version, generation, about, boot=boot, state=state)
@@ -435,7 +435,7 @@ class DataDir:
 
     @property
     def free_bytes(self) -> int:
-        """The estimated room for new data, without the reserve."""
+        """The estimated free space for new data, without the reserve."""
         free = self._space.free_bytes - self._written_bytes - self._limits.reserve_bytes
         return max(0, free)
 

@@ -1,14 +1,14 @@
-"""The end of a file, which its writer has told to the chunk in which the file ends.
+"""Stores a file's deferred size in the replica of the chunk in which the file ends.
 
 `dfs.client.file.deferred_size` explains why: a program that appends and syncs again and again would
 wait for the masters each time. Instead its client sends the end with the data. Every replica keeps
 it here. If the client dies, the masters ask for it (`master.leases.size_recovery`).
 
-An end has a *note*, the number under which the masters await it. An end with a higher note replaces
-one with a lower note. With the same note, the further end counts.
+An end has a *note*: the number under which the masters expect it. An end with a higher note
+replaces one with a lower note. With the same note, the larger end wins.
 
-The replica's file has two slots, at 2048 and 2560. They are written in turn, so an interrupted
-write leaves the end before. A slot, big-endian, with zeros up to 512 bytes:
+The replica's file has two slots, at 2048 and 2560. They are written alternately, so an interrupted
+write leaves the previous end. A slot, big-endian, with zeros up to 512 bytes:
 
          0       8  magic "dfsended"
          8       8  format version (1)
@@ -45,7 +45,7 @@ NO_END = End()
 
 
 class DeferredSize:
-    """The told end of one replica."""
+    """The deferred size of one replica."""
 
     def __init__(self, file: File) -> None:
         self._file = file
@@ -53,19 +53,19 @@ class DeferredSize:
         self._end = NO_END
 
     def get(self) -> End:
-        """Return the end that counts."""
+        """Return the current end."""
         if self._sequence < 0:
             slots = sectors.read_start(self._file, OFFSET, SLOTS * SLOT_BYTES)
             found = [_unpack(slots[at * SLOT_BYTES :]) for at in range(SLOTS)]
             self._sequence, self._end = max(found)
         return self._end
 
-    def tell(self, end: End) -> bool:
-        """Take an end from the file's writer. Returns whether it was written."""
+    def advance(self, end: End) -> bool:
+        """Store an end from the file's writer, if it is newer. Returns whether it was written."""
         return end > self.get() and self.replace(end)
 
     def replace(self, end: End) -> bool:
-        """Take the end of the replica with which this one is made equal. Returns as `tell`."""
+        """Store the end of a resync's source. Returns whether it was written."""
         if end == self.get():
             return False
         sequence = self._sequence + 1
@@ -81,7 +81,7 @@ def _unpack(slot: bytes) -> tuple[int, End]:
     if len(slot) < _FIELDS.size + _CHECKSUM.size:
         return 0, NO_END
     magic, form, sequence, note, end_bytes = _FIELDS.unpack_from(slot)
-    (due,) = _CHECKSUM.unpack_from(slot, _FIELDS.size)
-    if (magic, form) != (MAGIC, FORMAT_VERSION) or checksum(slot[: _FIELDS.size]) != due:
+    (expected,) = _CHECKSUM.unpack_from(slot, _FIELDS.size)
+    if (magic, form) != (MAGIC, FORMAT_VERSION) or checksum(slot[: _FIELDS.size]) != expected:
         return 0, NO_END
     return sequence, End(note, end_bytes)

@@ -4,7 +4,7 @@
          0     512  header slot 0
        512     512  header slot 1; the valid slot with the highest sequence counts
       1024     512  header slot 2
-      2048    1024  the told end of the file, in two slots (`deferred_size`)
+      2048    1024  the deferred size of the file, in two slots (`deferred_size`)
       4096    8192  checksum table: 1024 entries of 8 bytes, big-endian, one per 64 KiB block
      65536       -  data; the file ends where the replica ends
 
@@ -32,9 +32,10 @@ Entries of blocks beyond the length have no meaning.
 The intent has all blocks whose data may be newer than the last sync, and others that may be written
 soon, also beyond the end. While it is not empty, the replica's length follows from the file's size
 (minus 65536), and the length in the header is only a lower bound. CUTTING is an exception: the file
-still has to be cut to the header's length. After a process was killed, only blocks in `touched` may
-differ from their checksums. After a power loss the newest header may be missing, so every block of
-the intent counts as touched. `replica` describes the order of the writes on which this relies.
+still has to be truncated to the header's length. After a process was killed, only blocks in
+`touched` may differ from their checksums. After a power loss the newest header may be missing, so
+every block of the intent counts as touched. `replica` describes the order of the writes on which
+this relies.
 
 Every format, including future ones, begins with the magic and its number. It ends with the xxh3_64
 of all bytes before, followed by zeros. So a program can distinguish a slot of an unknown format
@@ -114,8 +115,8 @@ def unpack_header(slot: bytes) -> Header | None:
     magic, form, flags, sequence, handle, version, generation, length, intent, boot, touched = (
         _FIELDS.unpack_from(slot)
     )
-    (due,) = _CHECKSUM.unpack_from(slot, _FIELDS.size)
-    if (magic, form) != (MAGIC, FORMAT_VERSION) or checksum(slot[: _FIELDS.size]) != due:
+    (expected,) = _CHECKSUM.unpack_from(slot, _FIELDS.size)
+    if (magic, form) != (MAGIC, FORMAT_VERSION) or checksum(slot[: _FIELDS.size]) != expected:
         return None
     if length > CHUNK_BYTES:
         return None

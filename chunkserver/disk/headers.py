@@ -59,7 +59,7 @@ def _with_lost_intent(header: Header, file_bytes: int) -> Header:
     """Return the newest valid header of a file that has an invalid slot, too.
 
     If it says that the replica is at rest, but the file is longer, the invalid slot was a newer
-    one. The data behind the header's length must not be cut off, and the replica must be compared
+    one. The data behind the header's length must not be truncated, and the replica must be compared
     with the others before it serves.
     """
     if header.intent or header.cutting or file_bytes <= DATA_OFFSET + header.length_bytes:
@@ -222,7 +222,7 @@ class Headers:
     def begin_sync(self, length_bytes: int) -> int:
         """Note that a datasync begins, which covers all that is written so far.
 
-        Returns its number. A new length is noted in the header, so that a file that is cut short is
+        Returns its number. A new length is noted in the header, so that a file that is truncated is
         recognized as damaged.
         """
         if self.newest.length_bytes != length_bytes:

@@ -1,14 +1,14 @@
 """Copies of replicas that are being moved to this disk from another one of the same server.
 
-    DIR/arriving/HANDLE   a replica's file (see `format`) that does not have its place yet
+    DIR/arriving/HANDLE   a replica's file (see `format`) that is not in DIR/replicas yet
 
-The state in its header tells how far it is. It is JOINING while it is written. It becomes SETTLED
+The state in its header shows its progress. It is JOINING while it is written. It becomes SETTLED
 when it equals the replica and is durable (`Replica.take_over`). From then on nothing changes the
-replica. The old file is deleted next, durably, and then the copy gets its place in DIR/replicas.
+replica. The old file is deleted next, durably, and then the copy is renamed into DIR/replicas.
 
 So a starting server finds one of these cases (`take_in`):
   - there is a replica of that version on a disk: the old file was not deleted, the copy is dropped;
-  - there is none, and the copy is not JOINING: the copy is the replica, and gets its place;
+  - there is none, and the copy is not JOINING: the copy is the replica, and is renamed;
   - otherwise the replica was deleted for another reason, and the copy is dropped.
 Never are there two files in DIR/replicas, of which a later stop could make the wrong one look
 better.
@@ -60,7 +60,7 @@ class IncomingReplicas:
         return copy
 
     def admit(self, handle: int) -> None:
-        """Give the copy its place. Durable. Raises OSError."""
+        """Rename the copy into DIR/replicas. Durable. Raises OSError."""
         self._directory.receive(self.path(handle), handle)
 
     def drop(self, handle: int) -> None:

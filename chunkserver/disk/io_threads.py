@@ -33,7 +33,7 @@ _SMOOTHING = 0.2  # weight of the newest sync in the moving average
 
 
 class Lane:
-    """The work on one disk."""
+    """Runs the work on one disk, inline or in threads."""
 
     def __init__(self, env: Env, path: str, limits: ChunkserverLimits) -> None:
         self._env, self._path = env, path

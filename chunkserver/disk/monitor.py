@@ -1,10 +1,10 @@
-"""Watches a server's disks: takes up those that are mounted late, and times the others.
+"""Watches a server's disks: loads those that are mounted late, and times the others.
 
 An empty data directory may be a new disk, or the mount point of a disk that is not mounted. Nothing
-on this machine tells which, so the server writes nothing there (`DataDir.is_missing`) until
+on this machine shows which, so the server writes nothing there (`DataDir.is_missing`) until
 
-- the leader says that the server lacks no disk that it has had (`use_empty`), or
-- an operator says so (`accept`), or
+- the leader confirms that the server lacks no disk that it has had (`use_empty`), or
+- an operator confirms it (`accept`), or
 - the disk is mounted, and the directory has its identity again.
 
 In each case the server then registers again, so that the leader decides whether the disk is an old
@@ -29,11 +29,11 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-_LOOK_S = 1.0  # between two looks for a missing disk, and two probes that decide a doubt
+_LOOK_S = 1.0  # between two checks for a missing disk, or two probes when its speed changes
 
 
-class Watching:
-    """The watch over one server's disks. `on_new` is called when it has one more."""
+class DiskMonitor:
+    """Monitors one server's disks. `on_new` is called when it has one more."""
 
     def __init__(
         self, env: Env, limits: ChunkserverLimits, store: Store, on_new: Callable[[], None]
@@ -97,7 +97,7 @@ class Watching:
             await clock.sleep(clock.about(self._limits.disk_probe_s) if is_sure else _LOOK_S)
 
     async def _probe(self, directory: DataDir) -> bool:
-        """Time one sync. Returns whether it agrees with what is believed of the disk."""
+        """Time one sync. Returns whether it agrees with the disk's present rating, slow or fast."""
         began = self._env.clock.monotonic()
         try:
             await directory.run(directory.probe, waits=True)

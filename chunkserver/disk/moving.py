@@ -1,6 +1,6 @@
 """Moves replicas between the disks of this server: off drained ones, and to even them out.
 
-The leader tells which disks operators drain (`drain`). This server then moves their replicas by
+The leader announces which disks operators drain (`drain`). This server then moves their replicas by
 itself, and no chunk's set changes. If its other disks cannot take all of them, it reports that
 (`Emptying.ELSEWHERE`), and the leader has other servers take the rest.
 
@@ -10,19 +10,19 @@ makes its target fuller than its source, so no replica moves back and forth.
 
 A move of one replica:
 
-    1. An empty copy is made on the other disk, where nobody sees it (`arrivals`).
+    1. An empty copy is made on the other disk, where nobody sees it (`incoming`).
     2. Blocks that differ are copied, some at a time, each time in the chunk's turn. Clients go on
        in between, so this is repeated until little differs. Then the copy is synced.
     3. In one turn, the last differing blocks are copied, the copy is made durable, the old file is
-       deleted, and the copy gets its place. From then on all requests get the copy.
+       deleted, and the copy is renamed into place. From then on all requests get the copy.
 
-A replica is left alone while it is not settled, has damaged blocks, or has an older replica
+A replica is left alone while it is not SETTLED, has damaged blocks, or has an older replica
 beside it. The next round tries again. If anything changes the replica otherwise (it is deleted, or
 gets another version), the copy is dropped. A stop at any moment leaves one valid replica, and
-`arrivals` tells how it is found.
+`incoming` describes how it is found.
 
 What was written before a sync began is durable on the copy before the old file goes. So a client's
-sync that is under way during step 3 stays true.
+sync that is in progress during step 3 keeps its guarantee.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-_AT_ONCE = 4  # replicas on their way from one disk, since small ones mostly wait for syncs
+_AT_ONCE = 4  # replicas moved at a time from one disk, since small ones mostly wait for syncs
 _BLOCKS_AT_A_TIME = 16  # read while clients of the chunk wait
 _PIECES_IN_TURN = 8  # copied at most while clients wait for the end of a move
 _ROUNDS = 8  # after which a replica that is written all the time is left for later
@@ -69,7 +69,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A replica on its way from one disk to another."""
+    """A replica that is moving from one disk to another."""
 
     entry: ReplicaEntry
     source: DataDir
@@ -78,16 +78,16 @@ class Move:
     copy: Replica
 
 
-class Moving:
+class ReplicaMover:
     """The task that empties this server's drained disks, and evens out the others."""
 
     def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
         self._env, self._limits, self._store = env, limits, store
         self._drained = trio.Event()  # set while a disk is drained
-        self._under_way_bytes = 0  # of replicas that move to even out the disks
+        self._in_flight_bytes = 0  # of replicas that move to even out the disks
 
     def drain(self, paths: Collection[str]) -> None:
-        """The leader has told which disks are drained. The others are in service."""
+        """Set which disks are drained, as the leader announces. The others are in service."""
         for directory in self._store.directories:
             if directory.path not in paths:
                 directory.emptying = Emptying.UNTOLD
@@ -129,7 +129,7 @@ class Moving:
         target = min(fit, key=DataDir.used_fraction, default=None)
         if target is None or source.used_fraction() - target.used_fraction() <= band:
             return None
-        moved_bytes = length_bytes + self._under_way_bytes
+        moved_bytes = length_bytes + self._in_flight_bytes
         is_useful = target.used_fraction(moved_bytes) <= source.used_fraction(-moved_bytes)
         return target if is_useful else None
 
@@ -141,10 +141,10 @@ class Moving:
             length_bytes = entry.length_bytes
             target = self._emptier(source, length_bytes, band)
             if target is not None:
-                self._under_way_bytes += length_bytes
+                self._in_flight_bytes += length_bytes
                 await self._try_move(entry, source, target)
                 await self._measure(source)
-                self._under_way_bytes -= length_bytes
+                self._in_flight_bytes -= length_bytes
             await trio.lowlevel.checkpoint()
 
     async def _measure(self, directory: DataDir) -> None:
@@ -188,7 +188,7 @@ class Moving:
                 left.append(entry)
                 source.emptying = Emptying.ELSEWHERE
             elif self._store.damage.blocks(entry.handle):
-                left.append(entry)  # it is probably mended before this round is over
+                left.append(entry)  # it is probably repaired before this round is over
             else:
                 await self._try_move(entry, source, target)
             await trio.lowlevel.checkpoint()
@@ -255,9 +255,9 @@ class Moving:
                 return True
             await self._put(move, piece)
             after = block_count(piece.offset + len(piece.data))
-            due_s = len(piece.data) * _AT_ONCE / self._limits.drain_bytes_per_s
+            expected_s = len(piece.data) * _AT_ONCE / self._limits.drain_bytes_per_s
             took_s = self._env.clock.monotonic() - began
-            await self._env.clock.sleep(max(0.0, due_s - took_s))
+            await self._env.clock.sleep(max(0.0, expected_s - took_s))
 
     async def _next(self, move: Move, after: int = 0) -> Piece | None:
         work = partial(_next_piece, move.copy, after)

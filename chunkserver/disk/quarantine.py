@@ -37,7 +37,7 @@ _NAME = re.compile(r"([0-9a-f]{16})(?:\.b([0-9]+))?\.([0-9]+)")
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class QuarantineEntry:
     """One file set aside. For a block that was found at the start, `bytes` is its greatest size."""
 
     name: str
@@ -52,7 +52,7 @@ class Quarantine:
 
     def __init__(self, env: Env, path: str, limit_bytes: int) -> None:
         self._env, self.path, self._limit_bytes = env, path, limit_bytes
-        self._kept: dict[str, Kept] = {}
+        self._kept: dict[str, QuarantineEntry] = {}
         self._numbers = itertools.count()
 
     def load(self) -> None:
@@ -63,14 +63,14 @@ class Quarantine:
         self._kept = {kept.name: kept for kept in found}
         self._numbers = itertools.count(max((kept.number for kept in found), default=-1) + 1)
 
-    def _found(self, name: str) -> Kept | None:
+    def _found(self, name: str) -> QuarantineEntry | None:
         match = _NAME.fullmatch(name)
         if match is None:
             return None
         handle, block, number = match.groups()
         if block is not None:
-            return Kept(name, int(handle, 16), int(block), int(number), BLOCK_BYTES)
-        return Kept(name, int(handle, 16), WHOLE_REPLICA, int(number), self._size(name))
+            return QuarantineEntry(name, int(handle, 16), int(block), int(number), BLOCK_BYTES)
+        return QuarantineEntry(name, int(handle, 16), WHOLE_REPLICA, int(number), self._size(name))
 
     def _size(self, name: str) -> int:
         file = self._env.disk.open(f"{self.path}/{name}")
@@ -93,7 +93,7 @@ class Quarantine:
     def total_bytes(self) -> int:
         return sum(kept.bytes for kept in self._all())
 
-    def _all(self) -> Iterable[Kept]:
+    def _all(self) -> Iterable[QuarantineEntry]:
         return list(self._kept.values())
 
     # -- setting aside
@@ -103,7 +103,7 @@ class Quarantine:
         number = next(self._numbers)
         name = f"{handle:016x}.{number}"
         self._env.disk.rename(path, f"{self.path}/{name}")
-        kept = Kept(name, handle, WHOLE_REPLICA, number, self._size(name))
+        kept = QuarantineEntry(name, handle, WHOLE_REPLICA, number, self._size(name))
         self._kept[name] = kept
         log.error(
             "%s: replica %x set aside as %s/%s: %s", self._env.name, handle, *self._at(kept), why
@@ -114,7 +114,7 @@ class Quarantine:
     def add_block(self, handle: int, block: int, data: bytes, why: str) -> None:
         """Save a block's damaged bytes. They are durable when this returns."""
         number = next(self._numbers)
-        kept = Kept(f"{handle:016x}.b{block}.{number}", handle, block, number, len(data))
+        kept = QuarantineEntry(f"{handle:016x}.b{block}.{number}", handle, block, number, len(data))
         self._env.disk.write_file(f"{self.path}/{kept.name}", data)
         self._kept[kept.name] = kept
         text = "%s: damaged block %d of replica %x set aside as %s/%s"
@@ -122,10 +122,10 @@ class Quarantine:
         self._note(kept, why)
         self._trim(kept)
 
-    def _at(self, kept: Kept) -> tuple[str, str]:
+    def _at(self, kept: QuarantineEntry) -> tuple[str, str]:
         return self.path, kept.name
 
-    def _note(self, kept: Kept, why: str) -> None:
+    def _note(self, kept: QuarantineEntry, why: str) -> None:
         note = {
             "magic": NOTE_MAGIC,
             "format": NOTE_FORMAT,
@@ -135,7 +135,7 @@ class Quarantine:
         content = json.dumps(note).encode() + b"\n"
         self._env.disk.write_file(f"{self.path}/{kept.name}{NOTE_SUFFIX}", content)
 
-    def _trim(self, newest: Kept) -> None:
+    def _trim(self, newest: QuarantineEntry) -> None:
         excess = self.total_bytes - self._limit_bytes
         if excess <= 0:
             return
@@ -157,7 +157,7 @@ class Quarantine:
         names = sorted(name for name in self._kept if name > after)[:limit]
         return [self._described(self._kept[name]) for name in names]
 
-    def _described(self, kept: Kept) -> QuarantinedFile:
+    def _described(self, kept: QuarantineEntry) -> QuarantinedFile:
         when_ns, why = self._noted(f"{self.path}/{kept.name}{NOTE_SUFFIX}")
         size = self._size(kept.name)
         return QuarantinedFile(kept.name, kept.handle, kept.block, size, when_ns, why)
@@ -183,7 +183,7 @@ class Quarantine:
         log.warning(text, self._env.name, self.path, files, size)
         return files, size
 
-    def _remove(self, kept: Kept) -> None:
+    def _remove(self, kept: QuarantineEntry) -> None:
         if self._kept.pop(kept.name, None) is None:
             return  # another thread has removed it
         self._env.disk.unlink(f"{self.path}/{kept.name}")

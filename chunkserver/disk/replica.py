@@ -2,7 +2,7 @@
 
 This module defines the order of the writes to that file, and recovers the file after a stop.
 `blocks` reads its contents. All calls are synchronous and may block, and only one may run at a
-time. `store` and `lane` ensure this, and choose the thread.
+time. `store` and `io_threads` ensure this, and choose the thread.
 
 A write goes to the file in this order:
   1. a header slot whose intent has the blocks that will change, and a datasync; both are skipped if
@@ -24,13 +24,13 @@ its intent, and so has one from its first change after a rest. A sync removes no
 `end_sync(clean=True)`, long after the last write, does. A mark too many is safe. The block is read
 after a stop, and usually matches. If it does not, it is doubtful. And a replica that has an intent
 after a stop is not trusted until it was compared with the other replicas of its chunk (`store`,
-`settling`), which replaces doubtful blocks. So a large intent costs time, but no data. Only where
-there is no other replica can damage that befalls a block between its last sync and the rest pass
-for an interrupted write.
+`resync`), which replaces doubtful blocks. So a large intent costs time, but no data. The exception
+is a chunk without another replica: damage to a block between its last sync and the rest is then
+mistaken for an interrupted write.
 
-A cut has these steps, with a datasync after each: write a header with CUTTING, the new length and
-the new generation; cut the file and write the last block's checksum; write a header without the
-flag. If the cut was interrupted, opening the file repeats it.
+A truncation has these steps, with a datasync after each: write a header with CUTTING, the new
+length and the new generation; truncate the file and write the last block's checksum; write a header
+without the flag. If it was interrupted, opening the file repeats it.
 
 A sync has three steps. `begin_sync` writes the present length, if that has changed. `datasync` may
 run in any thread while writes go on. `end_sync` records what is durable.
@@ -131,18 +131,20 @@ class Replica:
 
         If a touched block (after a power loss: any block of the intent) does not match its
         checksum, an unacknowledged change was interrupted or lost. Such a block is accepted as it
-        is. An interrupted cut is completed. A killed process cannot leave a file that is shorter
-        than its header says. So the missing part counts as damaged, unless the power was lost.
+        is. An interrupted truncation is completed. A killed process cannot leave a file that is
+        shorter than its header says. So the missing part counts as damaged, unless the power was
+        lost.
         """
-        newest, due = self._headers.newest, DATA_OFFSET + self.length_bytes
+        newest, expected = self._headers.newest, DATA_OFFSET + self.length_bytes
         # The state JOINING does not show whether the power was lost.
         power_was_lost = self.state is ReplicaState.LOST or self._headers.is_of_another_boot
         is_short_for_a_reason = power_was_lost and bool(newest.intent)
-        if writable and (file_bytes > due or (file_bytes < due and is_short_for_a_reason)):
-            self._file.truncate(due)
-            file_bytes = due
+        is_longer, is_shorter = file_bytes > expected, file_bytes < expected
+        if writable and (is_longer or (is_shorter and is_short_for_a_reason)):
+            self._file.truncate(expected)
+            file_bytes = expected
         whole = layout.block_count(self.length_bytes)
-        if file_bytes < due:
+        if file_bytes < expected:
             whole = max(0, file_bytes - DATA_OFFSET) // BLOCK_BYTES
         suspects = newest.intent if power_was_lost else newest.intent & newest.touched
         suspects &= layout.block_bits(0, whole)
@@ -239,27 +241,27 @@ class Replica:
         first = min(offset // BLOCK_BYTES, self.length_bytes // BLOCK_BYTES)
         return layout.block_bits(first, layout.block_count(offset + length_bytes))
 
-    def cut(self, generation: int, length_bytes: int) -> None:
-        """Cut to a length and take the generation. This never extends the replica. Durable.
+    def truncate(self, generation: int, length_bytes: int) -> None:
+        """Truncate, and set the generation. This never extends the replica. Durable.
 
         A replica that has the generation already stays unchanged. It may have got it from a
-        settling and not be durable yet, so it is synced.
+        resync and not be durable yet, so it is synced.
         """
         if generation <= self.generation:
             self.sync()
             return
         length = min(length_bytes, self.length_bytes)
-        self._cut(generation, length, self.blocks.last_entry_at(length, verified=True))
+        self._truncate(generation, length, self.blocks.last_entry_at(length, verified=True))
 
     def shrink(self, length_bytes: int) -> None:
-        """Cut to a length without verifying the last block. The source will send its checksum."""
+        """Truncate without verifying the last block. The source will send its checksum."""
         if length_bytes < self.length_bytes:
             entry = self.blocks.last_entry_at(length_bytes, verified=False)
-            self._cut(self.generation, length_bytes, entry)
+            self._truncate(self.generation, length_bytes, entry)
             if entry is not None:
                 self.blocks.now_good(1 << length_bytes // BLOCK_BYTES)
 
-    def _cut(self, generation: int, length: int, last_entry: int | None) -> None:
+    def _truncate(self, generation: int, length: int, last_entry: int | None) -> None:
         # This is needed even if no block changes: the intent shows that a sync is still due.
         block = min(length // BLOCK_BYTES, BLOCKS_PER_CHUNK - 1)
         self._headers.touch(1 << block)
@@ -273,12 +275,12 @@ class Replica:
             durable=True,
         )
         with _Breaking(self, length):
-            self.blocks.cut(length, last_entry)
+            self.blocks.truncate(length, last_entry)
             sectors.datasync(self._file)
         self._write_header(cutting=False)
 
     def fence(self, version: int, state: ReplicaState) -> None:
-        """Take a version and a state in which the replica serves nobody. Durable."""
+        """Set a version and a state in which the replica serves nobody. Durable."""
         self._write_header(version=version, state=state, durable=True)
 
     def distrust(self) -> None:
@@ -287,17 +289,17 @@ class Replica:
         self.doubt()
 
     def doubt(self) -> None:
-        """Mark all blocks as doubtful until the replica is settled."""
+        """Mark all blocks as doubtful until the replica is resynced."""
         self.blocks.doubtful = layout.block_bits(0, layout.block_count(self.length_bytes))
 
     def serve(self, generation: int) -> None:
-        """Become a settled replica. All its data is made durable before."""
+        """Become a SETTLED replica. All its data is made durable before."""
         self.sync()
         self._write_header(generation=generation, state=ReplicaState.SETTLED)
         self.blocks.doubtful = 0
 
     def take_over(self, version: int, generation: int, end: End) -> None:
-        """Become the settled replica of which this is a copy. All data and the header are durable.
+        """Become the SETTLED replica of which this is a copy. All data and the header are durable.
 
         `end` is the replica's `deferred_size`.
 
@@ -323,22 +325,22 @@ class Replica:
             if durable:
                 self._headers.make_durable()
 
-    # -- the end of the file, as its writer has told it
+    # -- the file's deferred size
 
     @property
     def deferred_size(self) -> End:
-        """The end that counts. It lies within the replica."""
+        """The current end of the file. It lies within the replica."""
         end = self._deferred_size.get()
         return End(end.note, min(end.bytes, self.length_bytes))
 
     def store_deferred_size(self, end: End) -> None:
-        """Take an end from the file's writer. The next sync makes it durable."""
+        """Store an end from the file's writer. The next sync makes it durable."""
         with _Breaking(self, None):
-            if self._deferred_size.tell(end):
+            if self._deferred_size.advance(end):
                 self._headers.touch(0)
 
     def take_end(self, end: End) -> None:
-        """Take the end of the replica with which this one is made equal."""
+        """Store the end of the source of a resync or move."""
         with _Breaking(self, None):
             if self._deferred_size.replace(end):
                 self._headers.touch(0)
@@ -354,7 +356,7 @@ class Replica:
         written again.
         """
         wanted = blocks & layout.block_bits(0, layout.block_count(self.length_bytes))
-        self.blocks.forget(wanted)
+        self.blocks.drop_cache(wanted)
         for block in layout.blocks_in(wanted):
             if self.blocks.verify(block) and writable and self.blocks.has_rotten_entry(block):
                 log.warning("%s: the checksum of block %d had rotted", self._about, block)
@@ -427,9 +429,9 @@ class _Breaking:
         if isinstance(error, OSError):
             self._replica.broken = True
             if self._length is not None:
-                self._cut_back(DATA_OFFSET + self._length)
+                self._truncate_back(DATA_OFFSET + self._length)
 
-    def _cut_back(self, file_bytes: int) -> None:
+    def _truncate_back(self, file_bytes: int) -> None:
         file = self._replica._file
         try:
             if file.size() > file_bytes:

@@ -1,4 +1,4 @@
-"""How to treat errors of a failing disk.
+"""Reads around bad sectors, and treats every failed sync as a failed disk.
 
 Reading: a disk answers EIO for a whole read if one sector is bad. The sectors around it can still
 be read, and are. Other errors are raised. Syncing: after any error the disk counts as failed.

@@ -1,8 +1,8 @@
 """All replicas of one chunkserver: the index of them, and access to their files.
 
 The index (handle -> `ReplicaEntry`) is read from the headers at the start. The number of open files
-is limited. Every access to a replica needs its chunk's turn (`turns`), and runs in the lane of its
-disk (`run`).
+is limited. Every access to a replica needs its chunk's turn (`chunk_queues`), and runs in the lane
+of its disk (`run`).
 
 A replica is in use from its first change until a sync during which nothing was written. Then its
 intent is empty, the replica is at rest, and it needs no recovery after a stop. Replicas are synced
@@ -11,7 +11,7 @@ sync takes the chunk's turn only at its beginning and end, so that writes can go
 
 The least recently used files are closed first, even if the replica is in use. If a change fails,
 the replica is closed, and recovered when it is opened again. It then serves nobody until it is
-settled with the other replicas of its chunk.
+resynced with the other replicas of its chunk.
 
 Errors: Failure NO_REPLICA, CORRUPT, DISK; `detail` is this server's address.
 """
@@ -98,10 +98,10 @@ class Store:
         self._used = trio.Event()  # set when a replica is in use
         # Handle -> disks with an older replica of the chunk.
         self._spares: dict[int, list[DataDir]] = {}
-        self._news: dict[int, None] = {}  # replicas that the leader does not know of yet
-        self.news = trio.Event()  # set when there are some; replaced when they are taken
+        self._unreported: dict[int, None] = {}  # replicas that the leader does not know of yet
+        self.has_unreported = trio.Event()  # set when there are some; replaced when they are taken
         # The states of the disks that were reported.
-        self._told = {d.path: DiskState.WORKS for d in self.directories}
+        self._reported_states = {d.path: DiskState.WORKS for d in self.directories}
         self.client_bytes = 0  # read and written for clients since the start
         self.repair_bytes = 0  # read and written for repair since the start
         self.damage = Damage(env, config.limits.max_suspicions)
@@ -220,7 +220,7 @@ class Store:
         directory.old = frozenset(e.handle for e in self.on(directory, 0) if _is_lost(e))
 
     def still_old(self, directory: DataDir) -> frozenset[int]:
-        """Return the replicas of an old copy that were not settled since.
+        """Return the replicas of an old copy that were not resynced since.
 
         If a chunk has replicas on two disks, only the older one counts.
         """
@@ -271,9 +271,9 @@ class Store:
             for directory in self.directories:
                 nursery.start_soon(self._measure_one, directory)
         for directory in self.directories:
-            if self._told[directory.path] is not directory.state:
-                self._told[directory.path] = directory.state
-                self._tell(entry.handle for entry in self.on(directory, -1))
+            if self._reported_states[directory.path] is not directory.state:
+                self._reported_states[directory.path] = directory.state
+                self._queue_reports(entry.handle for entry in self.on(directory, -1))
         return self.disk_reports()
 
     async def _measure_one(self, directory: DataDir) -> None:
@@ -365,7 +365,7 @@ class Store:
     ) -> None:
         """Write parts whose checksums were verified, in rising order, as one change.
 
-        `end` is the file's end, if the writer tells it.
+        `end` is the file's end, if the writer sends it.
         """
         replica, offset = entry.replica, parts[0].offset
         length_bytes = parts[-1].offset + len(parts[-1].data) - offset
@@ -375,9 +375,9 @@ class Store:
             await self.run(entry, lambda r: r.announce(offset, length_bytes), waits=True)
         await self.change(entry, partial(_write, entry.directory, parts, end))
 
-    async def cut(self, entry: ReplicaEntry, generation: int, length_bytes: int) -> None:
-        """Cut to a length, once for each generation. Durable, including the name of the file."""
-        work = partial(_cut, entry.directory, generation, length_bytes)
+    async def truncate(self, entry: ReplicaEntry, generation: int, length_bytes: int) -> None:
+        """Truncate, once for each generation. Durable, including the name of the file."""
+        work = partial(_truncate, entry.directory, generation, length_bytes)
         await self.change(entry, work, waits=True)
 
     async def clear(self, entry: ReplicaEntry, first: int, count: int, clearing: Clearing) -> None:
@@ -455,17 +455,17 @@ class Store:
         directory.replicas += 1
         self._keep_open(entry, replica)
         self._uses(handle)
-        self._tell([handle])
+        self._queue_reports([handle])
         return entry
 
-    def _tell(self, handles: Iterable[int]) -> None:
-        self._news.update(dict.fromkeys(handles))
-        if self._news:
-            self.news.set()
+    def _queue_reports(self, handles: Iterable[int]) -> None:
+        self._unreported.update(dict.fromkeys(handles))
+        if self._unreported:
+            self.has_unreported.set()
 
-    def take_news(self) -> list[int]:
+    def take_unreported(self) -> list[int]:
         """Return the replicas that were created, or whose disk has failed, since the last call."""
-        taken, self._news, self.news = list(self._news), {}, trio.Event()
+        taken, self._unreported, self.has_unreported = list(self._unreported), {}, trio.Event()
         return taken
 
     def _place(self) -> DataDir:
@@ -488,8 +488,8 @@ class Store:
     async def delete(self, handle: int) -> None:
         """Delete the replica, if there is one.
 
-        A replica on a failed disk is only forgotten. If that disk ever works again, the leader does
-        not know the replica.
+        A replica on a failed disk is only removed from the index. If that disk ever works again,
+        the leader does not know the replica.
         """
         entry = self._index.get(handle)
         if entry is None:
@@ -505,12 +505,12 @@ class Store:
             log.warning("%s: replica %x had vanished", self._env.name, handle)
         except OSError as error:
             raise entry.directory.failure(error) from None
-        self._forget(entry)
+        self._unlist(entry)
         self.damage.gone(handle)
         await self._delete_spares(entry)
 
     async def delete_spares(self) -> None:
-        """Delete older replicas on disks that were away, if there are settled ones on others."""
+        """Delete older replicas on disks that were away, if there are SETTLED ones on others."""
         for handle in list(self._spares):
             async with self.turns.enter(handle):
                 entry = self._index.get(handle)
@@ -529,7 +529,7 @@ class Store:
                 text = "%s: an older replica of %x stays: %s"
                 log.warning(text, self._env.name, entry.handle, error.message)
 
-    def _forget(self, entry: ReplicaEntry) -> None:
+    def _unlist(self, entry: ReplicaEntry) -> None:
         entry.directory.replicas -= 1
         del self._index[entry.handle]
         self._in_use.pop(entry.handle, None)
@@ -539,11 +539,11 @@ class Store:
         self._close(entry)
         work = partial(entry.directory.set_aside, entry.handle, why)
         await entry.directory.run(work, waits=True)
-        self._forget(entry)
+        self._unlist(entry)
         self.damage.lost(entry.handle, entry.version)
 
     def leave(self, entry: ReplicaEntry) -> bool:
-        """Forget a replica on a failed disk, so that another disk can get a new one.
+        """Unlist a replica on a failed disk, so that another disk can get a new one.
 
         Returns False if its disk works, or if no disk does.
         """
@@ -555,15 +555,15 @@ class Store:
 
     def _give_up(self, entry: ReplicaEntry) -> None:
         self._close(entry)
-        self._forget(entry)
+        self._unlist(entry)
         self.damage.gone(entry.handle)
 
     def _vanished(self, entry: ReplicaEntry) -> Failure:
-        """Forget a replica whose file has vanished. Returns the error that says so."""
+        """Unlist a replica whose file has vanished. Returns the error that says so."""
         text = "%s: the file of replica %x has vanished from %s"
         log.error(text, self._env.name, entry.handle, entry.directory.path)
         self._close(entry)
-        self._forget(entry)
+        self._unlist(entry)
         self.damage.lost(entry.handle, entry.version)
         text = f"{self._address}: the file of replica {entry.handle:x} has vanished"
         return Failure(Code.CORRUPT, text, detail=self._address)
@@ -711,14 +711,14 @@ class Store:
         after_s = self._limits.suspect_after_s
         self.damage.differs(entry.handle, entry.version, address, after_s)
 
-    async def unsettle(self, handle: int, version: int) -> None:
-        """Have a replica of that version serve nobody until it is settled, and tell the leader."""
+    async def fence_until_resync(self, handle: int, version: int) -> None:
+        """Fence a replica of that version until it is resynced, and notify the leader."""
         async with self.turns.enter(handle):
             entry = self.find(handle)
             if (entry.version, entry.state) == (version, ReplicaState.SETTLED):
                 state = ReplicaState.UNSETTLED
                 await self.change(entry, lambda r: r.fence(version, state), waits=True)
-                self._tell([handle])
+                self._queue_reports([handle])
 
     def _note_damage(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.damaged = replica.blocks.damaged
@@ -767,8 +767,8 @@ def _datasync(directory: DataDir, handle: int, replica: Replica, number: int) ->
     directory.sync_entry(handle)
 
 
-def _cut(directory: DataDir, generation: int, length_bytes: int, replica: Replica) -> None:
-    replica.cut(generation, length_bytes)
+def _truncate(directory: DataDir, generation: int, length_bytes: int, replica: Replica) -> None:
+    replica.truncate(generation, length_bytes)
     directory.sync_entry(replica.handle)
 
 

@@ -5,7 +5,7 @@ then syncs it would first keep the processors busy, and then wait for the disks.
 synced whenever it has got `sync_ahead_bytes`, and the disk works while more data arrives.
 
 Each disk has one such sync at a time. A slow disk gets fewer and larger ones. No writer waits for
-them, and nothing is promised by them: a client's own sync is still needed.
+them, and they guarantee nothing: a client's own sync is still needed.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ class Streams:
     def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
         self._env, self._limits, self._store = env, limits, store
         self._due: dict[str, dict[int, None]] = {d.path: {} for d in store.directories}
-        self._news = Broadcast()
+        self._queued = Broadcast()
 
     def written(self, entry: ReplicaEntry, length_bytes: int) -> None:
         """Count data that a client has written to the replica."""
         entry.unsynced_bytes += length_bytes
         if entry.unsynced_bytes >= self._limits.sync_ahead_bytes:
             self._due[entry.directory.path][entry.handle] = None
-            self._news.notify_all()
+            self._queued.notify_all()
 
     async def run(self) -> None:
         """Sync the replicas that are due, until cancelled."""
@@ -47,7 +47,7 @@ class Streams:
     async def _serve(self, due: dict[int, None]) -> None:
         while True:
             while not due:
-                await self._news.wait()
+                await self._queued.wait()
             handle = next(iter(due))
             del due[handle]
             await self._sync(handle)

@@ -27,7 +27,7 @@ class Table:
     entries: tuple[int, ...]
     damaged: frozenset[int]
     doubtful: frozenset[int]
-    end: End = NO_END  # of the file, as its writer has told it
+    end: End = NO_END  # the file's deferred size
 
     @staticmethod
     def of(address: str, message: ReplicaTable, packed: bytes) -> Table:
@@ -55,7 +55,7 @@ class Table:
 
 
 @dataclass(frozen=True, slots=True)
-class Cure:
+class BlockRepair:
     """A block that the source needs and another replica has."""
 
     block: int
@@ -63,7 +63,7 @@ class Cure:
     addresses: tuple[str, ...]  # servers with a good block, best first
 
 
-def cures(own: Table, peers: Sequence[Table]) -> Iterator[Cure]:
+def block_repairs(own: Table, peers: Sequence[Table]) -> Iterator[BlockRepair]:
     """Yield each damaged or doubtful block of the source that another replica can replace.
 
     A complete replica with a good block has all acknowledged data. Without one, any replica will do
@@ -76,7 +76,7 @@ def cures(own: Table, peers: Sequence[Table]) -> Iterator[Cure]:
         alike = [p for p in able if p.entries[block] == own.entries[block]]
         helpers = complete or (alike if block in own.damaged else [])
         if helpers and (block in own.damaged or not alike):
-            yield Cure(block, length, tuple(p.address for p in helpers))
+            yield BlockRepair(block, length, tuple(p.address for p in helpers))
 
 
 def missing(own: Table, peer: Table) -> list[int]:
@@ -129,7 +129,7 @@ def _range(start: int, stop: int, length_bytes: int) -> tuple[int, int]:
 
 
 def furthest_end(own: Table, peers: Sequence[Table]) -> End:
-    """Return the furthest end of the file that a replica with the source's data was told.
+    """Return the largest deferred size among the replicas that have the source's data.
 
     A replica whose newest end is damaged has the one before, and cannot know that. A complete
     replica with the same data could be the source just as well, so its end is as good.

@@ -1,9 +1,9 @@
 """Copies a chunk from another server into a new replica, as the leader orders (`FetchReplica`).
 
-The replica is JOINING meanwhile, and serves nobody. A settling later adds what was written in the
+The replica is JOINING meanwhile, and serves nobody. A resync later adds what was written in the
 meantime, and makes the replica a member of its set. Data from an earlier attempt, or from before
-this server left the set, is kept where its checksums match. The copy is paced, so that clients of
-both servers come first. It ends with the order, or with its connection.
+this server left the set, is kept where its checksums match. The copy is throttled, so that clients
+of both servers come first. It ends with the request, or with its connection.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Copier:
                 raise Failure(Code.STALE_VERSION, text)
 
     async def _shorten(self, message: FetchReplica, entry: ReplicaEntry, length_bytes: int) -> None:
-        """Cut an old replica to the source's length, even if the block there is damaged."""
+        """Truncate an old replica to the source's length, even if the block there is damaged."""
         if entry.length_bytes > length_bytes:
             async with self._store.turns.enter(message.handle):
                 self._must_be_joining(message, entry)
@@ -119,7 +119,7 @@ class Copier:
         answer, data = await self._peers.ask(source, asked)
         verify(data, offset, answer.checksums, f"chunk {message.handle:x} from {source}")
         if not data:
-            return  # the chunk was cut meanwhile; the settling will say where it ends
+            return  # the chunk was truncated meanwhile; the resync sets its length
         self._store.repair_bytes += len(data)
         async with self._store.turns.enter(message.handle):
             self._must_be_joining(message, entry)

@@ -1,6 +1,6 @@
-"""The member's part of a settling: the source fences and updates a replica on this server.
+"""The member's part of a resync: the source fences and updates a replica on this server.
 
-A fenced replica has the version under which it will be settled, and serves nobody until then:
+A fenced replica has the version under which it will be resynced, and serves nobody until then:
 `chain` refuses requests of clients and other servers. Invariant: the fence is durable before it is
 answered. So a delayed request with an older version is never applied after it, not even after a
 crash.
@@ -37,7 +37,7 @@ from dfs.rpc import Handlers, Reply, Request
 
 
 class ResyncMember:
-    """The handlers with which other servers settle the replicas here.
+    """The handlers with which other servers resync the replicas here.
 
     `address` is used in errors.
     """
@@ -70,12 +70,12 @@ class ResyncMember:
 
     async def _to_fence(self, handle: int, version: int, joining: bool) -> ReplicaEntry:
         if joining:
-            await self._make_way(handle)
+            await self._remove_unusable(handle)
             if not self._store.has(handle):
                 return await self._store.create(handle, version, 0, ReplicaState.JOINING)
         return self._store.find(handle)
 
-    async def _make_way(self, handle: int) -> None:
+    async def _remove_unusable(self, handle: int) -> None:
         """Remove an unreadable replica, since a new one could not be created beside it.
 
         This also applies to a replica on a read-only disk.
@@ -131,7 +131,9 @@ class ResyncMember:
         """Serve again, if the contents equal those of the source."""
         length, digest = await self._store.run(entry, lambda r: (r.length_bytes, r.blocks.digest()))
         if (length, digest) != (message.length_bytes, message.digest):
-            text = f"{self._address}: chunk {entry.handle:x} differs from the source after settling"
+            text = (
+                f"{self._address}: chunk {entry.handle:x} differs from the source after the resync"
+            )
             raise Failure(Code.CORRUPT, text, detail=self._address)
         if entry.state is not ReplicaState.SETTLED:
             await self._store.change(entry, lambda r: r.serve(message.generation), waits=True)
@@ -167,7 +169,7 @@ class ResyncMember:
     def _stale(self, entry: ReplicaEntry, version: int) -> Failure:
         text = (
             f"chunk {entry.handle:x} is {entry.state.name.lower()} at version {entry.version}"
-            f" on {self._address}, not to be settled at {version}"
+            f" on {self._address}, not to be resynced at {version}"
         )
         return Failure(Code.STALE_VERSION, text, detail=self._address)
 

@@ -38,7 +38,7 @@ class Peers:
     async def fenced(self, address: str, message: FenceReplica) -> Table:
         """Fence the replica on a server. Returns its checksum table.
 
-        This begins a settling, often because the server was restarted. A connection to its former
+        This begins a resync, often because the server was restarted. A connection to its former
         process may hang, so the server is soon asked once more, on a new connection.
         """
         try:

@@ -1,10 +1,10 @@
-"""The source's part of a settling: it makes the other replicas of a chunk equal to its own.
+"""The source's part of a resync: it makes the other replicas of a chunk equal to its own.
 
 It carries out the leader's `SettleChunk` (`dfs.messages.chunks` describes the protocol). First it
 fences its own replica and all others. Then it gets blocks from them that are damaged or doubtful
 here. It sends each of the others the blocks that it lacks, and lets it serve again. Its own replica
 is the last to serve. While it waits for other servers it does not hold the chunk's turn, since the
-fence keeps all clients away. A chunk has only one settling at a time. After an error the replicas
+fence keeps all clients away. A chunk has only one resync at a time. After an error the replicas
 stay fenced, and the leader repeats the request with a higher version.
 """
 
@@ -21,7 +21,14 @@ import trio
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import ReplicaEntry, Store
-from chunkserver.resync.compare import Cure, Table, cures, furthest_end, missing, runs
+from chunkserver.resync.compare import (
+    BlockRepair,
+    Table,
+    block_repairs,
+    furthest_end,
+    missing,
+    runs,
+)
 from chunkserver.resync.member import ResyncMember, describe
 from chunkserver.resync.peers import Peers
 from dfs.chunk.checksums import checksum, pack_checksums, verify
@@ -45,7 +52,7 @@ T = TypeVar("T")
 
 
 class ResyncSource:
-    """Settles the chunks for which this server, with that `address`, is the source."""
+    """Resyncs the chunks for which this server, with that `address`, is the source."""
 
     def __init__(
         self,
@@ -59,26 +66,26 @@ class ResyncSource:
         self._env, self._limits = env, config.limits
         self._store, self._member, self._address = store, member, address
         self._peers = Peers(pool, config.limits.downstream_timeout_s)
-        self._under_way: dict[int, trio.Lock] = {}
+        self._in_progress: dict[int, trio.Lock] = {}
 
     async def handle(self, request: Request) -> Settled:
         """Handle `SettleChunk`."""
         message: SettleChunk = request.message
-        lock = self._under_way.setdefault(message.handle, trio.Lock())
+        lock = self._in_progress.setdefault(message.handle, trio.Lock())
         try:
             async with lock:
-                return await self._settle(message, request.is_at_work)
+                return await self._resync(message, request.is_at_work)
         finally:
             if not lock.locked():
-                self._under_way.pop(message.handle, None)
+                self._in_progress.pop(message.handle, None)
 
-    async def _settle(self, message: SettleChunk, on_sent: Callable[[], None]) -> Settled:
+    async def _resync(self, message: SettleChunk, on_sent: Callable[[], None]) -> Settled:
         entry = self._store.find(message.handle)
         if entry.version == message.version and entry.state is ReplicaState.SETTLED:
             return await self._result(entry, 0)  # a repeated request: the first answer was lost
         await self._fence_self(entry, message.version)
         peers = await self._fence_others(message)
-        await self._cure(entry, message.version, peers)
+        await self._repair(entry, message.version, peers)
         own = await self._own_table(entry)
         if (end := furthest_end(own, peers)) != own.end:
             async with self._store.turns.enter(entry.handle):
@@ -125,27 +132,29 @@ class ResyncSource:
             reply = await self._store.run(entry, describe)
         return Table.of(self._address, reply.message, b"".join(reply.payload))
 
-    async def _cure(self, entry: ReplicaEntry, version: int, peers: Sequence[Table]) -> None:
+    async def _repair(self, entry: ReplicaEntry, version: int, peers: Sequence[Table]) -> None:
         """Get blocks from other replicas that are not good here.
 
         If none has a block, it stays damaged.
         """
-        for cure in cures(await self._own_table(entry), peers):
-            for address in cure.addresses:
-                if await self._taken(entry, version, cure, address):
+        for repair in block_repairs(await self._own_table(entry), peers):
+            for address in repair.addresses:
+                if await self._taken(entry, version, repair, address):
                     break
 
-    async def _taken(self, entry: ReplicaEntry, version: int, cure: Cure, address: str) -> bool:
-        offset = cure.block * BLOCK_BYTES
-        asked = ReadFenced(entry.handle, version, offset, cure.length_bytes)
-        about = f"block {cure.block} of chunk {entry.handle:x} from {address}"
+    async def _taken(
+        self, entry: ReplicaEntry, version: int, repair: BlockRepair, address: str
+    ) -> bool:
+        offset = repair.block * BLOCK_BYTES
+        asked = ReadFenced(entry.handle, version, offset, repair.length_bytes)
+        about = f"block {repair.block} of chunk {entry.handle:x} from {address}"
         try:
             answer, data = await self._peers.ask(address, asked)
-            if len(data) != cure.length_bytes:
+            if len(data) != repair.length_bytes:
                 raise Failure(Code.CORRUPT, f"{about}: {len(data)} bytes", detail=address)
             verify(data, offset, answer.checksums, about)
         except Failure as error:
-            log.warning("%s: not mended: %s", self._env.name, error)
+            log.warning("%s: not repaired: %s", self._env.name, error)
             return False
         async with self._store.turns.enter(entry.handle):
             self._must_be_fenced(entry, version)
@@ -194,7 +203,7 @@ class ResyncSource:
 
 
 def _ending(handle: int, version: int, own: Table) -> tuple[EndSettling, bytes]:
-    """Return the message that ends a peer's settling, and its payload."""
+    """Return the message that ends a peer's resync, and its payload."""
     damaged = sorted(own.damaged)
     digest = checksum(pack_checksums(own.entries))
     marks = pack_bitmap(sum(1 << block for block in damaged))
@@ -205,9 +214,9 @@ def _ending(handle: int, version: int, own: Table) -> tuple[EndSettling, bytes]:
 
 def _outcome(copied_bytes: int, replica: Replica) -> Settled:
     blocks = replica.blocks
-    damaged, room = pack_bitmap(blocks.damaged), blocks.written.bit_count()
+    damaged, written = pack_bitmap(blocks.damaged), blocks.written.bit_count()
     about = blocks.length_bytes, blocks.digest(), copied_bytes, damaged
-    return Settled(*about, *replica.deferred_size, blocks=room)
+    return Settled(*about, *replica.deferred_size, blocks=written)
 
 
 def _read(offset: int, length_bytes: int, replica: Replica) -> tuple[memoryview, bytes]:

@@ -1,4 +1,4 @@
-"""A first look at a replica file, without waiting for clients that may be writing to it.
+"""Finds suspect blocks in a replica file, without waiting for clients that may be writing to it.
 
 This reads the file through its own descriptor, without the chunk's turn. So a block that does not
 match is only suspect. `Replica.verify_blocks` decides under the turn whether it is damaged.
@@ -19,7 +19,7 @@ from dfs.runtime import File
 
 
 class Precheck:
-    """A look at one file.
+    """The precheck of one file.
 
     `suspects` is a bitmap of blocks. `bad_header`: a header slot is suspect.
     """

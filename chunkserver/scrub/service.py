@@ -1,6 +1,6 @@
 """Answers operators about scrub and quarantine, and checks blocks that readers complain about.
 
-Owns the walks of all disks (`scrub.Walk`), and the bounded list of complaints.
+Owns the walks of all disks (`walk.Walk`), and the bounded list of complaints.
 """
 
 from __future__ import annotations

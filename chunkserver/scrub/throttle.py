@@ -1,4 +1,4 @@
-"""How fast the scrub may read: at a limited rate, and slower while clients use the disk.
+"""Limits the scrub's read rate, and lowers it while clients use the disk.
 
 After each read there is a pause. It is long enough for both of these rules:
 - The average rate stays below the allowed one. That falls in proportion to the time in which the
@@ -26,7 +26,7 @@ def pause_s(read_bytes: int, took_s: float, bytes_per_s: float) -> float:
     return max(read_bytes / bytes_per_s - took_s, took_s)
 
 
-class Pace:
+class Throttle:
     """The scrub's speed on one disk: how much it has read lately, and how busy the disk was."""
 
     def __init__(self, limits: ChunkserverLimits, now: float, busy_s: float) -> None:

@@ -1,10 +1,10 @@
 """The scrub: reads all replicas of all disks regularly, and has damage repaired.
 
-One `Walk` per disk goes through the replicas in the order of handles, at the speed that `pace`
-allows. The first look at a replica is taken without its turn (`survey`), so that no client waits
+One `Walk` per disk goes through the replicas in the order of handles, at the speed that `throttle`
+allows. A replica is first read without its turn (`precheck`), so that no client waits
 for it. Suspect blocks are then verified under the turn, a few at a time, and only that counts. So a
 block that is being written is not taken for damaged. Damage is reported to the leader
-(`disk.damage`), which has the chunk settled from good replicas.
+(`disk.damage`), which has the chunk resynced from good replicas.
 
 The position of the walk, a pause by an operator and the known damage are stored on the disk
 (`state`), regularly and when the server stops. A restarted server continues from there, and first
@@ -30,7 +30,7 @@ from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
 from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.state import ScrubState
-from chunkserver.scrub.throttle import Pace, allowed_rate
+from chunkserver.scrub.throttle import Throttle, allowed_rate
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -64,7 +64,7 @@ class Walk:
         self._saved_at = now
         self._saving = trio.Lock()
         self._ahead_bytes = 0  # bytes left in the present pass
-        self._pace = Pace(limits, now, directory.lane.busy_s)
+        self._throttle = Throttle(limits, now, directory.lane.busy_s)
 
     async def run(self) -> None:
         """Make passes regularly, until cancelled. Call `load` before."""
@@ -89,7 +89,7 @@ class Walk:
 
     def status(self) -> DiskScrub:
         """The status for operators."""
-        rate = self._pace.bytes_per_s or allowed_rate(self._limits, 0.0)
+        rate = self._throttle.bytes_per_s or allowed_rate(self._limits, 0.0)
         quarantine = self._directory.quarantine
         damaged = sum(blocks.bit_count() for blocks in self._damaged().values())
         return DiskScrub(
@@ -100,7 +100,7 @@ class Walk:
             position=self.state.position,
             fraction=self._fraction(),
             eta_s=self._ahead_bytes / rate if self._walking and rate else -1.0,
-            bytes_per_s=self._pace.bytes_per_s if self._walking else 0.0,
+            bytes_per_s=self._throttle.bytes_per_s if self._walking else 0.0,
             next_in_s=0.0 if self._walking else self._next_in_s(),
             damaged_blocks=damaged,
             read_errors=self._directory.read_errors,
@@ -197,7 +197,7 @@ class Walk:
         """Verify a replica. Returns the number of newly found damaged blocks."""
         if not self._store.has(handle):
             return 0
-        suspects, bad_header = await self._survey(handle)
+        suspects, bad_header = await self._precheck(handle)
         known = self._store.damage.blocks(handle)
         found = 0
         if suspects or known or bad_header:
@@ -207,26 +207,26 @@ class Walk:
             self._store.damage.again(handle, version)
         return found
 
-    async def _survey(self, handle: int) -> tuple[int, bool]:
+    async def _precheck(self, handle: int) -> tuple[int, bool]:
         """The suspect blocks, and whether the header or the whole file is suspect."""
         try:
-            file, survey = await self._read(
-                partial(_begin_survey, self._directory, handle), DATA_OFFSET
+            file, precheck = await self._read(
+                partial(_begin_precheck, self._directory, handle), DATA_OFFSET
             )
         except OSError:
             return 0, True  # `verify` finds the reason
         step = max(1, self._limits.scrub_read_bytes // BLOCK_BYTES) * BLOCK_BYTES
         try:
-            for offset in range(0, survey.length_bytes, step):
-                size = min(step, survey.length_bytes - offset)
+            for offset in range(0, precheck.length_bytes, step):
+                size = min(step, precheck.length_bytes - offset)
                 await self._go_on()
-                await self._read(partial(survey.look, offset, size), size)
+                await self._read(partial(precheck.look, offset, size), size)
         except OSError as error:
             log.error("%s: scrub of %s: %s", self._env.name, self._directory.path, error)
-            return survey.suspects, True
+            return precheck.suspects, True
         finally:
             file.close()
-        return survey.suspects, survey.bad_header
+        return precheck.suspects, precheck.bad_header
 
     async def _read(self, work: Callable[[], T], size_bytes: int) -> T:
         """Read in a thread, then pause. This is not client work, so it bypasses the disk's lane."""
@@ -234,7 +234,7 @@ class Walk:
         started = clock.monotonic()
         result = await self._env.run_blocking(work, self._directory.path)
         now = clock.monotonic()
-        await clock.sleep(self._pace.after(size_bytes, now - started, now, lane.busy_s))
+        await clock.sleep(self._throttle.after(size_bytes, now - started, now, lane.busy_s))
         return result
 
     # -- state on disk
@@ -282,7 +282,7 @@ class Walk:
         return f"{self._directory.path}/scrub.json"
 
 
-def _begin_survey(directory: DataDir, handle: int) -> tuple[File, Precheck]:
+def _begin_precheck(directory: DataDir, handle: int) -> tuple[File, Precheck]:
     file = directory.open_apart(handle)
     try:
         return file, Precheck(file, handle)

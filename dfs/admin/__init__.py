@@ -1,1 +1,5 @@
-"""What operators see of a cluster: its health, its servers and their disks. Pure."""
+"""What operators see of a cluster, computed from the masters' answers without I/O.
+
+`health` judges the cluster, with `master_health` and `setup_health`; `findings` has the result
+types. `chunkservers` describes servers and disks. `formatting` formats numbers and tables.
+"""

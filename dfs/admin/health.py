@@ -62,7 +62,7 @@ def judge(answers: Sequence[Answer]) -> Health:
 
 def _repair(leader: Answer) -> Iterator[Finding]:
     if leader.repair is None and leader.repair_problem:
-        text = f"the leader does not tell about repair: {leader.repair_problem}"
+        text = f"the leader does not report on repair: {leader.repair_problem}"
         yield Finding(State.SAFE, "REPAIR_UNKNOWN", text)
 
 
@@ -148,7 +148,7 @@ def _dead(server: Chunkserver) -> Finding:
         text = f"{server.name}: runs but cannot be reached there, so it counts as dead: "
         return Finding(State.DEGRADED, "SERVER_OUT_OF_REACH", text + server.status.problem)
     if holds == 0:
-        text = f"dead, holds nothing any more: `dfs node remove {server.id}` strikes it"
+        text = f"dead, holds nothing any more: `dfs node remove {server.id}` removes it"
         return Finding(State.SAFE, "EMPTY_SERVER_DEAD", f"{server.name}: {text}")
     if repair is None:
         return Finding(State.DEGRADED, "SERVER_DEAD", f"{server.name}: not alive")
@@ -157,7 +157,7 @@ def _dead(server: Chunkserver) -> Finding:
         left = f"for {duration(repair.until_s)} more" if repair.until_s > 0 else "for it to be back"
         text = f"{server.name}: down for maintenance with {chunks}; repair waits {left}"
         return Finding(State.DEGRADED, "SERVER_DOWN_FOR_MAINTENANCE", text)
-    when = "is under way"
+    when = "is in progress"
     if repair.repaired_in_s > 0:
         when = f"starts in {duration(repair.repaired_in_s)}, unless it returns"
     dead = f"dead for {duration(repair.dead_for_s)}"
@@ -185,7 +185,7 @@ def _disk(server: Chunkserver, disk: Disk) -> Iterator[Finding]:
         yield Finding(state, code, f"{name}: {report.problem or 'failed'}; {then}")
         return
     if report.damaged_blocks:
-        text = f"{name}: {counted(report.damaged_blocks, 'damaged block')} to be mended"
+        text = f"{name}: {counted(report.damaged_blocks, 'damaged block')} to be repaired"
         yield Finding(State.DEGRADED, "DAMAGED_BLOCKS", text)
     used, total = report.total_bytes - report.free_bytes, report.total_bytes
     if 100 * used > DISK_FULL_PERCENT * total:

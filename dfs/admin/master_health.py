@@ -17,7 +17,7 @@ from dfs.messages.trash import Eviction
 CLOCK_OFF_S = 10.0
 TIME_AHEAD_S = 60.0
 SERVERS_OFF_S = 300.0  # if most chunkservers' clocks differ by so much, the masters' may be wrong
-LEAP_NOTED_S = 86_400.0  # a shorter leap is probably a night without power
+CLOCK_JUMP_NOTED_S = 86_400.0  # a shorter clock jump is probably a night without power
 LATE_S = 300.0  # a scheduled snapshot may take that long
 BEHIND_ENTRIES = 5000
 SLOW_SYNC_S = 0.25
@@ -32,12 +32,12 @@ def without_leader(answers: Sequence[Answer], view: ClusterStatus | None) -> Fin
     if (named := named_leader(answers)) is not None:
         text = f"master {named.id} at {named.address} leads, as other masters say, but it does "
         return Finding(State.DEGRADED, "LEADER_SILENT", text + "not answer this machine")
-    told = sum(a.status is not None and is_member(a.status, view) for a in answers)
+    answering = sum(a.status is not None and is_member(a.status, view) for a in answers)
     members = len(view.masters) if view is not None else len(answers)
     text = "no master leads"
-    if told <= members // 2:
-        text += f": {told} of {members} masters answer, {members // 2 + 1} are needed"
-    if not told:
+    if answering <= members // 2:
+        text += f": {answering} of {members} masters answer, {members // 2 + 1} are needed"
+    if not answering:
         text += "; if they run, check the network and `masters` in this machine's client.toml"
     return Finding(State.UNAVAILABLE, "NO_LEADER", text)
 
@@ -128,10 +128,10 @@ def of_leader(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Find
 
 def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Finding]:
     """Report masters that the leader cannot reach, unless they did not answer us either."""
-    told = [answer.address for answer in answers if answer.status is None]
+    silent = [answer.address for answer in answers if answer.status is None]
     missed = [m for m in leader.masters if not m.reachable and m.id != leader.master]
     for master in missed:
-        if master.address not in told:
+        if master.address not in silent:
             text = f"master {master.id} at {master.address}: not reachable from the leader"
             yield Finding(State.DEGRADED, "MASTER_UNREACHABLE", text)
     members = len(leader.masters)
@@ -165,8 +165,8 @@ def _time(leader: ClusterStatus) -> Iterator[Finding]:
         text = f"the cluster's time stands still, {_off(time.ahead_s)} the masters' clocks: "
         text += "correct them, or if they are right, run `dfs clock reset`"
         yield Finding(State.DEGRADED, "TIME_AHEAD", text)
-    elif time is not None and time.doubted_s >= LEAP_NOTED_S:
-        text = f"the cluster's time has leapt by {duration(time.doubted_s)}: the masters were "
+    elif time is not None and time.doubted_s >= CLOCK_JUMP_NOTED_S:
+        text = f"the cluster's time has jumped by {duration(time.doubted_s)}: the masters were "
         text += "stopped, or their clocks are wrong; the trash disregards that for "
         yield Finding(State.SAFE, "TIME_LEAPT", text + f"another {duration(time.doubted_for_s)}")
 

@@ -1,7 +1,7 @@
 """The findings about how the servers are set up: their keys, and their addresses.
 
-Masters tell their `Setup` themselves, and the leader tells those of the live chunkservers. A server
-before 0.4.0 has none, and is not judged.
+Masters report their `Setup` themselves, and the leader reports those of the live chunkservers. A
+server before 0.4.0 has none, and is not judged.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class _Server(NamedTuple):
 
 def of_servers(answers: Sequence[Answer], view: ClusterStatus) -> Iterator[Finding]:
     """Report what keeps servers apart, or will after their next start."""
-    told = {a.status.master: a.status.setup for a in answers if _is_of(a, view) and a.status}
-    found = [(f"master {m.id}", m.address, told.get(m.id)) for m in view.masters]
+    setups = {a.status.master: a.status.setup for a in answers if _is_of(a, view) and a.status}
+    found = [(f"master {m.id}", m.address, setups.get(m.id)) for m in view.masters]
     found += [(f"chunkserver {s.id}", s.address, s.setup) for s in view.servers]
     servers = [_Server(f"{who} at {at}", at, setup) for who, at, setup in found if setup]
     yield from _keys(servers)

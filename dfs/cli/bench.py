@@ -56,7 +56,7 @@ def command(directory: str, against: str | None, seconds: float, as_json: bool) 
 
     \b
     dfs bench ~/dfs
-    dfs bench ~/dfs --against /var/tmp     also tells how many times as fast ~/dfs is
+    dfs bench ~/dfs --against /var/tmp     also shows how many times as fast ~/dfs is
     """
     directories = [directory] if against is None else [directory, against]
     _check_space(directories)
@@ -86,12 +86,12 @@ def _measure(places: Sequence[Path], seconds: float) -> Iterator[Figure]:
 
 def _check_space(directories: Sequence[str]) -> None:
     """Refuse a file system that would be full before the end. Both directories may be on one."""
-    from dfs.cli.measurements import ROOM_BYTES
+    from dfs.cli.measurements import SPACE_BYTES
 
     devices = [os.stat(directory).st_dev for directory in directories]
     for directory, device in zip(directories, devices, strict=True):
-        room = os.statvfs(directory)
-        free, needed = room.f_bavail * room.f_frsize, ROOM_BYTES * devices.count(device)
+        space = os.statvfs(directory)
+        free, needed = space.f_bavail * space.f_frsize, SPACE_BYTES * devices.count(device)
         if free < needed:
             sizes = f"{output.human_bytes(free)} free, and {output.human_bytes(needed)} are needed"
             raise click.ClickException(f"{directory} has {sizes}")

@@ -72,8 +72,8 @@ def up_command(
 
     root = _root(root_path)
     directory = os.path.realpath(mount) if mount else None
-    wish = UpOptions(masters, chunkservers, base_port, directory, s3, timeout_s, web)
-    _greet(root, _run(lambda env: up(env, root, wish, output.remark)))
+    options = UpOptions(masters, chunkservers, base_port, directory, s3, timeout_s, web)
+    _greet(root, _run(lambda env: up(env, root, options, output.remark)))
     return Exit.OK
 
 

@@ -1,7 +1,7 @@
-"""What `dfs bench` measures in a directory, in this order: each finds what those before have left.
+"""The measurements of `dfs bench`, in order: each uses the files that earlier ones have left.
 
 Each ends after some seconds, or earlier once it has done enough. So all of them together take about
-as long on every file system, and need at most `ROOM_BYTES` of it.
+as long on every file system, and need at most `SPACE_BYTES` of it.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ BLOCKS = 256  # of all large files together
 FILES = 5000
 OPERATIONS = 10_000
 PROGRAMS = 4
-ROOM_BYTES = 2 * BLOCKS * BLOCK_BYTES + (FILES + OPERATIONS) * workloads.SMALL_BYTES
+SPACE_BYTES = 2 * BLOCKS * BLOCK_BYTES + (FILES + OPERATIONS) * workloads.SMALL_BYTES
 
 
 class Limited:
-    """Turns until there were `most` of them, or the time is over. There is always a first one."""
+    """Yields up to `most` iterations, until the time is over. There is always at least one."""
 
     def __init__(self, seconds: float, most: int) -> None:
         self._seconds, self.most = seconds, most
@@ -52,7 +52,7 @@ class Measurement:
 
     def rate(self, directory: Path, seconds: float) -> float:
         """Measure it once; in the measurement's unit. Raises OSError, which names a path."""
-        forget_pages(directory)
+        drop_cached_pages(directory)
         paths = [directory / f"{self.place}-{number}" for number in range(self.programs)]
         turns = [Limited(seconds, self.most) for _ in paths]
         began = time.monotonic()
@@ -74,7 +74,7 @@ class Measurement:
                 raise
 
 
-def forget_pages(directory: Path) -> None:
+def drop_cached_pages(directory: Path) -> None:
     """Have the kernel drop what it has cached of the files here. That needs no privilege."""
     for path in directory.iterdir():
         if path.is_file():

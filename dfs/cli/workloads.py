@@ -1,4 +1,4 @@
-"""What programs do with files, an operation at a time: for `dfs bench` and scripts/bench.
+"""File system workloads, one operation at a time, for `dfs bench` and scripts/bench.
 
 Each function works until its `turns` end. A turn is one operation, so the caller decides whether
 the work ends after a number of them or after some seconds. What is to be durable is synced before
@@ -55,9 +55,9 @@ def overwrite_at_random(path: Path, turns: Turns) -> None:
 def _places(descriptor: int, turns: Turns) -> Iterator[int]:
     """Yield the offset of a small block in an open file for each turn."""
     blocks = os.fstat(descriptor).st_size // SMALL_BYTES
-    chance = random.Random(blocks)
+    randomness = random.Random(blocks)
     for _ in turns:
-        yield chance.randrange(blocks) * SMALL_BYTES
+        yield randomness.randrange(blocks) * SMALL_BYTES
 
 
 def synced_writes(path: Path, turns: Turns) -> None:

@@ -17,13 +17,13 @@ from dfs.runtime import Env
 
 _END_S = 10.0
 _FORCED_S = 30.0  # for a mount that should only end soon
-_SLOW_S = 2.0  # after this time the user is told what is being waited for
+_SLOW_S = 2.0  # after this time a line says what is being waited for
 _MARGIN_S = 5.0
 
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 
 
-async def down(env: Env, root: Root, tell: Tell, *, force: bool = False) -> None:
+async def down(env: Env, root: Root, report: Report, *, force: bool = False) -> None:
     """Stop everything that runs. Raises Failure when a mount is in use, unless `force` detaches it.
 
     After all processes have ended, this also raises Failure if written data was lost. With `force`
@@ -31,14 +31,14 @@ async def down(env: Env, root: Root, tell: Tell, *, force: bool = False) -> None
     """
     with state.locked(root):
         members = _known_members(root)
-        ended = [await _end_mount(env, root, m, force, tell) for m in members if m.role == MOUNT]
+        ended = [await _end_mount(env, root, m, force, report) for m in members if m.role == MOUNT]
         for role in (WEB, GATEWAY, CHUNKSERVER, MASTER):
-            await _end_all(env, root, [m for m in members if m.role == role], tell)
+            await _end_all(env, root, [m for m in members if m.role == role], report)
     lost = "; ".join(text for text in ended if text)
     if lost and not force:
         raise Failure(Code.ERRNO, f"{lost} ({root.logs})")
     if lost:
-        tell(lost)
+        report(lost)
 
 
 def purge(root: Root) -> None:
@@ -73,7 +73,7 @@ def _known_members(root: Root) -> list[Member]:
     return found
 
 
-async def _end_mount(env: Env, root: Root, member: Member, force: bool, tell: Tell) -> str:
+async def _end_mount(env: Env, root: Root, member: Member, force: bool, report: Report) -> str:
     """End a mount. Returns a sentence about lost data, or "" if all data is durable."""
     directory, process = _mount_point(root, member), processes.running(root, member)
     patience_s, lost, unmounted = _FORCED_S if force else _flushing_s(root), "", False
@@ -81,14 +81,14 @@ async def _end_mount(env: Env, root: Root, member: Member, force: bool, tell: Te
         answers = await mounts.answers(env, directory, _END_S)
         if process is None and answers:
             return ""  # another program has mounted something there
-        tell(f"unmounting {directory}")
+        report(f"unmounting {directory}")
         if answers:  # after the unmount it could not report errors any more
-            async with _told_when_slow(env, member, patience_s, tell):
+            async with _reported_when_slow(env, member, patience_s, report):
                 lost = await mounts.sync(env, directory, patience_s)
         unmounted = await _unmount(env, directory, patience_s, force=force, lazy=not answers)
     if lost:  # most of the time was spent on the sync
         patience_s = _END_S
-    if process is None or await _mount_ended(env, member, process, patience_s, unmounted, tell):
+    if process is None or await _mount_ended(env, member, process, patience_s, unmounted, report):
         return lost
     return f"{member.name} did not end and was killed: what it had not written out is lost"
 
@@ -99,10 +99,10 @@ async def _mount_ended(
     process: processes.Process,
     patience_s: float,
     unmounted: bool,
-    tell: Tell,
+    report: Report,
 ) -> bool:
     """Whether the process ended by itself. It gets a signal only if the unmount did not end it."""
-    async with _told_when_slow(env, member, patience_s, tell):
+    async with _reported_when_slow(env, member, patience_s, report):
         if unmounted and await processes.ended(env, process, patience_s):
             return True
         return await processes.end(env, process, _END_S if unmounted else patience_s)
@@ -132,16 +132,16 @@ def _flushing_s(root: Root) -> float:
 
 
 @asynccontextmanager
-async def _told_when_slow(
-    env: Env, member: Member, patience_s: float, tell: Tell
+async def _reported_when_slow(
+    env: Env, member: Member, patience_s: float, report: Report
 ) -> AsyncIterator[None]:
-    async def tell_later() -> None:
+    async def report_later() -> None:
         await env.clock.sleep(_SLOW_S)
         what = f"{member.name} to write out what it still has"
-        tell(f"waiting for {what}, up to {patience_s:.0f} s")
+        report(f"waiting for {what}, up to {patience_s:.0f} s")
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(tell_later)
+        nursery.start_soon(report_later)
         yield
         nursery.cancel_scope.cancel()
 
@@ -157,16 +157,16 @@ def _mount_point(root: Root, member: Member) -> str | None:
     return known.mounts.get(member.id) if known else None
 
 
-async def _end_all(env: Env, root: Root, members: Sequence[Member], tell: Tell) -> None:
+async def _end_all(env: Env, root: Root, members: Sequence[Member], report: Report) -> None:
     found = [(member, processes.running(root, member)) for member in members]
     alive = [(member, process) for member, process in found if process is not None]
     if alive:
-        tell(f"stopping {', '.join(member.name for member, _ in alive)}")
+        report(f"stopping {', '.join(member.name for member, _ in alive)}")
     async with trio.open_nursery() as nursery:
         for member, process in alive:
-            nursery.start_soon(_end, env, member, process, tell)
+            nursery.start_soon(_end, env, member, process, report)
 
 
-async def _end(env: Env, member: Member, process: processes.Process, tell: Tell) -> None:
+async def _end(env: Env, member: Member, process: processes.Process, report: Report) -> None:
     if not await processes.end(env, process, _END_S):
-        tell(f"{member.name} did not stop within {_END_S:.0f} s and was killed")
+        report(f"{member.name} did not stop within {_END_S:.0f} s and was killed")

@@ -20,12 +20,12 @@ from dfs.local.state import State, write_file
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
 
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 MEMBER = Member(GATEWAY, 1)
 
 
 async def start(
-    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, tell: Tell
+    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, report: Report
 ) -> None:
     """Start the gateway unless it runs. Returns when it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
@@ -33,7 +33,7 @@ async def start(
         await _make_key(env, root, settings)
     if processes.running(root, MEMBER) is not None:
         return
-    tell(f"serving S3 at http://{wanted.address(MEMBER)}")
+    report(f"serving S3 at http://{wanted.address(MEMBER)}")
     await launch(env, root, MEMBER, wanted, launcher, timeout_s)
 
 
@@ -72,12 +72,12 @@ async def _make_key(env: Env, root: Root, settings: config.Client) -> None:
         keys, machine = Keys(env, client), Machine(env, rules=settings.people == "system")
         name = await keys.create(key, User(os.environ.get("USER", "first user")))
         await follow(keys, Accounts(env, client, machine), key.uid)
-    told = {"access_key": name, "secret_key": key.secret}
-    write_file(root.s3_key, json.dumps(told, indent=2) + "\n", mode=0o600)
+    stored = {"access_key": name, "secret_key": key.secret}
+    write_file(root.s3_key, json.dumps(stored, indent=2) + "\n", mode=0o600)
 
 
 def first_key(root: Root) -> tuple[str, str]:
     """Return the access key and its secret."""
     with open(root.s3_key, encoding="utf-8") as file:
-        told = json.load(file)
-    return told["access_key"], told["secret_key"]
+        stored = json.load(file)
+    return stored["access_key"], stored["secret_key"]

@@ -30,8 +30,8 @@ async def sync(env: Env, directory: str, patience_s: float) -> str:
     ended = await _run(env, [sys.executable, "-m", "dfs.cli.main", "sync", directory], patience_s)
     if ended is None:
         return f"{directory}: not everything is durable after {patience_s:.0f} s"
-    exit_code, told = ended
-    return told.strip().removeprefix("dfs: ") if exit_code else ""
+    exit_code, stderr = ended
+    return stderr.strip().removeprefix("dfs: ") if exit_code else ""
 
 
 async def unmount(env: Env, directory: str, patience_s: float, *, lazy: bool = False) -> None:
@@ -62,8 +62,8 @@ async def _run(env: Env, command: list[str], patience_s: float) -> tuple[int, st
     assert process.stderr is not None
     try:
         with env.clock.move_on_after(patience_s):
-            told = b"".join([some async for some in process.stderr])
-            return await process.wait(), told.decode(errors="replace")
+            stderr = b"".join([some async for some in process.stderr])
+            return await process.wait(), stderr.decode(errors="replace")
         process.kill()
         with env.clock.move_on_after(KILLED_S):  # otherwise it could keep a working mount busy
             await process.wait()

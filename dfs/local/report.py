@@ -37,10 +37,10 @@ async def report(env: Env, root: Root) -> list[Row]:
     """Return all processes of the cluster. Raises Failure(CONFIG) when there is no cluster."""
     known = state.must_load(root)
     leader = await _leader_address(env, root, known)
-    servers = [_server(root, known, member, leader) for member in known.members()]
-    gateways = [_server(root, known, Member(GATEWAY, 1), leader)] if known.s3 else []
-    gateways += [_server(root, known, Member(WEB, 1), leader)] if known.web else []
-    mounts = [_mount(root, known, member) for member in known.mount_members()]
+    servers = [_row(root, known, member, leader) for member in known.members()]
+    gateways = [_row(root, known, Member(GATEWAY, 1), leader)] if known.s3 else []
+    gateways += [_row(root, known, Member(WEB, 1), leader)] if known.web else []
+    mounts = [_row(root, known, member, leader) for member in known.mount_members()]
     return servers + gateways + mounts
 
 
@@ -53,30 +53,17 @@ async def _leader_address(env: Env, root: Root, known: State) -> str:
     return leader.address if leader else ""
 
 
-def _server(root: Root, known: State, member: Member, leader: str) -> Row:
-    process, address = processes.running(root, member), known.address(member)
+def _row(root: Root, known: State, member: Member, leader: str) -> Row:
+    process = processes.running(root, member)
+    address = known.mounts[member.id] if member.role == MOUNT else known.address(member)
     return Row(
         role=member.role,
         id=member.id,
         pid=process.pid if process else None,
         address=address,
-        data_dir="" if member.role in (GATEWAY, WEB) else root.data(member),
+        data_dir="" if member.role in (GATEWAY, WEB, MOUNT) else root.data(member),
         alive=process is not None,
         leader=address == leader,
-        metrics=configure.metrics_listen(root, known, member),
-    )
-
-
-def _mount(root: Root, known: State, member: Member) -> Row:
-    process = processes.running(root, member)
-    return Row(
-        role=member.role,
-        id=member.id,
-        pid=process.pid if process else None,
-        address=known.mounts[member.id],
-        data_dir="",
-        alive=process is not None,
-        leader=False,
         metrics=configure.metrics_listen(root, known, member),
     )
 

@@ -26,7 +26,7 @@ _PORT_TRIES = 40
 _ANSWER_S = 5.0  # a mount that needs longer for statfs counts as hung
 _END_S = 10.0
 
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -42,70 +42,70 @@ class UpOptions:
     web: bool = False  # with a web gateway from now on
 
 
-async def up(env: Env, root: Root, wish: UpOptions, tell: Tell) -> State:
+async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
     """Start the cluster in ROOT. Raises Failure with a sentence that says what to repair."""
     os.makedirs(root.path, mode=0o700, exist_ok=True)
     with state.locked(root), ExitStack() as held:
-        wanted, known = await wanted_state(env, root, wish, held), state.load(root)
-        member = wanted.mount_at(wish.mount) if wish.mount else None
+        wanted, known = await wanted_state(env, root, options, held), state.load(root)
+        member = wanted.mount_at(options.mount) if options.mount else None
         _check_mount_points(root, wanted, member)
         if known is not None:
             before = configure.servers_reckoned_with(root, known)
-            if wish.chunkservers is not None:
-                await _raise_replicas(env, root, before, wanted, tell)
+            if options.chunkservers is not None:
+                await _raise_replicas(env, root, before, wanted, report)
             elif before < known.chunkservers:
-                tell(_few_copies(before, known.chunkservers))
-        wanted.s3, wanted.web = wanted.s3 or wish.s3, wanted.web or wish.web
+                report(_few_copies(before, known.chunkservers))
+        wanted.s3, wanted.web = wanted.s3 or options.s3, wanted.web or options.web
         if wanted != state.load(root):
             # First, since files without this state would belong to no cluster.
             state.save(root, wanted)
         configure.write_all(env, root, wanted)
         with Launcher() as launcher:
-            await _start_servers(env, root, wanted, launcher, wish.timeout_s, tell)
+            await _start_servers(env, root, wanted, launcher, options.timeout_s, report)
             for mount in wanted.mount_members():
-                await _mount(env, root, wanted, mount, launcher, wish.timeout_s, tell)
+                await _mount(env, root, wanted, mount, launcher, options.timeout_s, report)
             if wanted.s3:
-                await gateway.start(env, root, wanted, launcher, wish.timeout_s, tell)
+                await gateway.start(env, root, wanted, launcher, options.timeout_s, report)
             if wanted.web:
                 from dfs.local import web  # others need not wait for its libraries
 
-                await web.start(env, root, wanted, launcher, wish.timeout_s, tell)
+                await web.start(env, root, wanted, launcher, options.timeout_s, report)
     return wanted
 
 
-async def wanted_state(env: Env, root: Root, wish: UpOptions, held: ExitStack) -> State:
+async def wanted_state(env: Env, root: Root, options: UpOptions, held: ExitStack) -> State:
     """Return the wanted state, from the stored state and the user's options.
 
     No other `up` takes its ports until `held` is closed.
     """
     known = state.load(root)
     if known is None:
-        count, servers = wish.masters or 3, wish.chunkservers or 3
-        made = State("local", wish.base_port or 0, count, servers)
-        if wish.base_port is None:
+        count, servers = options.masters or 3, options.chunkservers or 3
+        made = State("local", options.base_port or 0, count, servers)
+        if options.base_port is None:
             await _choose_ports(env, made, held)
         else:
-            made.take_ports(wish.base_port)
+            made.take_ports(options.base_port)
         return made
-    if wish.masters not in (None, known.masters):
+    if options.masters not in (None, known.masters):
         raise _unlike(root, f"{known.masters} masters")
-    if wish.base_port not in (None, known.base_port):
+    if options.base_port not in (None, known.base_port):
         raise _unlike(root, f"base port {known.base_port}")
-    if wish.chunkservers is not None:
-        if wish.chunkservers < known.chunkservers:
+    if options.chunkservers is not None:
+        if options.chunkservers < known.chunkservers:
             raise _unlike(root, f"{known.chunkservers} chunkservers (more can be added)")
-        known.chunkservers = wish.chunkservers
+        known.chunkservers = options.chunkservers
     await _hold_ports(env, known, held)
     return known
 
 
-async def _raise_replicas(env: Env, root: Root, before: int, wanted: State, tell: Tell) -> None:
+async def _raise_replicas(env: Env, root: Root, before: int, wanted: State, report: Report) -> None:
     """Raise the number of copies for more servers. Stop the masters, which read it at a start."""
     raised = configure.raise_replicas(root, before, wanted)
     if not raised:
         return
     copies = config.load(config.Master, root.config(raised[0])).limits.chunk_replicas
-    tell(f"with {wanted.chunkservers} chunkservers each chunk gets {copies} copies, old ones too")
+    report(f"with {wanted.chunkservers} chunkservers each chunk gets {copies} copies, old ones too")
     for master in raised:
         process = processes.running(root, master)
         if process is not None:
@@ -114,8 +114,8 @@ async def _raise_replicas(env: Env, root: Root, before: int, wanted: State, tell
 
 def _few_copies(before: int, now: int) -> str:
     copies = "one copy" if before == 1 else f"{before} copies"
-    mending = f"`dfs local up --chunkservers {now}` makes more"
-    return f"each chunk has only {copies}, though there are {now} chunkservers: {mending}"
+    remedy = f"`dfs local up --chunkservers {now}` makes more"
+    return f"each chunk has only {copies}, though there are {now} chunkservers: {remedy}"
 
 
 def _unlike(root: Root, what: str) -> Failure:
@@ -172,14 +172,14 @@ def _check_mount_points(root: Root, wanted: State, member: Member | None) -> Non
 
 
 async def _start_servers(
-    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, tell: Tell
+    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, report: Report
 ) -> None:
     """Start the missing masters and chunkservers. Returns when the whole cluster works."""
     missing = [m for m in wanted.members() if processes.running(root, m) is None]
     if any(is_old(env, root.data(member)) for member in missing):
         raise refusal(root.path)
     if missing:
-        tell(f"starting {', '.join(member.name for member in missing)}")
+        report(f"starting {', '.join(member.name for member in missing)}")
     children = {
         member: launcher.start(root, member, [member.role, "run", "--config", root.config(member)])
         for member in missing
@@ -197,7 +197,7 @@ async def _mount(
     member: Member,
     launcher: Launcher,
     timeout_s: float,
-    tell: Tell,
+    report: Report,
 ) -> None:
     """Mount at the member's directory, unless it is mounted there and answers."""
     directory = wanted.mounts[member.id]
@@ -210,12 +210,12 @@ async def _mount(
         text = f"something else is mounted at {directory}; unmount it or choose another directory"
         raise Failure(Code.CONFIG, text)
     if process is not None:
-        tell(f"{member.name} does not answer, starting it anew")
+        report(f"{member.name} does not answer, starting it anew")
         await processes.end(env, process, _END_S)
     if mounts.mounted_at(directory) is not None:
         await mounts.unmount(env, directory, _END_S, lazy=True)
     mounts.prepare_directory(directory)
-    await _start_mount(env, root, wanted, member, launcher, timeout_s, tell)
+    await _start_mount(env, root, wanted, member, launcher, timeout_s, report)
 
 
 async def _start_mount(
@@ -225,10 +225,10 @@ async def _start_mount(
     member: Member,
     launcher: Launcher,
     timeout_s: float,
-    tell: Tell,
+    report: Report,
 ) -> None:
     directory, metrics = wanted.mounts[member.id], wanted.metrics_address(member)
-    tell(f"mounting at {directory}")
+    report(f"mounting at {directory}")
     arguments = ["mount", directory, "--config", root.client_config, "--foreground"]
     if metrics:
         arguments += ["--metrics-listen", metrics]

@@ -40,7 +40,12 @@ class Login:
 
 
 async def start(
-    env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, tell: gateway.Tell
+    env: Env,
+    root: Root,
+    wanted: State,
+    launcher: Launcher,
+    timeout_s: float,
+    report: gateway.Report,
 ) -> None:
     """Start the gateway unless it runs. Returns when it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
@@ -49,7 +54,7 @@ async def start(
             login = await _make_login(env, client, Machine(env, rules=settings.people == "system"))
         write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
     if processes.running(root, MEMBER) is None:
-        tell(f"serving browsers at http://{wanted.address(MEMBER)}")
+        report(f"serving browsers at http://{wanted.address(MEMBER)}")
         await gateway.launch(env, root, MEMBER, wanted, launcher, timeout_s)
 
 
@@ -90,7 +95,7 @@ async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
 
 
 async def _as_in_s3(registry: Registry, account: Account, user: User) -> Account:
-    """Keep the address and, if an account can have it, the name that policies know him by."""
+    """Keep the address and, if an account can have it, the name that policies use for it."""
     with suppress(Failure):
         await registry.check_name(user.name)
         account = replace(account, name=user.name)

@@ -56,7 +56,7 @@ def test_what_cannot_be_measured_is_refused(
     (tmp_path / "file").touch()
     assert main.run(["bench", str(tmp_path / "file")]) == 2
     assert "is a file" in capfd.readouterr().err
-    monkeypatch.setattr(measurements, "ROOM_BYTES", 1 << 60)
+    monkeypatch.setattr(measurements, "SPACE_BYTES", 1 << 60)
     assert main.run(["bench", str(tmp_path)]) == 1
     assert "free, and 1.0E are needed" in capfd.readouterr().err
     assert [path.name for path in tmp_path.iterdir()] == ["file"]

@@ -15,7 +15,7 @@ from dfs.rpc.retry import Backoff
 from tests.simulation.world import World
 
 TIMEOUT_S = 2.6
-STALE = Failure(Code.STALE_VERSION, "yet to be settled", detail="one:1")
+STALE = Failure(Code.STALE_VERSION, "yet to be resynced", detail="one:1")
 
 
 def at_version(version: int) -> ChunkLocation:

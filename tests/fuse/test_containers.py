@@ -157,7 +157,7 @@ def sleeper() -> Iterator[subprocess.Popen[str]]:
     """A process in a pid namespace of its own, which tells who it is."""
     script = (
         "import json, sys; from fuse.processes import own_identity\n"
-        "print(json.dumps(own_identity().as_told()), flush=True); sys.stdin.read()"
+        "print(json.dumps(own_identity().as_dict()), flush=True); sys.stdin.read()"
     )
     with subprocess.Popen(
         [*NAMESPACE, sys.executable, "-c", script],

@@ -11,7 +11,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
-from fuse.invalidation import ForgetInode, ForgetName, Invalidation
+from fuse.invalidation import InvalidateInode, InvalidateName, Invalidation
 from tests.conftest import ExpectedLogs
 
 
@@ -63,7 +63,9 @@ def test_notices_go_out_in_order_from_a_thread() -> None:
     async def body(invalidation: Invalidation) -> None:
         for number in range(1000):
             done = invalidation.submit(
-                ForgetName(number, b"n") if number % 2 else ForgetInode(number, number % 3 == 0)
+                InvalidateName(number, b"n")
+                if number % 2
+                else InvalidateInode(number, number % 3 == 0)
             )
         await done.wait()
 
@@ -77,21 +79,21 @@ def test_what_the_kernel_does_not_know_is_done() -> None:
     kernel.error = OSError(errno.ENOENT, "unknown")
 
     async def body(invalidation: Invalidation) -> None:
-        await invalidation.submit(ForgetInode(5)).wait()
-        await invalidation.submit(ForgetName(1, b"x")).wait()
+        await invalidation.submit(InvalidateInode(5)).wait()
+        await invalidation.submit(InvalidateName(1, b"x")).wait()
 
     run_with(kernel, body, 10)
     assert kernel.taken == [(5, False), (1, b"x")]
 
 
 def test_another_error_is_logged_and_the_rest_sent(expected_logs: ExpectedLogs) -> None:
-    expected_logs("the kernel did not take ForgetInode")
+    expected_logs("the kernel did not take InvalidateInode")
     kernel = Kernel()
     kernel.error = OSError(errno.EBADF, "closed")
 
     async def body(invalidation: Invalidation) -> None:
-        invalidation.submit(ForgetInode(5))
-        await invalidation.submit(ForgetInode(6)).wait()
+        invalidation.submit(InvalidateInode(5))
+        await invalidation.submit(InvalidateInode(6)).wait()
 
     run_with(kernel, body, 10)
     assert kernel.taken == [(5, False), (6, False)]
@@ -102,12 +104,12 @@ def test_the_queue_is_bounded_and_the_loop_goes_on_while_the_kernel_blocks() -> 
     kernel.may_go_on.clear()
 
     async def body(invalidation: Invalidation) -> None:
-        invalidation.submit(ForgetInode(0))
+        invalidation.submit(InvalidateInode(0))
         while not kernel.threads:
             await trio.lowlevel.checkpoint()  # the loop runs, the thread is in the kernel
-        waiting = [invalidation.submit(ForgetInode(number)) for number in range(1, 4)]
+        waiting = [invalidation.submit(InvalidateInode(number)) for number in range(1, 4)]
         with pytest.raises(Failure) as caught:
-            invalidation.submit(ForgetInode(4))
+            invalidation.submit(InvalidateInode(4))
         assert caught.value.code is Code.OVERLOADED
         kernel.may_go_on.set()
         for done in waiting:
@@ -121,7 +123,7 @@ def test_after_the_end_nothing_is_taken() -> None:
     async def body(invalidation: Invalidation) -> None:
         invalidation.stop()
         with pytest.raises(Failure) as caught:
-            invalidation.submit(ForgetInode(1))
+            invalidation.submit(InvalidateInode(1))
         assert caught.value.code is Code.UNAVAILABLE
 
     run_with(Kernel(), body, 3)

@@ -25,7 +25,7 @@ from dfs.runtime import Clock
 from dfs.runtime.real import RealEnv
 from fuse import mountpoints
 from fuse.command import mount, umount
-from fuse.invalidation import ForgetInode, ForgetName
+from fuse.invalidation import InvalidateInode, InvalidateName
 from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from fuse.processes import identity_of
 from fuse.xattrs import MOUNT_NAME
@@ -145,7 +145,7 @@ def test_the_mount_tells_of_its_process(running: MountProcess, place: Path) -> N
     assert about.pop("born_ns") > 0
     assert about == {
         "snapshots": ".snapshots",
-        **identity_of(running.pid).as_told(),
+        **identity_of(running.pid).as_dict(),
         "cluster": "memory",
         "mountpoint": str(place),
         "sync": False,
@@ -233,12 +233,12 @@ def test_the_kernel_takes_notices_of_what_it_knows_and_of_what_it_does_not(place
 
         inode = await trio.to_thread.run_sync(make)
         for notice in (
-            ForgetInode(inode),
-            ForgetInode(inode, attributes_only=True),
-            ForgetInode(4711),
-            ForgetName(1, b"f"),
-            ForgetName(1, b"unknown"),
-            ForgetName(4711, b"f"),
+            InvalidateInode(inode),
+            InvalidateInode(inode, attributes_only=True),
+            InvalidateInode(4711),
+            InvalidateName(1, b"f"),
+            InvalidateName(1, b"unknown"),
+            InvalidateName(4711, b"f"),
         ):
             await mounting.kernel_cache.pages.submit(notice).wait()
         assert await trio.to_thread.run_sync((place / "f").read_bytes) == b"1"
@@ -251,7 +251,7 @@ def test_a_notice_of_a_directory_in_use_waits_without_holding_up_anything(place:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.to_thread.run_sync, (place / "slow").exists)
             await client.asked.wait()
-            done = mounting.kernel_cache.names.submit(ForgetName(1, b"slow"))
+            done = mounting.kernel_cache.names.submit(InvalidateName(1, b"slow"))
             for _ in range(3):  # other requests are served meanwhile
                 await trio.to_thread.run_sync(os.statvfs, place)
             assert not done.is_set()
@@ -292,7 +292,7 @@ def test_a_request_that_is_never_answered_does_not_keep_the_mount_from_ending(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.to_thread.run_sync, look)
             await client.asked.wait()
-            mounting.kernel_cache.names.submit(ForgetName(1, b"slow"))
+            mounting.kernel_cache.names.submit(InvalidateName(1, b"slow"))
             stop.set()
 
     trio.run(mount_here, place, body)

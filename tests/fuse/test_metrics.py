@@ -61,7 +61,7 @@ def test_the_names_that_the_kernel_may_believe_are_told() -> None:
     async def main() -> None:
         client = MemoryClient(RealClock())
         told_names = KernelCache(RealEnv("mount"), MountLimits(), client, MountedKernel())
-        meter = FuseMeter(RealEnv("mount"), told_names.names_told)
+        meter = FuseMeter(RealEnv("mount"), told_names.cached_names)
         told_names.absent(ROOT, b"asked each time")
         assert told(meter).value("dfs_fuse_kernel_names") == 0
         client.trusted_s = 3600.0

@@ -14,7 +14,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.runtime.real import RealClock, RealEnv
 from fuse.handles import Handle, Handles
-from fuse.invalidation import ForgetInode, Invalidation
+from fuse.invalidation import InvalidateInode, Invalidation
 from fuse.invalidation import Kernel as AnyKernel
 from fuse.pages import WAITING_MAX, Pages, without
 from tests.fuse.memory import MemoryClient
@@ -163,7 +163,7 @@ def test_newer_bytes_count_though_very_many_notices_are_waiting() -> None:
 
     async def scene(at: Scene) -> None:
         mapped, writer = await at.open(os.O_RDWR), await at.open(os.O_WRONLY)
-        at.notices.submit_all(ForgetInode(number) for number in range(NOTICES_MAX + 1))
+        at.notices.submit_all(InvalidateInode(number) for number in range(NOTICES_MAX + 1))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(at.write, writer, 10, b"new")
             await wait_all_tasks_blocked()

@@ -85,9 +85,9 @@ def test_the_kernel_is_kept_waiting_until_names_are_forgotten() -> None:
 
             nursery.start_soon(forget)
             await clock.sleep(0.1)
-            await asked.restarts.until_forgotten(DIRECTORY, THREAD + 1)  # somebody else
+            await asked.restarts.until_invalidated(DIRECTORY, THREAD + 1)  # somebody else
             assert clock.monotonic() - began < 0.2
-            await asked.restarts.until_forgotten(DIRECTORY, THREAD)
+            await asked.restarts.until_invalidated(DIRECTORY, THREAD)
             assert clock.monotonic() - began > 0.9
         assert asked.names == [DIRECTORY, INNER]
         assert not asked.restarts.returning

@@ -26,7 +26,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.operations import CREATING, MakeLink, Operation, RemoveDirectory, Rename, named
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
-from fuse.invalidation import ForgetName, Invalidation
+from fuse.invalidation import InvalidateName, Invalidation
 from fuse.kernel_cache import KernelCache
 
 T = TypeVar("T")
@@ -112,7 +112,7 @@ class LockingKernel:
             return
 
         async def ask() -> None:
-            await self.kernel_cache.restarts.until_forgotten(directory, thread)
+            await self.kernel_cache.restarts.until_invalidated(directory, thread)
             told = self.kernel_cache.attributes(await self.client.attributes(directory))
             self._attributes[directory] = self._clock.monotonic() + told.attr_timeout
 
@@ -193,6 +193,6 @@ class _Notices(Invalidation):
 
     async def _send_batch(self) -> None:
         notice, done = self._queue.popleft()
-        assert isinstance(notice, ForgetName)
+        assert isinstance(notice, InvalidateName)
         await self._locking.forget_name(notice.parent, notice.name)
         done.set()

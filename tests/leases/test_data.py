@@ -173,7 +173,7 @@ def test_bytes_at_hand_are_those_that_a_reader_would_get(tmp_path: Path) -> None
 def test_small_files_that_are_read_in_turn_come_along(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("settled|version")
+    expected_logs("settled|resync|version")
 
     async def scenario(cluster: SimCluster) -> None:
         names = [b"%d" % number for number in range(30)]

@@ -118,7 +118,7 @@ def test_a_lost_replica_is_found_with_its_file(tmp_path: Path) -> None:
 async def mend(cluster: SimCluster, client: Client, checked: Checked) -> list[str]:
     """Have everything mended that can be; what was refused."""
     checks = Checks(cluster.world.env("fsck"), client)
-    return [f.text for f in await checks.mend(checked, checked.mendable, lambda _: None)]
+    return [f.text for f in await checks.repair(checked, checked.repairable, lambda _: None)]
 
 
 async def until_settled(cluster: SimCluster, client: Client, kind: Kind) -> list[str]:
@@ -212,10 +212,10 @@ def test_surplus_and_unknown_replicas_are_deleted_when_that_is_asked(
             Kind.SURPLUS_REPLICA,
             Kind.UNKNOWN_REPLICA,
         ]
-        mendable = sorted(f.kind for f in checked.mendable)
+        mendable = sorted(f.kind for f in checked.repairable)
         assert mendable == [Kind.SURPLUS_REPLICA, Kind.UNKNOWN_REPLICA]
         checks = Checks(cluster.world.env("fsck"), client)
-        assert await checks.mend(checked, checked.mendable, lambda _: None) == []
+        assert await checks.repair(checked, checked.repairable, lambda _: None) == []
         while store_of(cluster, spare).has(handle) or store_of(cluster, 1).has(gone):
             await cluster.world.clock.sleep(0.1)
         assert store_of(cluster, servers[0]).has(handle)
@@ -360,7 +360,7 @@ def test_metadata_are_mended_on_every_master_alike(tmp_path: Path) -> None:
         assert kinds(checked) == [Kind.ENTRY_COUNT, Kind.STRAY_XATTR]
         assert checked.severity is Severity.METADATA
         checks = Checks(cluster.world.env("fsck"), client)
-        assert await checks.mend(checked, checked.mendable, lambda _: None) == []
+        assert await checks.repair(checked, checked.repairable, lambda _: None) == []
         assert kinds(await cluster.fsck(client)) == []
         await cluster.until_agreed()
         cluster.check_invariants()
@@ -376,7 +376,7 @@ def test_mending_what_has_changed_meanwhile_is_refused_and_told(tmp_path: Path) 
         for server in cluster.running.values():
             server.tables.put(names.XATTRS, key(999) + b"user.a", encode_blob(b"w"))
         checks = Checks(cluster.world.env("fsck"), client)
-        (refused,) = await checks.mend(checked, checked.mendable, lambda _: None)
+        (refused,) = await checks.repair(checked, checked.repairable, lambda _: None)
         assert refused.kind == Kind.NOT_REPAIRED
         assert "has changed" in refused.text
 

@@ -93,7 +93,7 @@ def test_an_old_copy_of_a_disk_is_never_read_from(
     tmp_path: Path, expected_logs: ExpectedLogs, disks: tuple[str, ...]
 ) -> None:
     """Nor is the server's other disk distrusted."""
-    expected_logs("has vouched for its disk yet|yet to be settled|the request names")
+    expected_logs("has confirmed its disk yet|yet to be resynced|the request names")
     for disk in disks:
         expected_logs(f"{disk} is an old copy")
 

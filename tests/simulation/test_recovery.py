@@ -374,9 +374,9 @@ def test_a_check_mends_nothing_while_the_cluster_recovers(
         async with cluster.client("client-2") as client:
             before = await until_reported(cluster, client, 3)
             checked = await cluster.fsck(client)
-            assert [f.kind for f in checked.mendable] == ["missing-replica"]
+            assert [f.kind for f in checked.repairable] == ["missing-replica"]
             checks = Checks(cluster.world.env("fsck"), client)
-            (refused,) = await checks.mend(checked, checked.mendable, lambda _: None)
+            (refused,) = await checks.repair(checked, checked.repairable, lambda _: None)
             assert "dfs meta recovered" in refused.text
             assert (await recovery(client)).servers == before.servers
 

@@ -119,7 +119,9 @@ def test_a_file_whose_chunks_no_master_can_read_harms_nothing_else(
 
     A leader tries all that by itself, again and again: it would be the end of one after the other.
     """
-    expected_logs("cannot read its own state|cannot be read|heartbeat|lost|silent|settle|register")
+    expected_logs(
+        "cannot read its own state|cannot be read|heartbeat|lost|silent|settle|resync|register"
+    )
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:
@@ -187,7 +189,9 @@ async def spoil_chunk(cluster: SimCluster, client: Client, inode: int) -> int:
 def test_a_failed_disk_is_emptied_of_all_but_a_chunk_that_no_master_can_read(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("cannot read its own state|cannot be read|read-only|silent|heartbeat|settled")
+    expected_logs(
+        "cannot read its own state|cannot be read|read-only|silent|heartbeat|settled|resync"
+    )
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:
@@ -218,7 +222,7 @@ def test_a_failed_disk_is_emptied_of_all_but_a_chunk_that_no_master_can_read(
 def test_replicas_are_deleted_beside_those_of_a_chunk_that_no_master_can_read(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("cannot read its own state|cannot be read|silent|heartbeat|settled")
+    expected_logs("cannot read its own state|cannot be read|silent|heartbeat|settled|resync")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:
@@ -267,7 +271,7 @@ def test_chunks_are_repaired_without_what_no_master_can_read_of_servers(
     tmp_path: Path, expected_logs: ExpectedLogs, table: str
 ) -> None:
     """Where they are is written again when they register, the rest is for fsck."""
-    expected_logs("cannot read its own state|heartbeat|silent|settled|epochs")
+    expected_logs("cannot read its own state|heartbeat|silent|settled|resync|epochs")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:

@@ -42,15 +42,15 @@ async def ask_servers(
     """Call `ask` for each chunkserver, or for one of them. Results are by id. Raises Failure."""
     servers = await _servers(env, settings, timeout_s, server)
     endpoint = endpoint_of(env, settings)
-    told: dict[int, ServerReply[T]] = {}
+    replies: dict[int, ServerReply[T]] = {}
 
     async def one(asked: ServerStatus) -> None:
-        told[asked.id] = await _ask(endpoint, asked, timeout_s, ask)
+        replies[asked.id] = await _ask(endpoint, asked, timeout_s, ask)
 
     async with trio.open_nursery() as nursery:
         for each in servers:
             nursery.start_soon(one, each)
-    return [told[each.id] for each in servers]
+    return [replies[each.id] for each in servers]
 
 
 async def _servers(

@@ -54,7 +54,7 @@ def list_command(target: Target, server: int | None, as_json: bool) -> int:
 def drain_command(target: Target, server: int, path: str, wait: bool) -> int:
     """Move all chunks from the disk PATH of chunkserver SERVER; it gets no new ones.
 
-    They go to the server's other disks if these have room, and otherwise to other servers.
+    They go to the server's other disks if these have free space, and otherwise to other servers.
     PATH as `dfs disk list` shows it. With --wait, Ctrl-C ends the waiting and not the drain.
     """
 

@@ -50,7 +50,7 @@ class Drained:
         return f"dfs node {verb} {self.server}"
 
 
-class Pace:
+class DrainRate:
     """The rate at which chunks leave, measured recently."""
 
     def __init__(self, window_s: float = WINDOW_S) -> None:
@@ -113,7 +113,7 @@ async def until_empty(session: CommandSession, what: Drained, show: Show) -> boo
     If no server reports the disk, because its server is away or the leader is new, this keeps
     waiting.
     """
-    pace, total, missed = Pace(), 0, False
+    pace, total, missed = DrainRate(), 0, False
     while True:
         view = await look(session)
         said = said_of(view, what)
@@ -170,15 +170,15 @@ def _words(pace: str, stuck: str) -> str:
 
 
 def _plain(name: str) -> Show:
-    told, reason = -1, ""
+    shown_step, reason = -1, ""
 
     def show(left: int, total: int, pace: str, stuck: str) -> None:
-        nonlocal told, reason
+        nonlocal shown_step, reason
         step = 100 * (total - left) // max(1, total) // PLAIN_STEP_PERCENT
-        if step > told or (stuck and not reason):
+        if step > shown_step or (stuck and not reason):
             words = _words(pace, stuck)
             output.remark(f"{name}: {left} of {counted(total, 'chunk')} to go; {words}")
-        told, reason = max(told, step), stuck
+        shown_step, reason = max(shown_step, step), stuck
 
     return show
 

@@ -50,34 +50,36 @@ _SUMMARIES = {
 class Repair:
     """The findings that were repaired, and those that could not be."""
 
-    mended: list[Finding] = field(default_factory=list)
+    repaired: list[Finding] = field(default_factory=list)
     refused: list[Finding] = field(default_factory=list)
 
-    def told(self) -> list[str]:
+    def lines(self) -> list[str]:
         """Return the text about the repairs."""
-        if not self.mended:
+        if not self.repaired:
             return []
-        made = [f"{len(self.mended) - len(self.refused)} findings mended; now:", ""]
+        made = [f"{len(self.repaired) - len(self.refused)} findings repaired; now:", ""]
         return [f.text for f in self.refused] + made
 
 
 @click.command("fsck")
 @cluster_options
 @click.argument("path", default="/")
-@click.option("--repair", is_flag=True, help="Mend what can be mended without loss; asks before.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before mending.")
+@click.option(
+    "--repair", is_flag=True, help="Repair what can be repaired without loss; asks first."
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before repairing.")
 @click.option("--deep", is_flag=True, help="Have every replica read from its disk and verified.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one document.")
 def command(target: Target, path: str, repair: bool, yes: bool, deep: bool, as_json: bool) -> int:
     """Check that all is sound and fully redundant: metadata, and what the servers have.
 
     Reads only, unless --repair is given. With PATH, only what concerns that file, or that
-    directory and all below it, is told. Exit code 0: sound; 4: not all could be checked;
+    directory and all below it, is reported. Exit code 0: sound; 4: not all could be checked;
     5: readable, but copies lack or something is surplus; 6: the metadata contradict themselves;
     7: something cannot be read.
     """
     if repair and not yes and not sys.stdin.isatty():
-        raise click.UsageError("--repair asks before it mends; without a terminal, give --yes.")
+        raise click.UsageError("--repair asks before it repairs; without a terminal, give --yes.")
     return target.run(lambda s: check(s, path, repair=repair, yes=yes, deep=deep, json=as_json))
 
 
@@ -95,8 +97,8 @@ async def check(
         checked = await _repair(checks, checked, done, inode, yes=yes, deep=deep, quiet=json)
     if json:
         output.emit_json(as_dict(session.settings.cluster, checked, done))
-    elif not repair or done.mended or not checked.mendable:  # otherwise the plan has shown it
-        output.lines([*done.told(), *report(checked)])
+    elif not repair or done.repaired or not checked.repairable:  # otherwise the plan has shown it
+        output.lines([*done.lines(), *report(checked)])
     return int(exit_code(checked))
 
 
@@ -129,7 +131,7 @@ async def _repair(
     # A finding that was repaired once is not tried again.
     ordered: Counter[tuple[str, str]] = Counter()
     for _ in range(ROUNDS_MAX):
-        due = [f for f in checked.mendable if not ordered[f.kind, f.text]]
+        due = [f for f in checked.repairable if not ordered[f.kind, f.text]]
         if not due:
             break
         if not quiet:
@@ -137,15 +139,15 @@ async def _repair(
         if not yes and not await while_kept(checks, checked, _confirmed):
             break
         with shown_progress() as watch:
-            done.refused += await checks.mend(checked, due, watch)
-            done.mended += due
+            done.refused += await checks.repair(checked, due, watch)
+            done.repaired += due
             ordered.update((f.kind, f.text) for f in due)
             checked = await checks.check(watch, deep=deep, inode=inode)
     return checked
 
 
 def _confirmed() -> bool:
-    return click.confirm("Mend this?", err=True)
+    return click.confirm("Repair this?", err=True)
 
 
 # -- output
@@ -160,7 +162,7 @@ def report(checked: Checked) -> list[str]:
     for (_, kind), found in sorted(kinds.items()):
         word = Severity(found[0].severity).name.lower()
         made.append(f"{word}: {kind} ({len(found)})")
-        made += [f"  {told(f)}" for f in found[:LISTED_FOR_PEOPLE]]
+        made += [f"  {finding_line(f)}" for f in found[:LISTED_FOR_PEOPLE]]
         if len(found) > LISTED_FOR_PEOPLE:
             made.append(f"  ... and {len(found) - LISTED_FOR_PEOPLE} more (--json lists them)")
     progress = checked.progress
@@ -172,7 +174,7 @@ def report(checked: Checked) -> list[str]:
     return made
 
 
-def told(finding: Finding) -> str:
+def finding_line(finding: Finding) -> str:
     """Return a line about one finding: the file, the range and the problem."""
     where = ""
     if finding.path:
@@ -186,11 +188,11 @@ def told(finding: Finding) -> str:
 
 def plan(findings: list[Finding]) -> list[str]:
     """Describe what the repair of these findings would do."""
-    made = [f"{len(findings)} of these can be mended without loss:"]
+    made = [f"{len(findings)} of these can be repaired without loss:"]
     for finding in findings[:LISTED_FOR_PEOPLE]:
         made.append(f"  {finding.number}. {finding.kind}: {finding.mend}")
         if finding.saved:
-            made.append(f"     what goes, as stored: {_base64(finding.saved)}")
+            made.append(f"     what is removed, as stored: {_base64(finding.saved)}")
     if len(findings) > LISTED_FOR_PEOPLE:
         made.append(f"  ... and {len(findings) - LISTED_FOR_PEOPLE} more (--json lists them)")
     return made
@@ -209,7 +211,7 @@ def as_dict(cluster: str, checked: Checked, done: Repair) -> dict[str, Any]:
         "chunks": progress.chunks,
         "replicas": progress.replicas,
         "findings": [_finding_dict(f) for f in checked.findings],
-        "mended": [_finding_dict(f) for f in done.mended],
+        "mended": [_finding_dict(f) for f in done.repaired],
         "not_mended": [f.text for f in done.refused],
     }
 

@@ -45,7 +45,7 @@ class Checked:
         return max(gravest, Severity.UNCHECKED) if self.progress.problem else gravest
 
     @property
-    def mendable(self) -> list[Finding]:
+    def repairable(self) -> list[Finding]:
         return [f for f in self.findings if f.mend]
 
 
@@ -86,13 +86,15 @@ class Checks:
             await self._client.cluster_call(message)
             await self._env.clock.sleep(KEEP_S)
 
-    async def mend(self, checked: Checked, findings: list[Finding], watch: Watch) -> list[Finding]:
+    async def repair(
+        self, checked: Checked, findings: list[Finding], watch: Watch
+    ) -> list[Finding]:
         """Repair these findings. Returns findings about those that could not be repaired."""
         numbers = tuple(f.number for f in findings)
         await self._client.cluster_call(MendFindings(checked.number, numbers))
-        told = len(checked.findings)
+        known = len(checked.findings)
         after = await self._follow(checked.number, list(checked.findings), watch)
-        return after.findings[told:]
+        return after.findings[known:]
 
 
 async def while_kept(checks: Checks, checked: Checked, ask: Callable[[], bool]) -> bool:

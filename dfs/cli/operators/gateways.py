@@ -1,4 +1,4 @@
-"""What `dfs s3 run` and `dfs web run` share: options, and the way from them to a process."""
+"""What `dfs s3 run` and `dfs web run` share: their options, and starting the process."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def gateway_options(listen: str) -> Callable[[F], F]:
 
 
 def networks(
-    _context: click.Context, _parameter: click.Parameter, told: tuple[str, ...]
+    _context: click.Context, _parameter: click.Parameter, values: tuple[str, ...]
 ) -> tuple[Network, ...]:
     """Read the addresses or networks of an option."""
     from ipaddress import ip_network
 
     try:
-        return tuple(ip_network(one) for one in told)
+        return tuple(ip_network(one) for one in values)
     except ValueError as error:
         raise click.BadParameter(f"{error}. Say 10.0.0.7 or 10.0.0.0/24.") from None
 

@@ -109,8 +109,8 @@ async def _inspect(session: CommandSession, location: ChunkLocation, replica: Re
         found = await session.client.inspect(replica.address, location.handle)
     except Failure as error:
         # The first write creates the replica.
-        is_due = error.code is Code.NO_REPLICA and location.fresh
-        return Inspected(replica, None, "" if is_due else error.message)
+        is_expected = error.code is Code.NO_REPLICA and location.fresh
+        return Inspected(replica, None, "" if is_expected else error.message)
     return Inspected(replica, found)
 
 
@@ -132,10 +132,10 @@ def report(path: bytes, attributes: Attributes, chunks: list[Chunk]) -> list[str
 
 def _columns(location: ChunkLocation, inspected: Inspected) -> list[str]:
     found = inspected.found
-    told = [str(found.length_bytes), f"{found.digest:016x}"] if found else ["?", "?"]
+    contents = [str(found.length_bytes), f"{found.digest:016x}"] if found else ["?", "?"]
     version = str(found.version if found else location.version)
     where = [str(inspected.replica.server), inspected.replica.address or "?"]
-    return [str(location.index), f"{location.handle:#x}", version, *where, *told]
+    return [str(location.index), f"{location.handle:#x}", version, *where, *contents]
 
 
 def _is_small(attributes: Attributes, chunks: list[Chunk]) -> bool:

@@ -45,7 +45,7 @@ class ServerKeys:
 
 @click.group("key")
 def command() -> None:
-    """The cluster's keys: who uses which. docs/operate/security.md tells how to replace one."""
+    """The cluster's keys: who uses which. docs/operate/security.md says how to replace one."""
 
 
 @command.command("list")
@@ -58,18 +58,18 @@ def list_command(target: Target, as_json: bool) -> int:
     from dfs.runtime.real import RealEnv
 
     timeout_s = min(ASK_TIMEOUT_S, target.timeout_s)
-    told = trio.run(ask_everybody, RealEnv("cli"), target.settings(), timeout_s)
+    replies = trio.run(ask_everybody, RealEnv("cli"), target.settings(), timeout_s)
     if as_json:
-        output.emit_json([_as_dict(each) for each in told])
+        output.emit_json([_as_dict(each) for each in replies])
     else:
-        output.lines(report(told))
-    for each in told:
+        output.lines(report(replies))
+    for each in replies:
         if each.problem:
             output.complain(f"{each.role} {each.id} at {each.address}: {each.problem}")
-    missing = sum(each.keys is None for each in told)
+    missing = sum(each.keys is None for each in replies)
     if not missing:
         return Exit.OK
-    return Exit.UNREACHABLE if missing == len(told) else Exit.PARTIAL
+    return Exit.UNREACHABLE if missing == len(replies) else Exit.PARTIAL
 
 
 async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> list[ServerKeys]:
@@ -83,16 +83,16 @@ async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> 
     if view is None:
         raise no_master_answers(answers)
     endpoint = endpoint_of(env, settings)
-    told: dict[tuple[str, int], ServerKeys] = {}
+    replies: dict[tuple[str, int], ServerKeys] = {}
 
     async def ask(role: str, id: int, address: str) -> None:
-        told[role, id] = await _ask(endpoint, timeout_s, ServerKeys(role, id, address, None))
+        replies[role, id] = await _ask(endpoint, timeout_s, ServerKeys(role, id, address, None))
 
     servers = _servers(view)
     async with trio.open_nursery() as nursery:
         for server in servers:
             nursery.start_soon(ask, *server)
-    return [told[role, id] for role, id, _ in servers]
+    return [replies[role, id] for role, id, _ in servers]
 
 
 def _servers(view: ClusterStatus) -> list[tuple[str, int, str]]:
@@ -121,24 +121,24 @@ async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> Serve
     return replace(asked, problem=problem)
 
 
-def _as_dict(told: ServerKeys) -> dict[str, object]:
-    keys = told.keys
+def _as_dict(reply: ServerKeys) -> dict[str, object]:
+    keys = reply.keys
     return {
-        "role": told.role,
-        "id": told.id,
-        "address": told.address,
-        "problem": told.problem,
+        "role": reply.role,
+        "id": reply.id,
+        "address": reply.address,
+        "problem": reply.problem,
         "proves": keys.accepted[0] if keys else None,
         "accepts": keys.accepted if keys else None,
         "connections": [msgspec.structs.asdict(each) for each in keys.connections] if keys else [],
     }
 
 
-def report(told: Sequence[ServerKeys]) -> list[str]:
+def report(replies: Sequence[ServerKeys]) -> list[str]:
     """Return a line for each server, and one for all clients of a machine with the same key."""
     rows = [["process", "address", "proves", "accepts"]]
     clients: set[tuple[str, str]] = set()
-    for each in told:
+    for each in replies:
         accepted = each.keys.accepted if each.keys else ("?",)
         name = f"{each.role} {each.id}"
         rows.append([name, printable(each.address), accepted[0], " ".join(accepted)])

@@ -36,11 +36,11 @@ def list_command(target: Target, limit: int, as_json: bool) -> int:
         from dfs.cli.operators.overview import ask
         from dfs.messages.sessions import GetLeases
 
-        told = await ask(session, GetLeases(limit))
+        overview = await ask(session, GetLeases(limit))
         if as_json:
-            output.emit_json(leases_as_dict(told))
+            output.emit_json(leases_as_dict(overview))
         else:
-            output.lines(lease_report(told))
+            output.lines(lease_report(overview))
         return Exit.OK
 
     return target.run(work)
@@ -66,12 +66,12 @@ def locks_command(target: Target, limit: int, as_json: bool) -> int:
         from dfs.cli.operators.overview import ask
         from dfs.messages.locks import GetLocks
 
-        told = await ask(session, GetLocks(limit))
+        overview = await ask(session, GetLocks(limit))
         clients = {each.session: each.client for each in await sessions(session)}
         if as_json:
-            output.emit_json(locks_as_dict(told, clients))
+            output.emit_json(locks_as_dict(overview, clients))
         else:
-            output.lines(lock_report(told, clients))
+            output.lines(lock_report(overview, clients))
         return Exit.OK
 
     return target.run(work)

@@ -27,7 +27,7 @@ from dfs.messages.sessions import (
 )
 from dfs.messages.sessions import Sessions as Page
 
-WORTH_TELLING_S = 1.0  # shortest wait for a client that is shown
+SHOWN_FROM_S = 1.0  # shortest wait for a client that is shown
 
 # -- sessions
 
@@ -93,7 +93,7 @@ def session_table(found: Sequence[SessionStatus]) -> list[str]:
 
 def _state(status: SessionStatus) -> str:
     state = f"silent ({duration(status.silent_s)})" if _is_silent(status) else status.state
-    if status.owes_s < WORTH_TELLING_S:
+    if status.owes_s < SHOWN_FROM_S:
         return state
     return f"{state}, AWAITED for {duration(status.owes_s)}"
 
@@ -110,17 +110,17 @@ def session_as_dict(status: SessionStatus) -> dict[str, Any]:
 # -- leases
 
 
-def lease_report(told: LeaseOverview) -> list[str]:
+def lease_report(overview: LeaseOverview) -> list[str]:
     """Return the statistics and two tables."""
-    held = f"{counted(told.leases, 'lease')} of {counted(told.sessions, 'session')}"
-    lines = [f"{held}; {told.owned} inodes owned, {told.busy} being changed"]
-    if told.recalls:
-        half, most = _milliseconds(told.recall_p50_s), _milliseconds(told.recall_p99_s)
+    held = f"{counted(overview.leases, 'lease')} of {counted(overview.sessions, 'session')}"
+    lines = [f"{held}; {overview.owned} inodes owned, {overview.busy} being changed"]
+    if overview.recalls:
+        half, most = _milliseconds(overview.recall_p50_s), _milliseconds(overview.recall_p99_s)
         took = f"half of them within {half}, 99 of 100 within {most}"
-        lines.append(f"{counted(told.recalls, 'recall')} so far, {took}")
+        lines.append(f"{counted(overview.recalls, 'recall')} so far, {took}")
     wanted = "clients want these of each other (recalls in the last minute)"
-    lines += _inode_table(wanted, told.wanted)
-    lines += _inode_table("most clients share these", told.shared)
+    lines += _inode_table(wanted, overview.wanted)
+    lines += _inode_table("most clients share these", overview.shared)
     return lines
 
 
@@ -130,7 +130,7 @@ def _inode_table(title: str, inodes: Sequence[LeasedInode]) -> list[str]:
     rows = [["recalls", "sessions", "inode", "path", "held by"]]
     for each in inodes:
         notes = ["fought over"] if each.fought_over else []
-        if each.awaited_s >= WORTH_TELLING_S:
+        if each.awaited_s >= SHOWN_FROM_S:
             notes.append(f"AWAITED for {duration(each.awaited_s)}")
         path = output.shown(each.path) if each.path else "?"
         rows.append(
@@ -156,13 +156,13 @@ def _milliseconds(seconds: float) -> str:
     return f"{1000 * seconds:.1f} ms" if seconds < 0.01 else f"{1000 * seconds:.0f} ms"
 
 
-def leases_as_dict(told: LeaseOverview) -> dict[str, Any]:
+def leases_as_dict(overview: LeaseOverview) -> dict[str, Any]:
     """Return the leases for JSON."""
     lists = {
-        "wanted": [_inode_as_dict(each) for each in told.wanted],
-        "shared": [_inode_as_dict(each) for each in told.shared],
+        "wanted": [_inode_as_dict(each) for each in overview.wanted],
+        "shared": [_inode_as_dict(each) for each in overview.shared],
     }
-    return {**msgspec.structs.asdict(told), **lists}
+    return {**msgspec.structs.asdict(overview), **lists}
 
 
 def _inode_as_dict(inode: LeasedInode) -> dict[str, Any]:

@@ -14,18 +14,18 @@ from dfs.messages.locks import ENDLESS, Lock, LockedFile, LockKind, LockOverview
 Clients = Mapping[int, str]  # by session: the clients' own descriptions
 
 
-def lock_report(told: LockOverview, clients: Clients) -> list[str]:
+def lock_report(overview: LockOverview, clients: Clients) -> list[str]:
     """Return a line for each lock and for each waiting program."""
-    if not told.files:
+    if not overview.files:
         return ["no file is locked"]
     rows = [["file", "lock", "bytes", "pid", "session", "client"]]
-    for file in told.told:
+    for file in overview.told:
         path = output.shown(file.path) if file.path else f"inode {file.inode}"
         rows += [_row(path, _kind(it.lock), it, clients) for it in file.held]
         rows += [_row(path, f"WAITS for {_kind(it.lock)}", it, clients) for it in file.waiting]
     lines = output.table(rows, right=frozenset({3}))
-    if len(told.told) < told.files:
-        lines.append(f"… of {counted(told.files, 'file')} with locks; see --limit")
+    if len(overview.told) < overview.files:
+        lines.append(f"… of {counted(overview.files, 'file')} with locks; see --limit")
     return lines
 
 
@@ -46,9 +46,12 @@ def _range(lock: Lock) -> str:
     return f"{lock.start}-{'' if lock.end == ENDLESS else lock.end - 1}"
 
 
-def locks_as_dict(told: LockOverview, clients: Clients) -> dict[str, Any]:
+def locks_as_dict(overview: LockOverview, clients: Clients) -> dict[str, Any]:
     """Return the locks for JSON."""
-    return {"files": told.files, "locked": [_file_as_dict(file, clients) for file in told.told]}
+    return {
+        "files": overview.files,
+        "locked": [_file_as_dict(file, clients) for file in overview.told],
+    }
 
 
 def _file_as_dict(file: LockedFile, clients: Clients) -> dict[str, Any]:

@@ -38,7 +38,7 @@ _id = click.argument("id", type=ID)
 
 @click.group("node")
 def command() -> None:
-    """List chunkservers, drain them, take them down for maintenance, strike them."""
+    """List chunkservers, drain them, take them down for maintenance, remove them."""
 
 
 @command.command("list")
@@ -48,7 +48,7 @@ def list_command(target: Target, as_json: bool) -> int:
     """Show every chunkserver: its state, what it holds, its space.
 
     States: in service; draining, then drained; maintenance; DEAD; awaited, by a leader that is new.
-    A `?` under chunks: it is dead and the leader does not tell.
+    A `?` under chunks: it is dead and the leader does not know.
     """
 
     async def work(session: CommandSession) -> int:
@@ -102,7 +102,7 @@ def drain_command(target: Target, id: int, wait: bool) -> int:
     help="Until it counts as any other: 90s, 30m, 2h, 1d; 0 for no end.",
 )
 def maintenance_command(target: Target, id: int, seconds: float) -> int:
-    """Say that chunkserver ID may be away for a while: no repair is started for it.
+    """Allow chunkserver ID to be down for a while: no repair is started for it.
 
     It gets no new chunks from now on. When the time is over, or after `dfs node back ID`, it is in
     service again or, if it is not back, dead like any other.
@@ -145,7 +145,7 @@ def back_command(target: Target, id: int) -> int:
 @_id
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def remove_command(target: Target, id: int, yes: bool) -> int:
-    """Strike the dead and empty chunkserver ID from the registry.
+    """Remove the dead and empty chunkserver ID from the registry.
 
     Refused while it is alive or any chunk still has a copy there: drain it, then stop it.
     """
@@ -158,7 +158,7 @@ def remove_command(target: Target, id: int, yes: bool) -> int:
 
         await _known(session, id, must_be_removable)
         await change(session, RemoveServer(id))
-        output.line(f"chunkserver {id} is struck from the registry")
+        output.line(f"chunkserver {id} is removed from the registry")
         return Exit.OK
 
     return target.run(work)
@@ -167,7 +167,7 @@ def remove_command(target: Target, id: int, yes: bool) -> int:
 def _confirm(target: Target, id: int) -> None:
     """Check the server, then ask the user. This is outside the event loop, so that Ctrl-C works."""
     if not sys.stdin.isatty():
-        raise click.UsageError("this strikes a chunkserver from the registry: add --yes.")
+        raise click.UsageError("this removes a chunkserver from the registry: add --yes.")
     names = []
 
     async def look(session: CommandSession) -> int:
@@ -175,7 +175,7 @@ def _confirm(target: Target, id: int) -> None:
         return Exit.OK
 
     target.run(look)
-    click.confirm(f"Strike {names[0]} from the registry?", abort=True, err=True)
+    click.confirm(f"Remove {names[0]} from the registry?", abort=True, err=True)
 
 
 async def _known(

@@ -1,9 +1,9 @@
 """Decides which changes of a cluster's state are reported, and formats the notices.
 
-`Steady` decides. A worse state is reported after it has lasted for `worse_s`, so that elections are
-not reported. The time is added up, so a state that comes and goes is reported, too. A better state
-has to last without interruption, and longer after each notice of the last hour. So a cluster that
-keeps changing is reported in its worse state, and there are only a few notices per hour.
+`Debouncer` decides. A worse state is reported after it has lasted for `worse_s`, so that elections
+are not reported. The time is added up, so a state that comes and goes is reported, too. A better
+state has to last without interruption, and longer after each notice of the last hour. So a cluster
+that keeps changing is reported in its worse state, and there are only a few notices per hour.
 
 A notice is one JSON object that several kinds of receivers accept:
 
@@ -29,11 +29,11 @@ FINDINGS_MAX = 10  # in a notice's text; `problems` has all
 _NEVER = "0001-01-01T00:00:00Z"  # the end of a continuing alert for Alertmanager
 
 
-class Steady:
+class Debouncer:
     """The state that was reported last. Decides whether the present one has to be reported."""
 
-    def __init__(self, told: State, limits: config.Watch) -> None:
-        self.told = told
+    def __init__(self, reported: State, limits: config.Watch) -> None:
+        self.reported = reported
         self._limits = limits
         self._looked_s: float | None = None
         self._worse_for_s = 0.0
@@ -45,7 +45,7 @@ class Steady:
         """Record the present state. Returns whether to report it; it then counts as reported."""
         if not self._lasted(now_s, state):
             return False
-        self.told = state
+        self.reported = state
         self._worse_for_s, self._better_from_s = 0.0, None
         self._notices_s.append(now_s)
         return True
@@ -53,14 +53,14 @@ class Steady:
     def _lasted(self, now_s: float, state: State) -> bool:
         elapsed_s = now_s - (self._looked_s if self._looked_s is not None else now_s)
         self._looked_s = now_s
-        if state > self.told:
+        if state > self.reported:
             # A single observation is never enough, since this machine may have slept before it.
             self._worse_for_s += min(elapsed_s, self._limits.worse_s / 2)
             self._worse_at_s, self._better_from_s = now_s, None
             return self._worse_for_s >= self._limits.worse_s
         if now_s - self._worse_at_s > self._limits.better_s:
             self._worse_for_s = 0.0
-        if state == self.told:
+        if state == self.reported:
             self._better_from_s = None
             return False
         if self._better_from_s is None:

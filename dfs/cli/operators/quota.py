@@ -35,7 +35,7 @@ def command() -> None:
 )
 @click.option("--files", type=COUNT, help="Files and directories at most; 0: any.")
 def set_command(target: Target, path: str, size_bytes: int | None, files: int | None) -> int:
-    """Give a directory a quota, or change it. What is not said of an old one stays.
+    """Give a directory a quota, or change it. Limits that are not given stay unchanged.
 
     A directory that has more already keeps it, and gets no more. Files do not move from one quota
     to another by a rename: `mv` copies them.

@@ -1,6 +1,6 @@
 """Sets and removes the quota of an existing tree.
 
-The directory gets its quota first. Then, from the top down, each directory below it is told to
+The directory gets its quota first. Then, from the top down, each directory below it is set to
 count its entries against that quota. New entries inherit the quota of their directory. So if this
 ends early, repeating the command finishes the work.
 """

@@ -98,10 +98,10 @@ def key_group() -> None:
 
 @key_group.command("create")
 @cluster_options
-@click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="Whose key; yours.")
-@click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="His group; yours, or the uid.")
-@click.option("--name", help="How the user is shown to others, unless he has an account.")
-@click.option("--email", default="", help="By which others may name him in access control lists.")
+@click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="The key's user; yours.")
+@click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="Its group; yours, or the uid.")
+@click.option("--name", help="How the user is shown to others, if there is no account.")
+@click.option("--email", default="", help="The user's address in access control lists.")
 @click.option("--access-key", default="", help="Instead of a random one.")
 @click.option("--secret-key", default="", help="Instead of a random one.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
@@ -184,7 +184,7 @@ async def _create_for(
     if made and email:
         await accounts.set(account.uid, email=email)
     if made and name not in (None, account.name):
-        output.remark(f"his name stays {account.name}, as in his account: see `dfs user set`")
+        output.remark(f"the name stays {account.name}, as in the account: see `dfs user set`")
     await follow(keys, accounts, account.uid)
     return made
 
@@ -201,7 +201,7 @@ def list_command(target: Target, as_json: bool) -> int:
         _must_be_root(session)
         keys = Keys(session.env, session.client)
         found = [(name, await keys.documents.read(name)) for name in await keys.documents.names()]
-        told = [
+        listed = [
             {
                 "access_key": name,
                 "user": await keys.name_of(key.uid),
@@ -214,10 +214,10 @@ def list_command(target: Target, as_json: bool) -> int:
             if key is not None
         ]
         if as_json:
-            output.emit_json(told)
+            output.emit_json(listed)
         else:
             rows = [["access key", "user", "uid", "gid", "enabled", "created"]]
-            rows += [[str(value) for value in one.values()] for one in told]
+            rows += [[str(value) for value in one.values()] for one in listed]
             output.lines(output.table(rows))
         return Exit.OK
 
@@ -249,15 +249,15 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
         return target.run(work)
 
 
-_switch("disable", "Have a key open nothing for now.", enabled=False)
-_switch("enable", "Have it work again.", enabled=True)
+_switch("disable", "Disable a key until it is enabled again.", enabled=False)
+_switch("enable", "Enable a disabled key.", enabled=True)
 
 
 @key_group.command("delete")
 @cluster_options
 @click.argument("access_key")
 def delete_command(target: Target, access_key: str) -> int:
-    """Forget a key. Its user's buckets and files stay."""
+    """Delete a key. Its user's buckets and files stay."""
 
     async def work(session: CommandSession) -> int:
         from dfs.gateway.s3.auth.keys import Keys
@@ -285,10 +285,10 @@ def _must_be_root(session: CommandSession) -> None:
 
 @command.group("webhook")
 def webhook_group() -> None:
-    """Addresses that are told what changes in buckets.
+    """Addresses that are notified of changes in buckets.
 
-    Which changes is said by a bucket's notification configuration, where a webhook is the Queue or
-    Topic arn:dfs:webhook:::NAME.
+    A bucket's notification configuration selects the changes. There a webhook is the Queue or Topic
+    arn:dfs:webhook:::NAME.
     """
 
 
@@ -331,17 +331,17 @@ def webhooks_command(target: Target, as_json: bool) -> int:
         _must_be_root(session)
         notices = Notices(session.env, session.client)
         waiting = [await notices.events.read(id_) for id_ in await notices.events.names()]
-        told = []
+        listed = []
         for name in await notices.webhooks.names():
             webhook = await notices.webhooks.read(name)
             count = sum(1 for event in waiting if event is not None and name in event.targets)
             if webhook is not None:
-                told.append({"name": name, "url": webhook.url, "waiting": count})
+                listed.append({"name": name, "url": webhook.url, "waiting": count})
         if as_json:
-            output.emit_json(told)
+            output.emit_json(listed)
         else:
             rows = [["webhook", "url", "waiting"]]
-            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in told]))
+            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in listed]))
         return Exit.OK
 
     return target.run(work)
@@ -351,7 +351,7 @@ def webhooks_command(target: Target, as_json: bool) -> int:
 @cluster_options
 @click.argument("name")
 def remove_webhook_command(target: Target, name: str) -> int:
-    """Forget a webhook. What was still to be sent there is dropped."""
+    """Remove a webhook. What was still to be sent there is dropped."""
 
     async def work(session: CommandSession) -> int:
         from dfs.gateway.s3.store.notifications import Notices
@@ -419,7 +419,7 @@ def buckets_command(target: Target, as_json: bool) -> int:
         found = await Buckets(session.env, session.client).owned_by(
             Identity(session.caller, "root")
         )
-        told = [
+        listed = [
             {
                 "name": bucket.name,
                 "uid": bucket.owner,
@@ -430,10 +430,10 @@ def buckets_command(target: Target, as_json: bool) -> int:
             for bucket in found
         ]
         if as_json:
-            output.emit_json(told)
+            output.emit_json(listed)
         else:
             rows = [["bucket", "uid", "inode", "versions", "created"]]
-            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in told]))
+            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in listed]))
         return Exit.OK
 
     return target.run(work)
@@ -443,7 +443,7 @@ def buckets_command(target: Target, as_json: bool) -> int:
 @cluster_options
 @click.argument("name")
 def remove_command(target: Target, name: str) -> int:
-    """Have S3 forget a bucket. Its directory stays as it is."""
+    """Remove a bucket from S3. Its directory stays as it is."""
 
     async def work(session: CommandSession) -> int:
         from dfs.gateway.s3.store.buckets import Buckets

@@ -67,7 +67,7 @@ def status(target: Target, server: int | None, as_json: bool) -> int:
 @_server_option
 @_json_option
 def start(target: Target, server: int | None, as_json: bool) -> int:
-    """Begin a pass now, where none is under way; takes back a pause."""
+    """Begin a pass now, where none is in progress; ends a pause."""
     return _control(target, server, ScrubAction.START, as_json)
 
 
@@ -159,12 +159,12 @@ def _list(target: Target, server: int | None, as_json: bool) -> int:
                 after = page.files[-1].name if page.files else ""
         return found
 
-    told = _run(target, server, ask)
+    replies = _run(target, server, ask)
     if as_json:
-        output.emit_json([_as_dict(each, _files_as_list) for each in told])
+        output.emit_json([_as_dict(each, _files_as_list) for each in replies])
     else:
-        output.lines(quarantine_report(told))
-    return _exit_code(told)
+        output.lines(quarantine_report(replies))
+    return _exit_code(replies)
 
 
 def _clear(target: Target, server: int | None, as_json: bool) -> int:
@@ -177,44 +177,44 @@ def _clear(target: Target, server: int | None, as_json: bool) -> int:
         ).message
         return answer
 
-    told = _run(target, server, ask)
+    replies = _run(target, server, ask)
     if as_json:
-        output.emit_json([_as_dict(each, msgspec.structs.asdict) for each in told])
+        output.emit_json([_as_dict(each, msgspec.structs.asdict) for each in replies])
     else:
-        for each in told:
+        for each in replies:
             if each.answer is not None:
                 size = output.human_bytes(each.answer.bytes)
                 output.line(f"chunkserver {each.server}: {each.answer.files} files, {size} deleted")
-    return _exit_code(told)
+    return _exit_code(replies)
 
 
 # -- output
 
 
-def _show(told: Sequence[ServerReply[ScrubStatus]], as_json: bool) -> int:
+def _show(replies: Sequence[ServerReply[ScrubStatus]], as_json: bool) -> int:
     if as_json:
-        output.emit_json([_as_dict(each, _status_as_dict) for each in told])
+        output.emit_json([_as_dict(each, _status_as_dict) for each in replies])
     else:
-        output.lines(status_report(told))
-    return _exit_code(told)
+        output.lines(status_report(replies))
+    return _exit_code(replies)
 
 
-def _exit_code(told: Sequence[ServerReply[Any]]) -> int:
-    for each in told:
+def _exit_code(replies: Sequence[ServerReply[Any]]) -> int:
+    for each in replies:
         if each.answer is None:
             output.complain(f"chunkserver {each.server} at {each.address}: {each.problem}")
-    missing = sum(each.answer is None for each in told)
+    missing = sum(each.answer is None for each in replies)
     if not missing:
         return Exit.OK
-    return Exit.UNREACHABLE if missing == len(told) else Exit.PARTIAL
+    return Exit.UNREACHABLE if missing == len(replies) else Exit.PARTIAL
 
 
-def _as_dict(told: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
-    answer = None if told.answer is None else shown(told.answer)
+def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
+    answer = None if reply.answer is None else shown(reply.answer)
     return {
-        "server": told.server,
-        "address": told.address,
-        "problem": told.problem,
+        "server": reply.server,
+        "address": reply.address,
+        "problem": reply.problem,
         "answer": answer,
     }
 
@@ -227,22 +227,22 @@ def _files_as_list(found: list[tuple[str, QuarantinedFile]]) -> Any:
     return [{"disk": disk, **msgspec.structs.asdict(file)} for disk, file in found]
 
 
-def status_report(told: Sequence[ServerReply[ScrubStatus]]) -> list[str]:
+def status_report(replies: Sequence[ServerReply[ScrubStatus]]) -> list[str]:
     """Return a line for each disk, with the results of its passes."""
     heads = ["server", "disk", "scrub", "done", "rate", "left", "last pass", "damaged", "set aside"]
     rows = [heads]
-    for each in told:
+    for each in replies:
         for disk in each.answer.disks if each.answer else ():
             rows.append([str(each.server), printable(disk.path), *_of_disk(disk)])
     return output.table(rows, right=frozenset({3, 4, 5, 7}))
 
 
 def _of_disk(disk: DiskScrub) -> list[str]:
-    under_way = bool(disk.current.began_ns)
+    in_progress = bool(disk.current.began_ns)
     aside = disk.quarantined_blocks + disk.quarantined_replicas
     return [
         disk.state,
-        f"{disk.fraction * 100:.0f}%" if under_way else "",
+        f"{disk.fraction * 100:.0f}%" if in_progress else "",
         f"{output.human_bytes(int(disk.bytes_per_s))}/s" if disk.state == "running" else "",
         _left(disk),
         last_pass(disk.last),
@@ -279,10 +279,12 @@ def duration(seconds: float) -> str:
     return " ".join(parts[:2]) if parts else "0s"
 
 
-def quarantine_report(told: Sequence[ServerReply[list[tuple[str, QuarantinedFile]]]]) -> list[str]:
+def quarantine_report(
+    replies: Sequence[ServerReply[list[tuple[str, QuarantinedFile]]]],
+) -> list[str]:
     """Return a line for each quarantined file."""
     rows = [["server", "chunk", "block", "bytes", "when", "file", "why"]]
-    for each in told:
+    for each in replies:
         for disk, file in each.answer or ():
             rows.append(
                 [

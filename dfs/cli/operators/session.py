@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import re
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.target import CommandSession, Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.messages.sessions import SessionStatus
 
 
 def number_of(_ctx: click.Context, _parameter: click.Parameter, value: str) -> int:
@@ -73,10 +69,10 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
         _confirm(target, id)
 
     async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.lease_tables import drop, find
+        from dfs.cli.operators.lease_tables import drop, find, sessions
         from dfs.errors import printable
 
-        name = find(await _all(session), id).client
+        name = find(await sessions(session), id).client
         await drop(session, id)
         output.line(f"session {id:#x} of {printable(name)} is ended")
         return Exit.OK
@@ -86,22 +82,16 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
 
 def _confirm(target: Target, id: int) -> None:
     """Show what is lost and ask the user. This is outside the event loop, so that Ctrl-C works."""
-    from dfs.cli.operators.lease_tables import find, what_is_lost
+    from dfs.cli.operators.lease_tables import find, sessions, what_is_lost
 
     if not sys.stdin.isatty():
         raise click.UsageError("this ends a client's session: add --yes.")
     losses = []
 
     async def look(session: CommandSession) -> int:
-        losses.append(what_is_lost(find(await _all(session), id)))
+        losses.append(what_is_lost(find(await sessions(session), id)))
         return Exit.OK
 
     target.run(look)
     output.remark(losses[0])
     click.confirm("End it?", abort=True, err=True)
-
-
-async def _all(session: CommandSession) -> list[SessionStatus]:
-    from dfs.cli.operators.lease_tables import sessions
-
-    return await sessions(session)

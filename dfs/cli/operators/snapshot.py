@@ -31,7 +31,7 @@ def command() -> None:
     """Keep the whole file system as it is at one moment.
 
     A snapshot is read-only, and stands in /.snapshots/NAME on every mount. Copy from there to
-    restore. It takes room only for what changes afterwards. Only root may compare snapshots or
+    restore. It takes space only for what changes afterwards. Only root may compare snapshots or
     change who gets into them.
     """
 
@@ -89,7 +89,7 @@ def list_command(target: Target, as_json: bool) -> int:
         else:
             output.remark("there are no snapshots")
         if found.going and not as_json:
-            output.remark(f"the room of {output.counted(found.going, 'snapshot')} is being freed")
+            output.remark(f"the space of {output.counted(found.going, 'snapshot')} is being freed")
         return Exit.OK
 
     return target.run(work)
@@ -147,7 +147,7 @@ def schedule_command(
     """Add, change or end a schedule, and show all of them.
 
     `--every 1h --keep 24` takes a snapshot at each full hour, and removes the oldest one of 25.
-    When room is short, scheduled snapshots are removed earlier.
+    When space is short, scheduled snapshots are removed earlier.
     """
     if (keep is not None) + off != (every is not None):
         raise click.UsageError("Say --every TIME with either --keep N or --off.")

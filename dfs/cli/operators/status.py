@@ -30,12 +30,12 @@ ASK_TIMEOUT_S = 3.0
 @click.option(
     "--notify",
     metavar="URL",
-    help="With --watch: tell this webhook when the state changes. @FILE: the URL is in FILE.",
+    help="With --watch: notify this webhook when the state changes. @FILE: the URL is in FILE.",
 )
 @click.option(
     "--remember",
     metavar="FILE",
-    help="With --notify: keep what was told, so that a restart does not tell it again.",
+    help="With --notify: store the last state sent, so that a restart does not send it again.",
 )
 def command(
     target: Target,

@@ -72,7 +72,7 @@ def _findings(findings: Sequence[Finding]) -> list[str]:
         for finding in findings[:FINDINGS_MAX]
     ]
     if len(findings) > FINDINGS_MAX:
-        shown.append(f"    and {len(findings) - FINDINGS_MAX} more: --json tells all")
+        shown.append(f"    and {len(findings) - FINDINGS_MAX} more: --json lists all")
     return ["", *shown] if shown else []
 
 

@@ -55,7 +55,7 @@ def registry_of(session: CommandSession) -> Registry:
     return Registry(session.env, session.client, machine)
 
 
-async def _tell_s3(session: CommandSession, registry: Registry, uid: int) -> None:
+async def _update_s3(session: CommandSession, registry: Registry, uid: int) -> None:
     """Have the uid's access keys follow its account."""
     from dfs.gateway.s3.auth.accounts import follow
     from dfs.gateway.s3.auth.keys import Keys
@@ -64,7 +64,7 @@ async def _tell_s3(session: CommandSession, registry: Registry, uid: int) -> Non
     old = await keys.name_of(uid)
     await follow(keys, registry.accounts, uid)
     if old not in (new := await keys.name_of(uid), f"uid-{uid}"):
-        output.remark(f"S3 calls him {new} now: change the bucket policies that name {old}")
+        output.remark(f"S3 calls this user {new} now: change the bucket policies that name {old}")
 
 
 async def _must_be_free_in_s3(session: CommandSession, uid: int, name: str, email: str) -> None:
@@ -85,7 +85,7 @@ async def _must_be_free_in_s3(session: CommandSession, uid: int, name: str, emai
 
 async def _disable(session: CommandSession, registry: Registry, uid: int) -> None:
     await registry.accounts.set(uid, enabled=False, invitation="")
-    await _tell_s3(session, registry, uid)
+    await _update_s3(session, registry, uid)
     await registry.sessions.end_all(uid)
 
 
@@ -93,7 +93,7 @@ def _details(function: F) -> F:
     """Decorator: the options that `create` and `set` share."""
     for option in (
         click.option("--password-stdin", is_flag=True, help="Read a password from standard input."),
-        click.option("--email", help="By which S3's access control lists may name him."),
+        click.option("--email", help="The user's address in S3's access control lists."),
         click.option("--home", metavar="PATH", help="Made if missing; at first /home/NAME."),
         click.option("--groups", metavar="A,B", help="Names or gids; a new name makes a group."),
     ):
@@ -121,13 +121,13 @@ async def _folder(session: CommandSession, text: str) -> str:
 
 
 async def _values(
-    session: CommandSession, registry: Registry, groups: str | None, password: str, **told: Any
+    session: CommandSession, registry: Registry, groups: str | None, password: str, **options: Any
 ) -> dict[str, Any]:
     """Check the options, and return the fields of an account that they set."""
     from dfs.gateway.accounts.passwords import Passwords
     from dfs.gateway.accounts.registry import home_names, refusal
 
-    values = {name: value for name, value in told.items() if value is not None}
+    values = {name: value for name, value in options.items() if value is not None}
     if session.settings.people == "system" and (groups is not None or "name" in values):
         raise refusal('with people = "system" names and groups are the machine\'s: use usermod')
     if (email := values.get("email")) and not ("@" in email and email.isprintable()):
@@ -143,7 +143,7 @@ async def _values(
     return values
 
 
-async def _told(registry: Registry, account: Account) -> dict[str, Any]:
+async def _as_dict(registry: Registry, account: Account) -> dict[str, Any]:
     """An account without its secrets."""
     return {
         "name": account.name,
@@ -169,18 +169,22 @@ async def _invite(
     return {"invitation": link, "expires": output.timestamp(ends_ns)}
 
 
-def _print_invitation(name: str, told: dict[str, str]) -> None:
-    output.remark(f"with this link {name} chooses a password, once, until {told['expires']}")
-    if told["invitation"].startswith("/"):
+def _print_invitation(name: str, invitation: dict[str, str]) -> None:
+    output.remark(f"with this link {name} chooses a password, once, until {invitation['expires']}")
+    if invitation["invitation"].startswith("/"):
         output.remark("put the gateway's address before it, or give --url")
-    output.line(told["invitation"])
+    output.line(invitation["invitation"])
 
 
 @command.command("create")
 @cluster_options
 @click.argument("name")
-@click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="His on this machine, or a new one.")
-@click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="His on this machine, or the uid.")
+@click.option(
+    "--uid", type=click.IntRange(0, 2**32 - 2), help="Default: the local one, or a new one."
+)
+@click.option(
+    "--gid", type=click.IntRange(0, 2**32 - 2), help="Default: the local one, or the uid."
+)
 @click.option("--role", type=ROLES, default="user", help="A guest sees only what others share.")
 @_details
 @_url_option
@@ -212,10 +216,10 @@ def create_command(
         account = replace(draft, **{"home": home, "email": email} | values)
         await _must_be_free_in_s3(session, account.uid, name, values.get("email", ""))
         await registry.add(account)
-        await _tell_s3(session, registry, account.uid)
+        await _update_s3(session, registry, account.uid)
         invitation = {} if password else await _invite(session, registry, account.uid, url)
         if as_json:
-            output.emit_json(await _told(registry, account) | invitation)
+            output.emit_json(await _as_dict(registry, account) | invitation)
             return
         output.remark(f"{name} has uid {account.uid} and the home {account.home or '(none)'}")
         if invitation:
@@ -232,12 +236,12 @@ def list_command(target: Target, as_json: bool) -> int:
 
     async def work(_session: CommandSession, registry: Registry) -> None:
         accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
-        told = [await _told(registry, account) for account in accounts]
+        listed = [await _as_dict(registry, account) for account in accounts]
         if as_json:
-            output.emit_json(told)
+            output.emit_json(listed)
         else:
             head = ["name", "uid", "role", "groups", "home", "login"]
-            output.lines(output.table([head, *map(_row, told)]))
+            output.lines(output.table([head, *map(_row, listed)]))
 
     return run_managed(target, work)
 
@@ -256,7 +260,7 @@ def _row(one: dict[str, Any]) -> list[str]:
 @click.option("--role", type=ROLES, help="A guest sees only what others share.")
 @_details
 @click.option("--enable", is_flag=True, help="Undo `disable`.")
-@click.option("--no-second-factor", is_flag=True, help="For somebody who has lost his phone.")
+@click.option("--no-second-factor", is_flag=True, help="For a user whose phone is lost.")
 @_json_option
 def set_command(
     target: Target,
@@ -290,9 +294,9 @@ def set_command(
         await registry.accounts.set(account.uid, **values)
         if password:
             await registry.sessions.end_all(account.uid)
-        await _tell_s3(session, registry, account.uid)
+        await _update_s3(session, registry, account.uid)
         if as_json:
-            output.emit_json(await _told(registry, account))
+            output.emit_json(await _as_dict(registry, account))
 
     return run_managed(target, work)
 
@@ -302,13 +306,13 @@ def set_command(
 @click.argument("name")
 @_json_option
 def disable_command(target: Target, name: str, as_json: bool) -> int:
-    """Log him out, and have his password, tokens and S3 keys open nothing for now."""
+    """Log a user out, and disable the password, tokens and S3 keys."""
 
     async def work(session: CommandSession, registry: Registry) -> None:
         account = await registry.named(name)
         await _disable(session, registry, account.uid)
         if as_json:
-            output.emit_json(await _told(registry, account) | {"enabled": False})
+            output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
     return run_managed(target, work)
 
@@ -318,7 +322,7 @@ def disable_command(target: Target, name: str, as_json: bool) -> int:
 @click.argument("name")
 @_json_option
 def delete_command(target: Target, name: str, as_json: bool) -> int:
-    """Forget an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
+    """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
 
     async def work(session: CommandSession, registry: Registry) -> None:
         from dfs.gateway.s3.auth.accounts import release
@@ -329,7 +333,7 @@ def delete_command(target: Target, name: str, as_json: bool) -> int:
         await release(Keys(session.env, session.client), account.uid)
         await registry.remove(account.uid)
         if as_json:
-            output.emit_json(await _told(registry, account) | {"enabled": False})
+            output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
     return run_managed(target, work)
 
@@ -340,7 +344,7 @@ def delete_command(target: Target, name: str, as_json: bool) -> int:
 @_url_option
 @_json_option
 def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
-    """Print a link with which he chooses a password; also for one that is forgotten."""
+    """Print a link with which a user chooses a password, or resets a forgotten one."""
 
     async def work(session: CommandSession, registry: Registry) -> None:
         from dfs.gateway.accounts.registry import refusal
@@ -348,11 +352,11 @@ def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
         account = await registry.named(name)
         if not account.enabled:
             raise refusal(f"{name} is disabled: first `dfs user set {name} --enable`")
-        told = await _invite(session, registry, account.uid, url)
+        invitation = await _invite(session, registry, account.uid, url)
         if as_json:
-            output.emit_json({"name": name} | told)
+            output.emit_json({"name": name} | invitation)
         else:
-            _print_invitation(name, told)
+            _print_invitation(name, invitation)
 
     return run_managed(target, work)
 
@@ -401,7 +405,7 @@ def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
     """Print a file for /var/lib/extrausers, so that other machines know the names.
 
     The accounts are locked and have no home there, so nobody can log in to a machine by it, not
-    with an SSH key either. The comment tells where his files are.
+    with an SSH key either. The comment says where the user's files are.
     """
 
     if ":" in mount or not mount.isprintable():

@@ -25,7 +25,7 @@ from dfs.admin.health import Health, State, judge
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
-from dfs.cli.operators.notices import Notice, Steady, iso
+from dfs.cli.operators.notices import Debouncer, Notice, iso
 from dfs.cli.operators.webhook import Webhook, parse
 from dfs.client.masters.direct_queries import Answer, ask_patiently
 from dfs.daemon import hangups
@@ -47,37 +47,37 @@ class Notifier:
     """
 
     def __init__(
-        self, env: Env, hook: Webhook, limits: config.Watch, memory: Memory | None = None
+        self, env: Env, hook: Webhook, limits: config.Watch, memory: StateFile | None = None
     ) -> None:
         self.problem = ""  # why the receiver has not accepted the last notice yet
         self._env, self._hook, self._limits = env, hook, limits
-        self._memory = memory or Memory(env, "")
-        self._steady = Steady(self._memory.told(), limits)
-        self._owed: Notice | None = None
-        self._news = trio.Event()
+        self._memory = memory or StateFile(env, "")
+        self._debouncer = Debouncer(self._memory.load(), limits)
+        self._pending: Notice | None = None
+        self._wake = trio.Event()
 
     def see(self, cluster: str, health: Health) -> None:
         """Record the present health."""
-        was = self._steady.told
-        if self._steady.due(self._env.clock.monotonic(), health.state):
+        was = self._debouncer.reported
+        if self._debouncer.due(self._env.clock.monotonic(), health.state):
             now_ns = self._env.clock.wall_ns()
-            self._owed = Notice(cluster, was, health, now_ns, platform.node())
-            self._news.set()
+            self._pending = Notice(cluster, was, health, now_ns, platform.node())
+            self._wake.set()
 
     async def run(self) -> None:
         """Send due notices until cancelled."""
         while True:
-            await self._news.wait()
-            self._news = trio.Event()
-            await self._settle()
+            await self._wake.wait()
+            self._wake = trio.Event()
+            await self._deliver()
 
-    async def _settle(self) -> None:
+    async def _deliver(self) -> None:
         first_s, most_s = self._limits.notice_retry_s, self._limits.notice_retry_max_s
         backoff = Backoff(self._env, config.Rpc(retry_first_s=first_s, retry_max_s=most_s))
-        while (notice := self._owed) is not None:
+        while (notice := self._pending) is not None:
             if await self._sent(notice):
                 self._memory.keep(notice.health.state)
-                self._owed = None if self._owed is notice else self._owed
+                self._pending = None if self._pending is notice else self._pending
             else:
                 await backoff.wait()
 
@@ -95,7 +95,7 @@ class Notifier:
         return True
 
 
-class Memory:
+class StateFile:
     """Stores the state that was last reported, in a file that outlives this process.
 
     "": nowhere.
@@ -104,7 +104,7 @@ class Memory:
     def __init__(self, env: Env, path: str) -> None:
         self._disk, self._path = env.disk, path
 
-    def told(self) -> State:
+    def load(self) -> State:
         """Return the stored state, or SAFE if there is none.
 
         Raises Failure(CONFIG) for another file.
@@ -112,10 +112,10 @@ class Memory:
         if not self._path or not self._disk.exists(self._path):
             return State.SAFE
         words = {state.word.encode(): state for state in State}
-        told = words.get(self._disk.read_file(self._path).strip())
-        if told is None:
+        state = words.get(self._disk.read_file(self._path).strip())
+        if state is None:
             raise Failure(Code.CONFIG, f"{self._path}: not a file that --remember has written")
-        return told
+        return state
 
     def keep(self, state: State) -> None:
         if self._path:
@@ -126,7 +126,7 @@ def run(env: Env, settings: Settings, url: str, remember: str, *, as_json: bool)
     """Watch until Ctrl-C. `url` is the webhook's, `@FILE` with it, or "". Raises Failure."""
     notifier = None
     if url:
-        notifier = Notifier(env, parse(_secret(url)), settings().watch, Memory(env, remember))
+        notifier = Notifier(env, parse(_secret(url)), settings().watch, StateFile(env, remember))
     show = shown(env, notifier, as_json=as_json)
     is_service = not sys.stdout.isatty()
     if is_service:

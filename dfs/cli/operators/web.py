@@ -32,10 +32,10 @@ def command() -> None:
     """
 
 
-def _origin(_context: click.Context, _parameter: click.Parameter, told: str) -> str:
+def _origin(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
     """Return an address as browsers spell it."""
-    url = told.lower().removesuffix("/")
-    if told and not _ORIGIN.fullmatch(url):
+    url = text.lower().removesuffix("/")
+    if text and not _ORIGIN.fullmatch(url):
         raise click.BadParameter("Give scheme and host without a path: https://files.example.org.")
     return url.removesuffix(":443" if url.startswith("https:") else ":80")
 
@@ -94,29 +94,31 @@ def list_command(target: Target, as_json: bool) -> int:
     """Show who shares what with whom."""
 
     async def work(session: CommandSession, registry: Registry) -> None:
-        told = [await _told(session, registry, share) async for share in registry.shares.each()]
-        told.sort(key=lambda one: (one["maker"], one["path"] or ""))
+        listed = [
+            await _as_dict(session, registry, share) async for share in registry.shares.each()
+        ]
+        listed.sort(key=lambda one: (one["maker"], one["path"] or ""))
         if as_json:
-            output.emit_json(told)
+            output.emit_json(listed)
         else:
             head = ["id", "maker", "with", "may", "until", "path"]
-            output.lines(output.table([head, *map(_row, told)]))
+            output.lines(output.table([head, *map(_row, listed)]))
 
     return run_managed(target, work)
 
 
-async def _told(session: CommandSession, registry: Registry, share: Share) -> dict[str, Any]:
+async def _as_dict(session: CommandSession, registry: Registry, share: Share) -> dict[str, Any]:
     from contextlib import aclosing
 
     from dfs.gateway.common.ancestors import AncestryFinder
     from dfs.gateway.web.share_rights import ShareRights
 
-    accounts, ways = registry.accounts, AncestryFinder(session.client)
-    top = await ShareRights(session.env, session.client, ways, accounts, registry.shares).top_of(
+    accounts, finder = registry.accounts, AncestryFinder(session.client)
+    top = await ShareRights(session.env, session.client, finder, accounts, registry.shares).top_of(
         share
     )
-    async with aclosing(ways.to(top)) as found:
-        way = await anext(found, None)
+    async with aclosing(finder.to(top)) as found:
+        ancestry = await anext(found, None)
     return {
         "share_id": share.id,
         "maker": await accounts.shown(share.maker),
@@ -126,7 +128,7 @@ async def _told(session: CommandSession, registry: Registry, share: Share) -> di
         "has_password": bool(share.password),
         "permission": "edit" if share.may_change else "view",
         "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
-        "path": way and os.fsdecode(b"/" + b"/".join(step.name for step in way[1:])),
+        "path": ancestry and os.fsdecode(b"/" + b"/".join(step.name for step in ancestry[1:])),
     }
 
 

@@ -221,7 +221,7 @@ def test_a_lost_replica_is_reported_a_few_times_or_until_there_is_one_again() ->
         for _ in range(LOST_REPORTS):
             due = damage.take(10, versions.get)
             assert due == [Suspicion(7, 3, damaged=True), Suspicion(8, 0, damaged=True)]
-            damage.told(due, 30)
+            damage.reported(due, 30)
             assert damage.take(10, versions.get) == []
             await env.clock.sleep(40)
         assert damage.take(10, versions.get) == []
@@ -241,7 +241,7 @@ def test_reports_are_batched_and_bounded(expected_logs: ExpectedLogs) -> None:
         for handle in range(12):
             damage.saw(handle, 1, 1)
         first = damage.take(4, lambda _: 1)
-        damage.told(first, 30)
+        damage.reported(first, 30)
         second = damage.take(100, lambda _: 1)
         assert [s.handle for s in first + second] == list(range(10))
         assert first[0] == replace(first[0], damaged=True)

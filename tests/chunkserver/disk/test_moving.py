@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from chunkserver.disk.deferred_size import End
-from chunkserver.disk.moving import Moving
+from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
 from dfs.config import ChunkserverLimits
@@ -40,14 +40,14 @@ class Node:
         self.world = World(seed)
         self.store: Store
 
-    async def begin(self, *, limits: ChunkserverLimits = LIMITS) -> Moving:
+    async def begin(self, *, limits: ChunkserverLimits = LIMITS) -> ReplicaMover:
         """Another life. Nothing is drained in it before the leader says so."""
         env = self.world.env(NODE)
         self.store = store_on(env, OLD, NEW)
         await self.store.start()
         for directory in self.store.directories:
             directory.vouched = True
-        return Moving(env, limits, self.store)
+        return ReplicaMover(env, limits, self.store)
 
     async def make(self, content: bytes, handle: int = HANDLE) -> None:
         """A replica at rest on the old disk."""
@@ -87,7 +87,7 @@ def pattern(seed: int, size: int = SIZE) -> bytes:
     return bytes([seed]) * size
 
 
-async def while_moving(moving: Moving, work: Callable[[], Awaitable[None]]) -> None:
+async def while_moving(moving: ReplicaMover, work: Callable[[], Awaitable[None]]) -> None:
     """Do the work while the old disk is emptied."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(moving.run)

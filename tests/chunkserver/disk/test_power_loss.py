@@ -60,7 +60,7 @@ class History:
             self.generation += 1
             length = self.chance.randrange(len(self.model) + 1)
             async with store.turns.enter(HANDLE):
-                await store.cut(store.find(HANDLE), self.generation, length)
+                await store.truncate(store.find(HANDLE), self.generation, length)
             self.touch(length, SPAN)
             del self.model[length:]
 
@@ -154,7 +154,7 @@ def test_a_cut_that_was_answered_survives_a_power_loss(settled: bool) -> None:
             entry = store.find(HANDLE)
             if settled:
                 await store.change(entry, lambda r: r.serve(1), waits=True)
-            await store.cut(entry, 1, 1000)
+            await store.truncate(entry, 1, 1000)
         world.crash("node")
         again = store_on(world.env("node"), "/a")
         await again.start()

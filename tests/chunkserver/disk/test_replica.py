@@ -95,7 +95,7 @@ class Modelled:
         apply_to_model(self.model, first * BLOCK_BYTES, bytes(count * BLOCK_BYTES))
 
     def cut(self, length_bytes: int, _: int) -> None:
-        self.replica.cut(self.replica.generation + 1, length_bytes)
+        self.replica.truncate(self.replica.generation + 1, length_bytes)
         del self.model[length_bytes:]
 
     def read(self, offset: int, length_bytes: int) -> None:
@@ -172,16 +172,16 @@ def test_equal_contents_have_equal_digests_whatever_the_history() -> None:
 def test_cut_is_idempotent_by_generation() -> None:
     _, replica = make()
     write(replica, 0, b"abcdef")
-    replica.cut(1, 3)
+    replica.truncate(1, 3)
     write(replica, 3, b"XYZ")
-    replica.cut(1, 3)
+    replica.truncate(1, 3)
     assert read(replica, 0, 10) == b"abcXYZ"
 
 
 def test_bytes_beyond_a_cut_do_not_come_back() -> None:
     file, replica = make()
     write(replica, 0, b"q" * (2 * BLOCK_BYTES + 9))
-    replica.cut(1, BLOCK_BYTES + 4)
+    replica.truncate(1, BLOCK_BYTES + 4)
     write(replica, 3 * BLOCK_BYTES, b"end")
     for each in (replica, reopened(file)):
         assert read(each, BLOCK_BYTES, 2 * BLOCK_BYTES) == b"qqqq".ljust(2 * BLOCK_BYTES, b"\0")
@@ -231,7 +231,7 @@ def _extend_twice(replica: Replica) -> None:
 
 
 def _cut_and_extend(replica: Replica) -> None:
-    replica.cut(1, 10)
+    replica.truncate(1, 10)
     write(replica, 2 * BLOCK_BYTES, b"N")
 
 
@@ -243,8 +243,8 @@ CHANGES: dict[str, Change] = {
     "append far beyond": lambda r: write(r, 4 * BLOCK_BYTES + 3, b"N" * 9000),
     "zeros over blocks": lambda r: r.put_zeros(0, 2),
     "zeros behind the end": lambda r: r.put_zeros(4, 6),
-    "cut inside a block": lambda r: r.cut(1, BLOCK_BYTES + 77),
-    "cut to nothing": lambda r: r.cut(1, 0),
+    "cut inside a block": lambda r: r.truncate(1, BLOCK_BYTES + 77),
+    "cut to nothing": lambda r: r.truncate(1, 0),
     "fence": lambda r: r.fence(2, ReplicaState.UNSETTLED),
     "sync": lambda r: r.sync(),
     "write and sync": _write_and_sync,
@@ -312,7 +312,7 @@ def test_cut_that_was_killed_is_carried_out_at_opening() -> None:
     write(replica, 0, b"o" * 3 * BLOCK_BYTES)
     file.changes, file.kill_at = 0, 2  # the header says so, the file is not cut yet
     with pytest.raises(Killed):
-        replica.cut(1, 10)
+        replica.truncate(1, 10)
     after = _state_after(file)
     assert (after.generation, after.length_bytes) == (1, 10)
     assert len(file.content) == DATA_OFFSET + 10
@@ -323,7 +323,7 @@ def test_settled_cut_is_not_carried_out_again_over_newer_data() -> None:
     write(replica, 0, b"o" * 3 * BLOCK_BYTES)
     file.changes, file.kill_at = 0, 2
     with pytest.raises(Killed):
-        replica.cut(1, 10)
+        replica.truncate(1, 10)
     write(reopened(file), 10, b"n" * 20)
     assert read(_state_after(file), 0, 100) == b"o" * 10 + b"n" * 20
 

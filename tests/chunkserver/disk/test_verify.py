@@ -261,8 +261,8 @@ def test_really_concurrent_writes_are_no_damage(tmp_path: Path) -> None:
         async def scrub() -> None:
             while not done.is_set():
                 walk = Walk(env, store, directory, store._limits)
-                await walk._survey(1)
-                suspects, _ = await walk._survey(1)
+                await walk._precheck(1)
+                suspects, _ = await walk._precheck(1)
                 assert await verify(store, 1, suspects, header=True) == 0
 
         await put(store, 1, 0, b"x" * 5 * BLOCK_BYTES)

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chunkserver.disk.format import ZERO_BLOCK_CHECKSUM, block_count
-from chunkserver.resync.compare import Cure, Table, cures, missing, runs
+from chunkserver.resync.compare import BlockRepair, Table, block_repairs, missing, runs
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
 
@@ -48,18 +48,20 @@ def test_zeros_beyond_the_peers_end_do_not_travel_but_make_the_length() -> None:
 def test_a_damaged_block_is_cured_by_a_complete_replica() -> None:
     own = table(1, 2, damaged=(1,))
     good, joining = table(1, 7, address="a"), table(1, 2, address="b", state=ReplicaState.JOINING)
-    assert list(cures(own, [joining, good])) == [Cure(1, BLOCK_BYTES, ("a",))]
-    assert list(cures(own, [joining])) == [Cure(1, BLOCK_BYTES, ("b",))]
-    assert list(cures(own, [table(1, 2, damaged=(1,))])) == []
-    assert list(cures(own, [table(1)])) == []
+    assert list(block_repairs(own, [joining, good])) == [BlockRepair(1, BLOCK_BYTES, ("a",))]
+    assert list(block_repairs(own, [joining])) == [BlockRepair(1, BLOCK_BYTES, ("b",))]
+    assert list(block_repairs(own, [table(1, 2, damaged=(1,))])) == []
+    assert list(block_repairs(own, [table(1)])) == []
 
 
 def test_a_doubtful_block_is_cured_only_where_a_complete_replica_has_it_otherwise() -> None:
     own = table(1, 2, doubtful=(1,))
-    assert list(cures(own, [table(1, 7, address="a")])) == [Cure(1, BLOCK_BYTES, ("a",))]
-    assert list(cures(own, [table(1, 2)])) == []
-    assert list(cures(own, [table(1, 7, doubtful=(1,))])) == []
-    assert list(cures(own, [table(1, 7, state=ReplicaState.JOINING)])) == []
+    assert list(block_repairs(own, [table(1, 7, address="a")])) == [
+        BlockRepair(1, BLOCK_BYTES, ("a",))
+    ]
+    assert list(block_repairs(own, [table(1, 2)])) == []
+    assert list(block_repairs(own, [table(1, 7, doubtful=(1,))])) == []
+    assert list(block_repairs(own, [table(1, 7, state=ReplicaState.JOINING)])) == []
 
 
 @given(

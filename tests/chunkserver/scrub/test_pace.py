@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chunkserver.scrub.throttle import Pace, allowed_rate, pause_s
+from chunkserver.scrub.throttle import Throttle, allowed_rate, pause_s
 from dfs.config import ChunkserverLimits
 
 LIMITS = replace(ChunkserverLimits(), scrub_bytes_per_s=1000, scrub_min_bytes_per_s=100)
@@ -34,7 +34,7 @@ def test_a_reading_and_its_pause_keep_the_rate_and_half_of_the_time(size: int, t
 
 
 def test_a_busy_disk_slows_the_scrub_and_a_quiet_one_lets_it_go() -> None:
-    pace = Pace(LIMITS, now=0.0, busy_s=0.0)
+    pace = Throttle(LIMITS, now=0.0, busy_s=0.0)
     now, busy = 0.0, 0.0
     for _ in range(100):  # the disk is busy all the time
         step = 0.1

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rich.console import Console
 
-from dfs.cli.operators.drain import Drained, Pace, shown
+from dfs.cli.operators.drain import Drained, DrainRate, shown
 
 
-def pace(*seen: tuple[float, int], window_s: float = 60.0) -> Pace:
-    made = Pace(window_s)
+def pace(*seen: tuple[float, int], window_s: float = 60.0) -> DrainRate:
+    made = DrainRate(window_s)
     for now_s, left in seen:
         made.see(now_s, left)
     return made

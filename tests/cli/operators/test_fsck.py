@@ -89,8 +89,8 @@ def test_the_gravest_finding_makes_the_exit_code(result: Checked, code: Exit) ->
 
 def test_a_finding_names_file_and_range() -> None:
     (finding,) = checked(Severity.DATA).findings
-    assert fsck.told(finding).endswith(" [4, 10): it is so")
-    assert fsck.told(finding).startswith("/dir/na")
+    assert fsck.finding_line(finding).endswith(" [4, 10): it is so")
+    assert fsck.finding_line(finding).startswith("/dir/na")
 
 
 def test_the_report_counts_and_judges() -> None:
@@ -238,7 +238,7 @@ def test_metadata_are_mended_when_that_is_asked_and_agreed_to(own: Dfs, root: Pa
     code, out = answering(b"n\n", "fsck", "--repair")
     assert code == Exit.INCONSISTENT
     assert b"metadata: entry-count (1)" in out
-    assert b"2 of these can be mended without loss:" in out
+    assert b"2 of these can be repaired without loss:" in out
     assert own("fsck") == Exit.INCONSISTENT  # nothing was changed
     assert own("fsck", "--repair", "--yes", "--json") == Exit.OK
     document = json.loads(own.out)

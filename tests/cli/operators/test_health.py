@@ -205,13 +205,13 @@ def test_an_old_leader_is_judged_by_what_it_says() -> None:
             said(dead_for_s=600, replicas=1),
             DEGRADED,
             "SERVER_DEAD",
-            "dead for 10 min; repair of its 1 chunk is under way",
+            "dead for 10 min; repair of its 1 chunk is in progress",
         ),
         (
             said(ServerMode.DRAINING, dead_for_s=600),
             DEGRADED,
             "SERVER_DEAD",
-            "dead for 10 min; repair of its 8 chunks is under way",
+            "dead for 10 min; repair of its 8 chunks is in progress",
         ),
         (
             said(ServerMode.MAINTENANCE, dead_for_s=60, until_s=1500),
@@ -229,7 +229,7 @@ def test_an_old_leader_is_judged_by_what_it_says() -> None:
             said(dead_for_s=90_000, replicas=0),
             SAFE,
             "EMPTY_SERVER_DEAD",
-            "dead, holds nothing any more: `dfs node remove 1` strikes it",
+            "dead, holds nothing any more: `dfs node remove 1` removes it",
         ),
         (IDLE, DEGRADED, "SERVER_DEAD", "chunkserver 1 at s1: not alive"),
     ],
@@ -293,7 +293,7 @@ def test_a_disk_that_nobody_reports_is_neither_full_nor_empty() -> None:
 def test_damaged_blocks_degrade_and_quarantine_is_noted() -> None:
     health = judge(answers(status(servers=servers(disks=(but(DISK, damaged_blocks=1),)))))
     assert found(health) == [(DEGRADED, "DAMAGED_BLOCKS")]
-    assert "disk /data: 1 damaged block to be mended" in texts(health)
+    assert "disk /data: 1 damaged block to be repaired" in texts(health)
     kept = judge(answers(status(servers=servers(disks=(but(DISK, quarantined_files=2),)))))
     assert found(kept) == [(SAFE, "QUARANTINE")]
     assert "2 files in quarantine" in texts(kept)

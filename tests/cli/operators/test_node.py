@@ -230,7 +230,7 @@ def test_a_time_that_is_none_is_a_usage_error(lead: Lead) -> None:
 
 def test_an_empty_dead_server_is_removed(lead: Lead) -> None:
     dfs = lead()
-    assert dfs.ok("node", "remove", 4, "--yes") == ["chunkserver 4 is struck from the registry"]
+    assert dfs.ok("node", "remove", 4, "--yes") == ["chunkserver 4 is removed from the registry"]
     assert [server["id"] for server in dfs.json("node", "list")] == [1, 2, 3]
 
 
@@ -246,7 +246,7 @@ def test_an_empty_dead_server_is_removed(lead: Lead) -> None:
         (("disk", "list", 9), "no chunkserver has the id 9"),
         (("disk", "drain", 1, "/x"), "chunkserver 1 at s1:7002 has no disk /x; it has: /disk1, "),
         (("disk", "drain", 3, "/disk1"), "chunkserver 3 at s3:7002 is dead: which disks it has"),
-        (("node", "remove", 4), "this strikes a chunkserver from the registry: add --yes"),
+        (("node", "remove", 4), "this removes a chunkserver from the registry: add --yes"),
         (("node", "drain", 0), "Invalid value for 'ID'"),
     ],
 )
@@ -281,7 +281,7 @@ def test_removing_asks_on_a_terminal(lead: Lead, answer: str, code: Exit) -> Non
     os.close(mine)
     os.close(theirs)
     assert done.returncode == code
-    assert "Strike chunkserver 4 at s4:7002 from the registry? [y/N]" in done.stderr
+    assert "Remove chunkserver 4 at s4:7002 from the registry? [y/N]" in done.stderr
     assert len(dfs.json("node", "list")) == (3 if answer == "y" else 4)
 
 
@@ -306,7 +306,7 @@ def test_an_old_leader_gives_a_status_without_repair(lead: Lead) -> None:
     assert (status["state"], status["repair"]) == ("degraded", None)
     assert [note["code"] for note in status["notes"]] == ["REPAIR_UNKNOWN"]
     text = dfs.ok("status")
-    assert "  - the leader does not tell about repair: it is of an older version" in text
+    assert "  - the leader does not report on repair: it is of an older version" in text
     assert not any(line.startswith("repair:") for line in text)
 
 

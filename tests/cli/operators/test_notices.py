@@ -7,7 +7,7 @@ from itertools import cycle, islice
 import pytest
 
 from dfs.admin.health import Finding, Health, State
-from dfs.cli.operators.notices import HOUR_S, Notice, Steady
+from dfs.cli.operators.notices import HOUR_S, Debouncer, Notice
 from dfs.config import Watch
 
 SAFE, DEGRADED, ENDANGERED, UNAVAILABLE = State
@@ -16,7 +16,7 @@ LIMITS = Watch()
 
 def told(*spans: tuple[float, State], began: State = SAFE) -> list[tuple[int, State]]:
     """What is told, and when, of states that each last for some seconds; a look every 2 s."""
-    steady, made, now, end = Steady(began, LIMITS), [], 0.0, 0.0
+    steady, made, now, end = Debouncer(began, LIMITS), [], 0.0, 0.0
     for lasts_s, state in spans:
         end += lasts_s
         while now < end:
@@ -58,7 +58,7 @@ def test_a_flapping_cluster_is_told_as_bad_without_a_storm(lasts_s: float) -> No
 
 
 def test_one_look_after_a_long_sleep_is_not_enough() -> None:
-    steady = Steady(SAFE, LIMITS)
+    steady = Debouncer(SAFE, LIMITS)
     assert not steady.due(0, SAFE)
     assert not steady.due(HOUR_S, UNAVAILABLE)
     assert steady.due(HOUR_S + 60, UNAVAILABLE)

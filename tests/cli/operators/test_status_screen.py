@@ -188,7 +188,7 @@ def test_a_large_cluster_fits_on_the_screen_too() -> None:
     many = tuple(but(SERVERS[0], id=i, alive=i % 2 == 0) for i in range(1, 101))
     lines = screen(status(servers=many))
     assert len(lines) < FINDINGS_MAX + SERVERS_MAX + 21
-    assert f"    and {50 - FINDINGS_MAX} more: --json tells all" in lines
+    assert f"    and {50 - FINDINGS_MAX} more: --json lists all" in lines
     head = (
         "  100, 50 of them alive; `dfs node list` shows all, here those with something about them"
     )

@@ -122,7 +122,7 @@ def test_name_and_address_are_the_accounts_and_go_with_it(dfs: Dfs) -> None:
 
     dfs.json("user", "create", "nora", "--uid", 4731, "--home", ":")
     assert dfs("s3", "key", "create", "--uid", 4731, "--name", "N", "--email", "n@a.test") == 0
-    assert "his name stays nora" in dfs.err
+    assert "the name stays nora" in dfs.err
     assert dfs.json("user", "set", "nora")["email"] == "n@a.test"
     assert dfs.inside(in_s3) == 4731
     dfs.ok("user", "delete", "nora")

@@ -552,11 +552,11 @@ def test_a_server_has_not_reported_because_a_check_has_a_replica_mended(
         del cluster.servers[2].replicas[lost.handle]
         checks = Checks(cluster.world.env("fsck"), writer.client)
         checked = await checks.check(lambda _: None, deep=False, inode=0)
-        assert [f.kind for f in checked.mendable] == ["missing-replica"]
+        assert [f.kind for f in checked.repairable] == ["missing-replica"]
         reported = []
 
         async def mend() -> None:
-            assert await checks.mend(checked, checked.mendable, lambda _: None) == []
+            assert await checks.repair(checked, checked.repairable, lambda _: None) == []
             live = cluster.leadership().chunkservers.find(2)
             assert live is not None
             reported.append(live.reported)

@@ -62,7 +62,7 @@ class ChunkMonitor:
 
     def attach(self, taps: Taps) -> None:
         taps.around(DataPath, "_write", self._write)
-        taps.around(DataPath, "_cut", self._cut)
+        taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
         taps.around(DataPath, "_sync", self._sync)
         taps.around(DataPath, "_read", self._read)

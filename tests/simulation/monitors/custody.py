@@ -16,7 +16,7 @@ from typing import Any
 from chunkserver.data_path import DataPath
 from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.quarantine import WHOLE_REPLICA, Kept, Quarantine
+from chunkserver.disk.quarantine import WHOLE_REPLICA, Quarantine, QuarantineEntry
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import ReplicaEntry
 from chunkserver.resync.member import ResyncMember
@@ -61,7 +61,7 @@ class CustodyMonitor:
             self._allowed -= 1
 
     def _from_quarantine(
-        self, original: Callable[..., None], quarantine: Quarantine, kept: Kept
+        self, original: Callable[..., None], quarantine: Quarantine, kept: QuarantineEntry
     ) -> None:
         if kept.block == WHOLE_REPLICA:
             text = f"{current_env.get().name}: {quarantine.path}/{kept.name} is deleted"

@@ -44,7 +44,7 @@ class SnapshotMonitor:
         taps.around(Taking, "_while_paused", self._pause)
         taps.around(Taking, "_make_durable", self._make_durable)
         taps.around(DataPath, "_with_version", self._serve)
-        for change in ("write_parts", "clear", "cut"):
+        for change in ("write_parts", "clear", "truncate"):
             taps.around(Store, change, self._change)
         for harm in ("wipe", "flip_bit", "spoil", "fail"):
             taps.around(Media, harm, self._harm)
