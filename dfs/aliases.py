@@ -301,33 +301,68 @@ NAMES = {
         "Attempt.is_in_the_way=conflicts Words=Signature Restarts.until_forgotten=until_invalidated"
     ),
     "fuse.xattrs": "Xattrs.forget_capability=invalidate_capability",
-    "master.check.collector": "Ledger.mend_of=remedy_of",
+    "master.backup.opening": "mending=remedy",
+    "master.check.audit": "Audit.tell=notify",
+    "master.check.collector": "FindingCollector.mend_of=remedy_of Ledger=FindingCollector",
     "master.check.findings": "Settle=ResyncChunk Mend=Remedy",
-    "master.check.repair": "Mending=FindingRepair",
+    "master.check.repair": "Mending=FindingRepair Tell=Dispatch",
+    "master.check.snapshot_paths": "SnapshotPaths.told=locate",
     "master.chunks.missing_replicas": "Absences=MissingReplicas",
+    "master.chunks.placement": "room=capacity",
+    "master.chunks.recovery": "Recovery.under_way=in_progress",
     "master.chunks.repair": "Repair.has_room_elsewhere=has_space_elsewhere",
+    "master.chunks.repair_queue": "Resting.until_settled=until_resynced",
+    "master.chunks.repair_throttle": "Pace=RepairThrottle",
     "master.chunks.replica_audit": "Census=ReplicaAudit",
-    "master.chunks.resync": "Entry=PendingResync Settling=Resync Resync.is_settled=is_resynced",
+    "master.chunks.resync": (
+        "Entry=PendingResync Settling=Resync Resync.is_settled=is_resynced "
+        "Resync.until_settled=until_resynced"
+    ),
     "master.chunks.servers": "AWAY_EPOCHS=dfs.retired:",
     "master.clients.disk_space": "Room=DiskSpace",
+    "master.clients.names": "NAMES_TOLD=NAMES_LISTED",
+    "master.clients.reaper": "MENDED_S=UNREADABLE_RETRY_S",
+    "master.history.feed": "KEPT_WITHOUT_ROOM_NS=KEPT_WHEN_FULL_NS",
+    "master.history.snapshots.retention": "Surplus=Retention",
     "master.history.trash_limits": (
         "TrashLimits.lacks_room=lacks_space TrashLimits.makes_room=frees_space "
         "TrashLimits.makes_room_for_names=frees_space_for_names"
     ),
     "master.leases.dry_run": "rehearse=dry_run",
-    "master.leases.grants": "Giving.has_room=has_space Giver=LeaseGranter",
+    "master.leases.grants": (
+        "LeaseSource.has_room=has_space Giver=LeaseGranter Giving=LeaseSource "
+        "LeaseSource.may_give=may_grant LeaseGranter.give=grant "
+        "LeaseGranter.give_along=grant_along"
+    ),
+    "master.leases.holders": "LeaseHolders.all_told=all_reported",
     "master.leases.lease_clock": "Attendance=LeaseClock",
-    "master.leases.leases": "Leases.has_room=has_space",
+    "master.leases.leases": (
+        "Leases.has_room=has_space Leases.may_give=may_grant Leases.until_told=until_reported "
+        "Leases.until_more_told=until_next_report"
+    ),
+    "master.leases.overdue": "OverdueRecalls.settle=resolve",
+    "master.leases.overview": "HOLDERS_TOLD=HOLDERS_LISTED",
     "master.leases.postponed": "PutOff=Postponed",
-    "master.leases.row_replies": "Giver=Granter tell=reply_with_rows",
-    "master.leases.size_recovery": "KEEPER=RECOVERY_SESSION Keeper=SizeRecovery",
+    "master.leases.row_replies": (
+        "Giver=Granter tell=reply_with_rows Granter.give=grant Granter.give_along=grant_along"
+    ),
+    "master.leases.size_recovery": (
+        "KEEPER=RECOVERY_SESSION Keeper=SizeRecovery Settler=Resyncer "
+        "Resyncer.until_settled=until_resynced SizeRecovery.settled=note_resynced"
+    ),
     "master.leases.speculative_state": "Forecast=SpeculativeState",
-    "master.leases.table": "LeaseBook=LeaseTable",
-    "master.locks.table": "LockBook=LockTable",
+    "master.leases.table": "LeaseBook=LeaseTable LeaseTable.give=grant",
+    "master.locks.service": "LockService.ask_keepers=ask_delegates",
+    "master.locks.table": (
+        "LockBook=LockTable LockedFile.in_the_way=first_conflict LockedFile.tell=update"
+    ),
     "master.operators": "Upkeep=Maintenance",
     "master.raft.follower_batching": "Turns=FollowerBatching",
     "master.raft.formats": "Entry=LogEntry",
     "master.raft.learners": "GUEST_S=LEARNER_S Guests=Learners",
+    "master.raft.membership_changes": "Changes.give_way=transfer_if_unreachable",
+    "master.raft.proposals": "Proposals.under_way=in_flight",
+    "master.raft.reachability": "Reach.news=alive_message Reach.told=reported",
     "master.raft.snapshots": "check_room=check_free_space",
     "master.raft.transport": "PeerTransport.has_room=has_space",
     "master.state.quota_use": (
@@ -336,6 +371,7 @@ NAMES = {
     "master.state.quotas": "take_room=reserve_quota",
     "master.state.records": "Session=SessionRecord",
     "master.state.repair": "mend_records=repair_records",
+    "master.state.snapshots": "GOING=DELETING Record.told=to_message going=deleting",
 }
 
 

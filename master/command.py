@@ -121,7 +121,7 @@ async def _add(id: int, address: str, session: CommandSession) -> int:
     from dfs.errors import Failure
     from dfs.messages.cluster import CATCHING_UP, AddMaster
 
-    clock, told = session.env.clock, False
+    clock, announced = session.env.clock, False
     until = clock.monotonic() + session.settings.limits.retry_for_s
     while True:
         try:
@@ -130,9 +130,9 @@ async def _add(id: int, address: str, session: CommandSession) -> int:
             catches_up = failure.detail == CATCHING_UP
             if not catches_up and not (failure.retryable and clock.monotonic() < until):
                 raise
-            if catches_up and not told:
+            if catches_up and not announced:
                 output.remark(f"master {id} is fetching the state; it is added once it has it")
-            told = told or catches_up
+            announced = announced or catches_up
         else:
             click.echo(f"master {id} at {address} is a member")
             return Exit.OK
@@ -204,10 +204,10 @@ def recover(config_path: str, yes: bool) -> int:
     return Exit.OK
 
 
-def _ask(target: Target, message: Message, told: str) -> int:
+def _ask(target: Target, message: Message, announced: str) -> int:
     async def work(session: CommandSession) -> int:
         await session.client.cluster_call(message)
-        click.echo(told)
+        click.echo(announced)
         return Exit.OK
 
     return target.run(work)

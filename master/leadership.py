@@ -95,7 +95,7 @@ from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
 
 # Accepted without a lease: these messages are true whoever leads.
-_NEWS = (Heartbeat, CloseInode)
+_LEASE_FREE = (Heartbeat, CloseInode)
 
 
 class Leadership:
@@ -108,26 +108,26 @@ class Leadership:
         self.sessions = LiveSessions(shared.limits.session_ttl_s, known, now)
         self.chunkservers = Chunkservers(shared)
         self.leases = Leases(shared, self.sessions, self.chunkservers)
-        self.lock_book = LockTable()
-        self.locks = LockService(shared, self.sessions, self.leases, self.lock_book)
+        self.lock_table = LockTable()
+        self.locks = LockService(shared, self.sessions, self.leases, self.lock_table)
         self.reaper = Reaper(shared, self.sessions, self.leases)
-        self.settling = Resync(shared, self.chunkservers)
-        self.settling.on_resynced = self.leases.keeper.settled
-        self.repair = Repair(shared, self.chunkservers, self.settling)
+        self.resync = Resync(shared, self.chunkservers)
+        self.resync.on_resynced = self.leases.size_recovery.note_resynced
+        self.repair = Repair(shared, self.chunkservers, self.resync)
         self.deletions = Deletions(shared, self.chunkservers)
         self.trash = Trash(shared, self.leases, self.chunkservers)
         self._names = NameIndex(shared, self.leases)
         self.feed = FeedReader(shared, self.leases)
-        parts = self.sessions, self.leases, self.chunkservers, self.settling
+        parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self.upkeep = Maintenance(
-            shared, self.chunkservers, self.settling, self.repair, self.deletions
+        self.maintenance = Maintenance(
+            shared, self.chunkservers, self.resync, self.repair, self.deletions
         )
         self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
         self._reach = ServerReach(shared, self.chunkservers)
-        self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.settling, self.repair)
+        self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
@@ -136,11 +136,11 @@ class Leadership:
 
     def _made_handlers(self, shared: Shared) -> Handlers:
         recovery = Recovery(shared, self.chunkservers)
-        reports = Reports(shared, self.chunkservers, self.settling, recovery)
+        reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_reported = self._reported
         clients = Clients(shared, self.sessions, self.leases, self.reaper, self.chunkservers)
         operations = Operations(
-            shared, self.sessions, self.leases, self.chunkservers, self.settling, self.repair
+            shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
         operations.frees_space = self.trash.limits.frees_space_for_names
         return {
@@ -150,7 +150,7 @@ class Leadership:
             **recovery.handlers(),
             **self.chunkservers.handlers(),
             **reports.handlers(),
-            **self.upkeep.handlers(),
+            **self.maintenance.handlers(),
             **self.checking.handlers(),
             **self.locks.handlers(),
             **self._names.handlers(),
@@ -160,14 +160,14 @@ class Leadership:
             **self._timekeeping.handlers(),
             **Accesses(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),
-            **LocksOverview(shared, self.locks, self.lock_book).handlers(),
+            **LocksOverview(shared, self.locks, self.lock_table).handlers(),
             **Overview(shared, self.sessions, self.leases).handlers(),
         }
 
     def answer(self, request: Request) -> Any:
         """Answer a request to the leader. Raises Failure."""
         message = type(request.message)
-        if message not in _NEWS and not self._raft.may_read():
+        if message not in _LEASE_FREE and not self._raft.may_read():
             raise self._raft.no_lease()
         handler = self._handlers.get(message)
         if handler is None:
@@ -181,10 +181,10 @@ class Leadership:
             async with trio.open_nursery() as nursery:
                 pool = Pool(self._endpoint, nursery)
                 nursery.start_soon(self.leases.run)
-                keeper = self.leases.keeper
-                nursery.start_soon(keeper.run, self.settling, self.leases.until_told)
+                size_recovery = self.leases.size_recovery
+                nursery.start_soon(size_recovery.run, self.resync, self.leases.until_reported)
                 nursery.start_soon(self.reaper.run)
-                nursery.start_soon(self.settling.run, pool)
+                nursery.start_soon(self.resync.run, pool)
                 nursery.start_soon(self.repair.run)
                 nursery.start_soon(self.deletions.run)
                 nursery.start_soon(self._names.run)
@@ -206,13 +206,13 @@ class Leadership:
     # -- events of chunkservers, passed on to other parts
 
     def _reported(self, server: int, handles: array[int]) -> None:
-        self.settling.server_reported(server)
+        self.resync.server_reported(server)
         self.repair.wake()
         self._replica_audit.reported(server, handles)
 
     def _returned(self, server: int) -> None:
-        self.settling.server_returned(server)
+        self.resync.server_returned(server)
         self.repair.wake()
 
     def _heard(self, server: int, client_bytes: int) -> None:
-        self.repair.pace.heard(server, self._env.clock.boottime(), client_bytes)
+        self.repair.throttle.heard(server, self._env.clock.boottime(), client_bytes)

@@ -58,7 +58,7 @@ class MasterMetrics:
         leadership = self._leadership()
         if leadership is not None and self._raft.may_read():
             yield from self._servers(leadership.chunkservers)
-            yield from self._repair(leadership.upkeep.repair_status())
+            yield from self._repair(leadership.maintenance.repair_status())
             yield from self._leases(leadership.leases)
             yield from self._history()
 
@@ -176,7 +176,7 @@ class MasterMetrics:
         yield gauge(
             "dfs_master_under_replicated_chunks",
             "On the leader: chunks with fewer living replicas than wanted.",
-            heard.absences.lacks(
+            heard.missing_replicas.lacks(
                 queries.replica_sets(self._store), [server.id for server in alive]
             ).lacking,
         )
@@ -240,12 +240,12 @@ class MasterMetrics:
         yield gauge("dfs_master_evicted_snapshots", about, early)
 
     def _leases(self, leases: Leases) -> Iterator[Metric]:
-        book, now = leases.book, leases.lease_clock.now()
+        table, now = leases.table, leases.lease_clock.now()
         about = "On the leader: sessions that hold any lease."
-        yield gauge("dfs_master_lease_sessions", about, book.sessions)
-        yield gauge("dfs_master_leases", "On the leader: leases, each on one inode.", book.count)
+        yield gauge("dfs_master_lease_sessions", about, table.sessions)
+        yield gauge("dfs_master_leases", "On the leader: leases, each on one inode.", table.count)
         about = "On the leader: inodes that one client alone may change."
-        yield gauge("dfs_master_owned_inodes", about, book.owned)
+        yield gauge("dfs_master_owned_inodes", about, table.owned)
         yield gauge(
             "dfs_master_fought_over_inodes",
             "On the leader: files and directories that clients take from each other all the time.",

@@ -95,8 +95,10 @@ class Operators:
         heard, state = self._chunkservers(), recovery.recovering(self._tables)
         encryption = self._env.disk.encryption(self._data_dir)
         alive = heard.alive() if heard is not None else []
-        absences = heard.absences if heard is not None else MissingReplicas()
-        lacks = absences.lacks(queries.replica_sets(self._tables), [live.id for live in alive])
+        missing_replicas = heard.missing_replicas if heard is not None else MissingReplicas()
+        lacks = missing_replicas.lacks(
+            queries.replica_sets(self._tables), [live.id for live in alive]
+        )
         level = level_of(self._tables)
         return ClusterStatus(
             cluster=self._cluster,
@@ -217,13 +219,13 @@ class Maintenance:
         self,
         shared: Shared,
         chunkservers: Chunkservers,
-        settling: Resync,
+        resync: Resync,
         repair: Repair,
         deletions: Deletions,
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._chunkservers = shared.limits, chunkservers
-        self._resync, self._repair, self._deletions = settling, repair, deletions
+        self._resync, self._repair, self._deletions = resync, repair, deletions
 
     def handlers(self) -> Handlers:
         return {
@@ -301,16 +303,16 @@ class Maintenance:
 
     def repair_status(self) -> RepairStatus:
         """Return how much there is to repair, and the present rate."""
-        fleet, pace = self._repair.views(), self._repair.pace
+        fleet, throttle = self._repair.views(), self._repair.throttle
         now = self._env.clock.boottime()
         classes = self._classes(fleet)
         return RepairStatus(
             classes,
             self._servers(),
-            bytes_per_s=pace.rate(now),
-            cap_bytes_per_s=pace.allowed(),
-            eta_s=pace.eta_s(now, sum(c.bytes for c in classes)),
-            copied_bytes=pace.copied_bytes + self._resync.copied_bytes,
+            bytes_per_s=throttle.rate(now),
+            cap_bytes_per_s=throttle.allowed(),
+            eta_s=throttle.eta_s(now, sum(c.bytes for c in classes)),
+            copied_bytes=throttle.copied_bytes + self._resync.copied_bytes,
             unreadable=self._repair.assessment.unreadable,
             stuck=self._why_stuck(fleet),
         )
@@ -321,10 +323,10 @@ class Maintenance:
         return why_stuck(self._repair.assessment, fleet, self._repair.stranded())
 
     def _classes(self, fleet: Fleet) -> tuple[RepairClass, ...]:
-        settling, settling_now = self._resync.counts()
+        resync, resyncing_now = self._resync.counts()
         deletions = self._deletions.waiting
         return (
-            RepairClass("settling", settling, settling_now, 0),
+            RepairClass("settling", resync, resyncing_now, 0),
             *(self._class(kind, fleet) for kind in Kind),
             RepairClass("deletions", deletions, 0, 0),
         )

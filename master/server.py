@@ -47,7 +47,7 @@ class MasterServer:
         self.tables: Tables = store
         self.raft = RaftNode(env, endpoint, config, store, StateMachine(store))
         self.raft.on_leadership = self._leadership_changed
-        self.raft.rehearse = lambda command: dry_run(store, command, self.raft.clock.now_ns())
+        self.raft.dry_run = lambda command: dry_run(store, command, self.raft.clock.now_ns())
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
         self._dumps = Dumps(env, self.raft, store, config)

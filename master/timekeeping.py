@@ -27,7 +27,7 @@ class Timekeeping:
 
     def __init__(self, shared: Shared) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._early: clock_jumps.Leap | None = None
+        self._early: clock_jumps.ClockJump | None = None
 
     def handlers(self) -> Handlers:
         return {ResetTime: self._reset}
@@ -47,7 +47,7 @@ class Timekeeping:
             await self._env.clock.sleep(self._env.clock.about(LOOK_S))
             try:
                 if is_early:
-                    self._look_for_leap(before_ns)
+                    self._look_for_jump(before_ns)
                 if self._raft.may_read() and self._has_level() and self._needs_entry():
                     await self._raft.propose(NoteTime(self._early))
                     self._early = None
@@ -57,12 +57,12 @@ class Timekeeping:
     def _has_level(self) -> bool:
         return level_at_least(self._tables, clock_jumps.LEVEL)
 
-    def _look_for_leap(self, before_ns: int) -> None:
+    def _look_for_jump(self, before_ns: int) -> None:
         after_ns = self._raft.clock.now_ns()
-        if after_ns - before_ns >= clock_jumps.LEAP_NS:
-            self._early = clock_jumps.Leap(before_ns, after_ns)
+        if after_ns - before_ns >= clock_jumps.JUMP_NS:
+            self._early = clock_jumps.ClockJump(before_ns, after_ns)
 
     def _needs_entry(self) -> bool:
         tables, clock_ns = self._tables, self._raft.clock.now_ns()
-        is_idle = clock_ns - clock_jumps.time_of(tables) >= clock_jumps.LEAP_NS // 2
+        is_idle = clock_ns - clock_jumps.time_of(tables) >= clock_jumps.JUMP_NS // 2
         return is_idle or self._early is not None or clock_jumps.has_returned(tables, clock_ns)

@@ -47,7 +47,7 @@ class Fetch:
     timeout_s: float
     master: str  # its address; "": the leader
     snapshot: str  # its name; "": make a new one
-    tell: Callable[[str], None]
+    progress: Callable[[str], None]
 
 
 class Output:
@@ -124,9 +124,9 @@ async def dump_online(env: Env, fetch: Fetch, path: str) -> str:
 
 async def _made(env: Env, connection: Connection, fetch: Fetch) -> str:
     """Have the master make a new dump. Returns its name when it is ready."""
-    told = (await connection.call(FindDump("", True), timeout_s=PIECE_TIMEOUT_S)).message
-    about: DumpFile = told
-    fetch.tell(f"{connection.peer} makes {about.name}")
+    reply = (await connection.call(FindDump("", True), timeout_s=PIECE_TIMEOUT_S)).message
+    about: DumpFile = reply
+    fetch.progress(f"{connection.peer} makes {about.name}")
     while not about.ready:
         await env.clock.sleep(POLL_S)
         request = FetchDump(about.name, 0)
@@ -272,8 +272,8 @@ def listed(masters: list[dict[str, Any]]) -> list[str]:
     lines = output.table(rows, right=frozenset({3, 4}))
     for master in masters:
         sizes = [about["total_bytes"] for about in master["dumps"]]
-        told = master["problem"] or f"{len(sizes)} dumps, {output.human_bytes(sum(sizes))}"
-        lines.append(f"{master['address']}: {told}")
+        reply = master["problem"] or f"{len(sizes)} dumps, {output.human_bytes(sum(sizes))}"
+        lines.append(f"{master['address']}: {reply}")
     return lines
 
 

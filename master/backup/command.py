@@ -64,9 +64,9 @@ def dump(
         report = _run(lambda env: meta_work.dump_offline(env, config, file))
     else:
         settings, timeout_s = target.settings(), target.timeout_s
-        fetch = meta_work.Fetch(settings, timeout_s, master or "", name or "", _tell)
+        fetch = meta_work.Fetch(settings, timeout_s, master or "", name or "", _print_progress)
         report = _run(lambda env: meta_work.dump_online(env, fetch, file))
-    _tell(report)
+    _print_progress(report)
     return Exit.OK
 
 
@@ -116,10 +116,10 @@ def load(file: str, config_path: str, yes: bool) -> int:
         "from then on. Go on?",
     )
     founded = _run(lambda env: refounding.load(env, config, file))
-    _tell(
+    _print_progress(
         f"loaded the state at {founded.applied}: {founded.inodes} inodes, {founded.chunks} chunks"
     )
-    _tell(_NEXT.format(config=config_path))
+    _print_progress(_NEXT.format(config=config_path))
     return Exit.OK
 
 
@@ -180,10 +180,10 @@ def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     if show or not status.under_way:
         return Exit.OK
     if meta_work.unreported(status) and yes:
-        _tell("some chunkservers have not reported; ended all the same, as --yes says")
+        _print_progress("some chunkservers have not reported; ended all the same, as --yes says")
     _confirm(yes, "End the recovery?")
     ask(True)
-    _tell("the recovery is over; the cluster can be changed again")
+    _print_progress("the recovery is over; the cluster can be changed again")
     return Exit.OK
 
 
@@ -209,6 +209,6 @@ def _confirm(yes: bool, question: str) -> None:
     click.confirm(question, abort=True, err=True)
 
 
-def _tell(text: str) -> None:
+def _print_progress(text: str) -> None:
     """Print a progress message to standard error."""
     click.echo(text, err=True)

@@ -196,11 +196,11 @@ class Reader:
         return data
 
     def _next_frame(self) -> tuple[int, bytes]:
-        kind, length, due = _FRAME.unpack(self._take(_FRAME.size))
+        kind, length, expected = _FRAME.unpack(self._take(_FRAME.size))
         if length > FRAME_MAX_BYTES:
             raise self._damaged(f"a frame claims {length} bytes")
         body = self._take(length)
-        if _checksum(kind, self._number, body) != due:
+        if _checksum(kind, self._number, body) != expected:
             raise self._damaged(f"frame {self._number} does not match its checksum")
         self._number += 1
         return kind, body

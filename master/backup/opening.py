@@ -41,7 +41,7 @@ def open_store(env: Env, config: Master) -> Store:
     except Failure as failure:
         if failure.code is Code.CONFIG:  # it belongs to another version, and is not damaged
             raise explained(env, config.data_dir, failure) from None
-        raise Failure(failure.code, f"{failure.message}; {mending(config)}") from failure
+        raise Failure(failure.code, f"{failure.message}; {remedy(config)}") from failure
     except OSError as error:
         raise _unusable(config, error) from error
     store.on_damage = partial(_end_damaged, env, config)
@@ -105,7 +105,7 @@ def verify_if_small(env: Env, config: Master, path: str) -> None:
         env.disk.verify_key_value(path)
 
 
-def mending(config: Master) -> str:
+def remedy(config: Master) -> str:
     """Return what an operator should do about a lost state."""
     return (
         f"master {config.id} does not serve. Set {config.data_dir} aside; if a majority of the "
@@ -123,4 +123,4 @@ def _unusable(config: Master, error: OSError) -> Failure:
 
 
 def _end_damaged(env: Env, config: Master, failure: Failure) -> None:
-    env.fatal(f"{failure.message}; {mending(config)}")
+    env.fatal(f"{failure.message}; {remedy(config)}")

@@ -26,7 +26,7 @@ from dfs.messages.chunks import ListedReplica
 from dfs.namespace.records import key, key2, key_number
 from dfs.rpc import Pool
 from master import tables as names
-from master.check.collector import Ledger
+from master.check.collector import FindingCollector
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.merging import Pages, merged
 from master.check.paths import Paths
@@ -71,21 +71,21 @@ class Audit:
         self._asking = Asking(shared.env, pool, self._limits)
         self._suspects: list[int] = []
         self._silent: dict[int, str] = {}  # servers that could not be asked, with the reasons
-        self.ledger = Ledger(self._limits.check_findings)
+        self.collector = FindingCollector(self._limits.check_findings)
         self.phase, self.done, self.total = "copying", 0, 0
         self.inodes = self.chunks = self.replicas = 0
         self.problem = ""
         self.finished = False
-        self.news = trio.Event()  # set when there is news; then replaced
+        self.progress = trio.Event()  # set when there is news; then replaced
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Wake the requests that wait for news."""
-        self.news.set()
-        self.news = trio.Event()
+        self.progress.set()
+        self.progress = trio.Event()
 
     def _begin(self, phase: str, total: int = 0) -> None:
         self.phase, self.done, self.total = phase, 0, total
-        self.tell()
+        self.notify()
 
     async def run(self) -> None:
         """Check everything. An error ends the check and is stored as its `problem`."""
@@ -132,7 +132,7 @@ class Audit:
         if self._inode:
             scope: dict[int, None] = {}
             await self._run(find_scope(copy, self._inode, scope))
-            self.ledger.scope = scope
+            self.collector.scope = scope
         counts = queries.counts(copy)
         self.inodes = counts.inodes
         self._begin("metadata")
@@ -141,7 +141,7 @@ class Audit:
         self._begin("verifying" if self._deep else "replicas", counts.chunks)
         await self._check_replicas(copy)
         await self._name(copy)
-        self.ledger.publish_counts()
+        self.collector.publish_counts()
 
     async def _run(self, events: Iterator[Event]) -> None:
         await self._driver.run(events, self._take)
@@ -149,15 +149,15 @@ class Audit:
     def _take(self, done: Slice) -> None:
         self.done += done.records
         for found in done.found:
-            self.ledger.add(found)
+            self.collector.add(found)
 
     async def _name(self, copy: Tables) -> None:
         """Add the names of files to the new findings, and publish them."""
-        paths, past = Paths(copy), SnapshotPaths(copy, self.ledger.unpublished)
-        if self.ledger.want(paths):
+        paths, past = Paths(copy), SnapshotPaths(copy, self.collector.unpublished)
+        if self.collector.want(paths):
             await self._driver.run(chain(paths.search(), past.search()), lambda _: None)
-        self.ledger.publish(paths, past)
-        self.tell()
+        self.collector.publish(paths, past)
+        self.notify()
 
     # -- the chunk map and the servers
 
@@ -177,7 +177,7 @@ class Audit:
         await self._look_again(least=1)
         for server, why in sorted(self._silent.items()):
             text = f"chunkserver {server} cannot be asked what it has: {why}"
-            self.ledger.add(Found(Kind.SILENT_SERVER, text, server=server))
+            self.collector.add(Found(Kind.SILENT_SERVER, text, server=server))
 
     async def _live_servers(self) -> dict[int, str]:
         """Return the addresses of live servers.
@@ -231,7 +231,7 @@ class Audit:
     def _quarantined(self, server: int, paths: tuple[str, ...]) -> None:
         for path in paths:
             text = f"chunkserver {server} has set {path} aside"
-            self.ledger.add(Found(Kind.QUARANTINED, text, server=server))
+            self.collector.add(Found(Kind.QUARANTINED, text, server=server))
 
     def _rows(
         self, copy: Tables, sources: Mapping[int, Pages[Item]], asked: frozenset[int]
@@ -246,9 +246,9 @@ class Audit:
         """Remember suspicious chunks. They may only be changing just now."""
         self.done += done.records
         for found in done.found:
-            if self.ledger.is_full(found.kind):
-                self.ledger.count(found)
-            elif self.ledger.in_scope(found) and self._suspects[-1:] != [found.handle]:
+            if self.collector.is_full(found.kind):
+                self.collector.count(found)
+            elif self.collector.in_scope(found) and self._suspects[-1:] != [found.handle]:
                 self._suspects.append(found.handle)
 
     # -- checking suspicious chunks again
@@ -258,9 +258,9 @@ class Audit:
         while len(self._suspects) >= least and self._suspects:
             batch = self._suspects[: self._limits.check_batch]
             del self._suspects[: len(batch)]
-            await self._settle_batch(batch)
+            await self._recheck_batch(batch)
 
-    async def _settle_batch(self, handles: list[int]) -> None:
+    async def _recheck_batch(self, handles: list[int]) -> None:
         servers, before = await self._look(handles)
         for _ in range(self._limits.check_looks):
             await self._env.clock.sleep(self._limits.check_confirm_s)
@@ -271,7 +271,7 @@ class Audit:
                     moving[handle] = row
                     continue
                 for found in confirmed(before[handle], row, servers):
-                    self.ledger.add(found)
+                    self.collector.add(found)
             before = moving
             if not before:
                 return
@@ -279,7 +279,7 @@ class Audit:
             if any(True for _ in compare(row, servers)):
                 text = f"chunk {handle:x} keeps changing: it could not be judged"
                 inode = row.chunk.inode if row.chunk is not None else 0
-                self.ledger.add(Found(Kind.IN_FLUX, text, inode=inode, handle=handle))
+                self.collector.add(Found(Kind.IN_FLUX, text, inode=inode, handle=handle))
 
     async def _look(self, handles: list[int]) -> tuple[Servers, dict[int, Row]]:
         """Return the present state of those chunks, from the leader and the servers."""

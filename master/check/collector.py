@@ -14,7 +14,7 @@ from master.check.paths import Paths
 from master.check.snapshot_paths import SnapshotPaths
 
 
-class Ledger:
+class FindingCollector:
     """The findings of one check. `scope`: the inodes that are checked; None for all."""
 
     def __init__(self, most: int) -> None:
@@ -24,7 +24,7 @@ class Ledger:
         self._listed: Counter[Kind] = Counter()
         self._unlisted: Counter[Kind] = Counter()
         self.findings: list[Finding] = []
-        self._mends: dict[int, Remedy] = {}  # by the finding's number
+        self._remedies: dict[int, Remedy] = {}  # by the finding's number
 
     def in_scope(self, found: Found) -> bool:
         """Whether the finding concerns the inodes that are checked."""
@@ -69,21 +69,23 @@ class Ledger:
         for found in unnamed:
             path = b"" if paths is None else paths.of(found)
             finding = (
-                self._told(found, path) if past is None else self._told(*past.told(found, path))
+                self._finding(found, path)
+                if past is None
+                else self._finding(*past.locate(found, path))
             )
-            if found.mend is not None:
-                self._mends[finding.number] = found.mend
+            if found.remedy is not None:
+                self._remedies[finding.number] = found.remedy
 
     def publish_counts(self) -> None:
         """Publish how many findings of each kind are not listed."""
         for kind, more in sorted(self._unlisted.items()):
-            self._told(Found(kind, f"{more} more of this kind are not listed"), b"")
+            self._finding(Found(kind, f"{more} more of this kind are not listed"), b"")
         self._unlisted.clear()
 
     def remedy_of(self, number: int) -> Remedy | None:
-        return self._mends.get(number)
+        return self._remedies.get(number)
 
-    def _told(self, found: Found, path: bytes) -> Finding:
+    def _finding(self, found: Found, path: bytes) -> Finding:
         finding = Finding(
             number=len(self.findings) + 1,
             kind=str(found.kind),
@@ -95,7 +97,7 @@ class Ledger:
             length_bytes=found.length_bytes,
             handle=found.handle,
             server=found.server,
-            mend=describe(found.mend),
+            mend=describe(found.remedy),
             saved=found.saved,
         )
         self.findings.append(finding)

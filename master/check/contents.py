@@ -54,8 +54,8 @@ def check_xattrs(number: int, inode: Inode | None, rows: Iterator[Record]) -> It
     lack = (names_bytes - inode.xattr_names_bytes, values_bytes - inode.xattr_values_bytes)
     if lack != (0, 0):
         text = f"the attributes of inode {number} have {names_bytes} and {values_bytes} bytes"
-        mend = AdjustInode(number, xattr_names_bytes=lack[0], xattr_values_bytes=lack[1])
-        yield Found(Kind.XATTR_SIZES, text, inode=number, mend=mend)
+        remedy = AdjustInode(number, xattr_names_bytes=lack[0], xattr_values_bytes=lack[1])
+        yield Found(Kind.XATTR_SIZES, text, inode=number, remedy=remedy)
 
 
 def check_target(number: int, inode: Inode | None, rows: Iterator[Record]) -> Iterator[Event]:
@@ -77,8 +77,8 @@ def check_target(number: int, inode: Inode | None, rows: Iterator[Record]) -> It
             continue
         if length != inode.size_bytes:
             text = f"symlink {number} has {inode.size_bytes} bytes, its target {length}"
-            mend = AdjustInode(number, size_bytes=length - inode.size_bytes)
-            yield Found(Kind.TARGET_SIZE, text, inode=number, mend=mend)
+            remedy = AdjustInode(number, size_bytes=length - inode.size_bytes)
+            yield Found(Kind.TARGET_SIZE, text, inode=number, remedy=remedy)
     if is_link and not found:
         yield Found(Kind.NO_TARGET, f"symlink {number} has no target", inode=number)
 
@@ -109,7 +109,9 @@ def check_contents(number: int, inode: Inode | None, rows: Iterator[Record]) -> 
 def _stray(kind: Kind, text: str, inode: int, table: str, key_bytes: bytes, value: bytes) -> Found:
     """A record that belongs to nothing. The report keeps it, and the repair deletes it."""
     change = findings.drop(table, key_bytes, value)
-    return Found(kind, text, inode=inode, mend=MendRecords((change,)), saved=findings.saved(change))
+    return Found(
+        kind, text, inode=inode, remedy=MendRecords((change,)), saved=findings.saved(change)
+    )
 
 
 @dataclass(slots=True)
@@ -145,12 +147,12 @@ class Extents:
             yield from _check_extent(inode, index, extent, chunk)
         if inode is not None and inode.extents != found:
             text = f"inode {number} has {found} extents, its record says {inode.extents}"
-            mend = AdjustInode(number, extents=found - inode.extents)
-            yield Found(Kind.EXTENT_COUNT, text, inode=number, mend=mend)
+            remedy = AdjustInode(number, extents=found - inode.extents)
+            yield Found(Kind.EXTENT_COUNT, text, inode=number, remedy=remedy)
         if inode is not None and inode.blocks != blocks:
             text = f"the chunks of inode {number} have {blocks} blocks, its record {inode.blocks}"
-            mend = AdjustInode(number, blocks=blocks - inode.blocks)
-            yield Found(Kind.BLOCK_COUNT, text, inode=number, mend=mend)
+            remedy = AdjustInode(number, blocks=blocks - inode.blocks)
+            yield Found(Kind.BLOCK_COUNT, text, inode=number, remedy=remedy)
 
     def note_only(self, number: int, rows: Iterator[Record]) -> Iterator[Event]:
         """Only count the extents of an unreadable inode."""
@@ -233,13 +235,13 @@ class Chunks:
         if not found:
             yield _found(Kind.STRAY_CHUNK, f"{about} belongs to no file any more", chunk)
             return
-        due = dataclasses.replace(chunk, references=found).encode()
-        change = findings.put(names.CHUNKS, key(chunk.handle), value, due)
+        expected = dataclasses.replace(chunk, references=found).encode()
+        change = findings.put(names.CHUNKS, key(chunk.handle), value, expected)
         text = f"{about} is referred to {found} times, its record says {chunk.references}"
         # With too few references, the chunk would be removed while a file has it.
         may_lack = found < chunk.references and self.seen.unreadable
-        mend = None if may_lack else MendRecords((change,))
-        yield _found(Kind.REFERENCE_COUNT, text, chunk, mend)
+        remedy = None if may_lack else MendRecords((change,))
+        yield _found(Kind.REFERENCE_COUNT, text, chunk, remedy)
 
     def _is_at_origin(self, chunk: Chunk) -> bool:
         """Whether the file for which the chunk was created still has it."""
@@ -270,9 +272,9 @@ def _impossible(chunk: Chunk, handle: int) -> str:
 
 
 def _found(
-    kind: Kind, text: str, chunk: Chunk, mend: MendRecords | None = None, server: int = 0
+    kind: Kind, text: str, chunk: Chunk, remedy: MendRecords | None = None, server: int = 0
 ) -> Found:
-    return _of_chunk(kind, text, chunk.inode, chunk.index, chunk.handle, mend, server)
+    return _of_chunk(kind, text, chunk.inode, chunk.index, chunk.handle, remedy, server)
 
 
 def _of_chunk(
@@ -281,7 +283,7 @@ def _of_chunk(
     inode: int,
     index: int,
     handle: int,
-    mend: MendRecords | None = None,
+    remedy: MendRecords | None = None,
     server: int = 0,
 ) -> Found:
     return Found(
@@ -292,5 +294,5 @@ def _of_chunk(
         length_bytes=CHUNK_BYTES,
         handle=handle,
         server=server,
-        mend=mend,
+        remedy=remedy,
     )

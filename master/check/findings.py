@@ -163,7 +163,7 @@ class Found:
     length_bytes: int = 0
     handle: int = 0
     server: int = 0
-    mend: Remedy | None = None
+    remedy: Remedy | None = None
     saved: bytes = b""
     old: Old | None = None  # the row that it concerns, if only snapshots have that
 
@@ -190,8 +190,8 @@ def unreadable(
     text = f"table {table}: the record of key {key.hex()} cannot be read: {why}"
     if change is None:
         return Found(Kind.UNREADABLE_RECORD, text, inode=inode)
-    mend, kept = MendRecords((change,)), saved(change)
-    return Found(Kind.UNREADABLE_RECORD, text, inode=inode, mend=mend, saved=kept)
+    remedy, kept = MendRecords((change,)), saved(change)
+    return Found(Kind.UNREADABLE_RECORD, text, inode=inode, remedy=remedy, saved=kept)
 
 
 # -- repairs of single records
@@ -214,28 +214,28 @@ def saved(*changes: RecordChange) -> bytes:
     return packed
 
 
-def describe(mend: Remedy | None) -> str:
+def describe(remedy: Remedy | None) -> str:
     """Describe a repair in words; "" for none."""
-    match mend:
+    match remedy:
         case None:
             return ""
         case MendRecords():
-            return _describe_records(mend)
+            return _describe_records(remedy)
         case AdjustInode():
             return "correct the inode's record"
         case AttachInode():
-            return f"name it /lost+found/#{mend.inode}"
+            return f"name it /lost+found/#{remedy.inode}"
         case AdjustCounts():
             return "correct the counters"
         case ResyncChunk():
             return "have the chunk's replicas settled"
         case Discard():
-            return f"have chunkserver {mend.server} delete it after its grace period"
+            return f"have chunkserver {remedy.server} delete it after its grace period"
 
 
-def _describe_records(mend: MendRecords) -> str:
+def _describe_records(remedy: MendRecords) -> str:
     parts = [
         f"{'drop' if not c.after else 'correct' if c.before else 'restore'} the record in {c.table}"
-        for c in mend.changes
+        for c in remedy.changes
     ]
     return ", ".join(dict.fromkeys(parts))

@@ -79,8 +79,8 @@ def _check(
         yield from _check_directory(tables, inode, links, misplaced)
     elif inode.nlink != links:
         text = f"inode {number} has {links} names and {inode.nlink} links"
-        mend = AdjustInode(number, nlink=links - inode.nlink)
-        yield Found(Kind.LINK_COUNT, text, inode=number, mend=mend)
+        remedy = AdjustInode(number, nlink=links - inode.nlink)
+        yield Found(Kind.LINK_COUNT, text, inode=number, remedy=remedy)
     if noted and inode.nlink and links:
         yield _false_orphan(tables, number)
 
@@ -111,7 +111,7 @@ def _unreachable(inode: Inode, noted: bool) -> Found:
         text = f"inode {number} has no name and is not noted as one to be freed"
     own = 2 if is_directory(inode) and inode.nlink else 0
     too_many = 0 if own else inode.nlink
-    return Found(kind, text, inode=number, mend=AttachInode(number, too_many))
+    return Found(kind, text, inode=number, remedy=AttachInode(number, too_many))
 
 
 def _false_orphan(tables: Tables, number: int) -> Found:
@@ -124,18 +124,18 @@ def _false_orphan(tables: Tables, number: int) -> Found:
         Kind.FALSE_ORPHAN,
         text,
         inode=number,
-        mend=MendRecords((change,)),
+        remedy=MendRecords((change,)),
         saved=findings.saved(change),
     )
 
 
 def _named_orphan(tables: Tables, inode: Inode, links: int) -> Found:
     """Repair the link count, not the names: an inode that can be reached must not be freed."""
-    number, due = inode.number, links
+    number, expected = inode.number, links
     if is_directory(inode):
-        due = 2 + _subdirectories(tables, number)
+        expected = 2 + _subdirectories(tables, number)
     text = f"inode {number} has {links} names and no links: it would be freed"
-    return Found(Kind.NAMED_ORPHAN, text, inode=number, mend=AdjustInode(number, nlink=due))
+    return Found(Kind.NAMED_ORPHAN, text, inode=number, remedy=AdjustInode(number, nlink=expected))
 
 
 def _subdirectories(tables: Tables, number: int) -> int:
@@ -155,9 +155,9 @@ def _check_directory(
     number, other = inode.number, misplaced.get(inode.number)
     if links == 1 and other is not None:
         text = f"directory {number} stands in {other.parent} and believes to be in {inode.parent}"
-        mend = AdjustInode(number, parent=other.parent)
+        remedy = AdjustInode(number, parent=other.parent)
         yield Found(
-            Kind.WRONG_PARENT, text, inode=number, name=(other.parent, other.name), mend=mend
+            Kind.WRONG_PARENT, text, inode=number, name=(other.parent, other.name), remedy=remedy
         )
     if links < 2:
         return
@@ -171,6 +171,6 @@ def _check_directory(
         f"{text}; {other.name!r} in {other.parent} is not the one it knows",
         inode=number,
         name=(other.parent, other.name),
-        mend=unname(changes, other.parent),
+        remedy=unname(changes, other.parent),
         saved=findings.saved(*changes),
     )

@@ -95,7 +95,7 @@ class Names:
                     Kind.NO_DIRECTORY,
                     text,
                     inode=number,
-                    mend=MendRecords((change,)),
+                    remedy=MendRecords((change,)),
                     saved=findings.saved(change),
                 )
 
@@ -122,35 +122,35 @@ class Names:
         Only the name of a missing one is deleted.
         """
         changes = drop_name(self.tables, parent, name, number, cookie)
-        mend = MendRecords(changes, adjust=(AdjustInode(parent, entries=-1),))
+        remedy = MendRecords(changes, adjust=(AdjustInode(parent, entries=-1),))
         gone = self.tables.get(names.INODES, key(number)) is None
         return Found(
             Kind.DANGLING_NAME,
             f"{name!r} in directory {parent} leads to inode {number}, which is not there",
             inode=number,
             name=(parent, name),
-            mend=mend if gone else None,
+            remedy=remedy if gone else None,
             saved=findings.saved(*changes) if gone else b"",
         )
 
     def _in_index(self, directory: Inode, name: bytes, number: int, cookie: int) -> Iterator[Found]:
-        parent, due = directory.number, encode_index(number, name)
+        parent, expected = directory.number, encode_index(number, name)
         if not FIRST_COOKIE <= cookie < directory.next_cookie:
             text = f"{name!r} in directory {parent} has cookie {cookie}, never given out there"
             lacks = cookie + 1 - directory.next_cookie
-            mend = AdjustInode(parent, next_cookie=lacks) if lacks > 0 else None
-            yield Found(Kind.BAD_COOKIE, text, inode=number, name=(parent, name), mend=mend)
+            remedy = AdjustInode(parent, next_cookie=lacks) if lacks > 0 else None
+            yield Found(Kind.BAD_COOKIE, text, inode=number, name=(parent, name), remedy=remedy)
         indexed = self.tables.get(names.DIRINDEX, key2(parent, cookie))
-        if indexed == due:
+        if indexed == expected:
             return
         free = indexed is None or not self._claims(parent, cookie, indexed)
-        change = findings.put(names.DIRINDEX, key2(parent, cookie), indexed, due)
+        change = findings.put(names.DIRINDEX, key2(parent, cookie), indexed, expected)
         yield Found(
             Kind.UNINDEXED_NAME,
             f"{name!r} in directory {parent} is not listed under its cookie {cookie}",
             inode=number,
             name=(parent, name),
-            mend=MendRecords((change,)) if free else self._move(directory, name, number, cookie),
+            remedy=MendRecords((change,)) if free else self._move(directory, name, number, cookie),
             saved=findings.saved(change),
         )
 
@@ -195,15 +195,15 @@ class Names:
         adjust: tuple[AdjustInode, ...] = ()
         child = find_inode(self.tables, number)
         if entry is None and child is not None:
-            due = encode_entry(number, cookie)
-            change = findings.put(names.DENTRIES, key(parent) + name, None, due)
+            expected = encode_entry(number, cookie)
+            change = findings.put(names.DENTRIES, key(parent) + name, None, expected)
             adjust = (AdjustInode(parent, entries=1, nlink=int(is_directory(child))),)
         yield Found(
             Kind.STRAY_INDEX,
             f"directory {parent} lists {name!r} (inode {number}), but it has no such entry",
             inode=number,
             name=(parent, name),
-            mend=MendRecords((change,), adjust=adjust),
+            remedy=MendRecords((change,), adjust=adjust),
             saved=findings.saved(change),
         )
 
@@ -213,12 +213,12 @@ class Names:
         number = inode.number
         if inode.entries != entries:
             text = f"directory {number} has {entries} entries, its record says {inode.entries}"
-            mend = AdjustInode(number, entries=entries - inode.entries)
-            yield Found(Kind.ENTRY_COUNT, text, inode=number, mend=mend)
+            remedy = AdjustInode(number, entries=entries - inode.entries)
+            yield Found(Kind.ENTRY_COUNT, text, inode=number, remedy=remedy)
         if inode.nlink and inode.nlink != 2 + subdirectories:
             text = f"directory {number} has {subdirectories} directories and {inode.nlink} links"
-            mend = AdjustInode(number, nlink=2 + subdirectories - inode.nlink)
-            yield Found(Kind.LINK_COUNT, text, inode=number, mend=mend)
+            remedy = AdjustInode(number, nlink=2 + subdirectories - inode.nlink)
+            yield Found(Kind.LINK_COUNT, text, inode=number, remedy=remedy)
 
     def _reaches_root(self, inode: Inode) -> Iterator[Event]:
         """Check that the directory's parents lead to the root.
@@ -227,14 +227,14 @@ class Names:
         """
         if inode.nlink == 0:
             return
-        at, way = inode, list[int]()
+        at, ancestors = inode, list[int]()
         seen: dict[int, None] = {}
         while at.number != ROOT_INODE and at.number not in self._known:
             if at.number in seen:
                 yield from self._loop(at.number, seen, inode.number)
                 return
             seen[at.number] = None
-            way.append(at.number)
+            ancestors.append(at.number)
             parent = find_inode(self.tables, at.parent)
             if parent is None or not is_directory(parent):
                 if at is inode:
@@ -243,9 +243,9 @@ class Names:
                 return
             at = parent
             yield 1
-        if len(self._known) + len(way) > KNOWN_MAX:
+        if len(self._known) + len(ancestors) > KNOWN_MAX:
             self._known.clear()
-        self._known.update(dict.fromkeys(way))
+        self._known.update(dict.fromkeys(ancestors))
 
     def _loop(self, meets: int, seen: dict[int, None], begun_at: int) -> Iterator[Found]:
         """Report a loop: the part of `seen` from `meets` on. Only its lowest member reports it."""
@@ -255,9 +255,9 @@ class Names:
             return
         text = f"directories {', '.join(map(str, sorted(loop)[:8]))} stand in each other"
         changes, parent = self._name_of(begun_at)
-        mend = unname(changes, parent) if changes else None
+        remedy = unname(changes, parent) if changes else None
         saved = findings.saved(*changes)
-        yield Found(Kind.DIRECTORY_LOOP, text, inode=begun_at, mend=mend, saved=saved)
+        yield Found(Kind.DIRECTORY_LOOP, text, inode=begun_at, remedy=remedy, saved=saved)
 
     def _name_of(self, number: int) -> tuple[tuple[RecordChange, ...], int]:
         """Return the changes that delete a directory's name in its parent, and the parent."""

@@ -31,7 +31,7 @@ from master.state import past, snapshots
 from master.state.commands import MendRecords
 from master.state.past import INDEX, PAST, Old
 from master.state.records import encode_number
-from master.state.snapshots import BY_NAME, BY_NUMBER, BY_SLOT, CATALOG, GOING, Catalog, Record
+from master.state.snapshots import BY_NAME, BY_NUMBER, BY_SLOT, CATALOG, DELETING, Catalog, Record
 from master.tables import SETTINGS
 
 _MARK = bytes([FORMAT])
@@ -109,23 +109,23 @@ class Snapshots:
 
     def _check_lookups(self, prefix: bytes, key_of: Callable[[Record], bytes]) -> Iterator[Event]:
         """Each snapshot must be found by its name and by its slot, and nothing else."""
-        due = {key_of(record): record for record in self._records.values()}
+        expected = {key_of(record): record for record in self._records.values()}
         for at, value in starting_with(self._tables, prefix):
             yield 1
             number = _number(value[1:])
-            if at in due or number in self._damaged:
+            if at in expected or number in self._damaged:
                 continue
             if number in self._records or prefix == BY_SLOT:
                 text = f"the catalog has a false entry {prefix + at!r} for snapshot {number}"
-                yield self._mended(Kind.SNAPSHOT_CATALOG, text, prefix + at, b"")
+                yield self._corrected(Kind.SNAPSHOT_CATALOG, text, prefix + at, b"")
             else:
                 self._damaged[number] = None
                 yield Found(Kind.SNAPSHOT_CATALOG, f"snapshot {at!r} has lost its record")
-        for at, record in due.items():
+        for at, record in expected.items():
             value = encode_number(record.number)
             if self._tables.get(SETTINGS, prefix + at) != value:
                 text = f"snapshot {record.name!r} cannot be looked up"
-                yield self._mended(Kind.SNAPSHOT_CATALOG, text, prefix + at, value)
+                yield self._corrected(Kind.SNAPSHOT_CATALOG, text, prefix + at, value)
 
     def _check_catalog(self) -> Iterator[Found]:
         if self._damaged:
@@ -135,17 +135,17 @@ class Snapshots:
         except Unreadable:
             stored, is_read = Catalog(root_only=True), False  # so the repair lets nobody new in
         last = max(stored.last, self._top, *self._records)
-        due = stored._replace(
+        expected = stored._replace(
             last=last, kept=len(self._records), contents_bytes=self._contents_bytes
         )
-        if due.frontier > self._next_handle:
-            due = due._replace(frontier=0)
-        due = snapshots.with_newest(due, next(iter(self._records.values()), None))
-        if due != stored or not is_read:
-            fields = zip(Catalog._fields, stored, due, strict=True)
+        if expected.frontier > self._next_handle:
+            expected = expected._replace(frontier=0)
+        expected = snapshots.with_newest(expected, next(iter(self._records.values()), None))
+        if expected != stored or not is_read:
+            fields = zip(Catalog._fields, stored, expected, strict=True)
             wrong = ", ".join(f"{name} is {has}, not {to}" for name, has, to in fields if has != to)
             text = f"the catalog of snapshots is wrong: {wrong if is_read else 'it is unreadable'}"
-            yield self._mended(Kind.SNAPSHOT_CATALOG, text, CATALOG, due.encode())
+            yield self._corrected(Kind.SNAPSHOT_CATALOG, text, CATALOG, expected.encode())
 
     # -- old rows
 
@@ -166,7 +166,7 @@ class Snapshots:
             self._unheld[old.number] = None
             text = f"{self._about(old)} is not in the index, and would never be freed"
             at = INDEX + key(old.number) + old.encode()
-            yield self._mended(Kind.SNAPSHOT_INDEX, text, at, _MARK)
+            yield self._corrected(Kind.SNAPSHOT_INDEX, text, at, _MARK)
 
     def _check_value(self, old: Old, value: bytes | None) -> Iterator[Found]:
         if value is None:
@@ -239,7 +239,7 @@ class Snapshots:
                 yield from self._check_lost(at)
             elif self._is_second(at):
                 text = f"the index of snapshot {_number(at)} names a row of another snapshot"
-                yield self._mended(Kind.SNAPSHOT_INDEX, text, INDEX + at, b"")
+                yield self._corrected(Kind.SNAPSHOT_INDEX, text, INDEX + at, b"")
 
     def _check_lost(self, entry: bytes) -> Iterator[Found]:
         """Tell of an entry without a record. It is dropped only if no snapshot has needed one."""
@@ -250,7 +250,7 @@ class Snapshots:
                 yield Found(Kind.DAMAGED_SNAPSHOT, text, inode=_number(old.row_key), old=old)
                 return
         text = f"the index of snapshot {_number(entry)} names a row that is not there"
-        yield self._mended(Kind.SNAPSHOT_INDEX, text, INDEX + entry, b"")
+        yield self._corrected(Kind.SNAPSHOT_INDEX, text, INDEX + entry, b"")
 
     def _is_second(self, entry: bytes) -> bool:
         try:
@@ -262,11 +262,11 @@ class Snapshots:
         """Records must stand under a snapshot that exists, or that is being swept."""
         for number in dict.fromkeys((*self._holders, *self._unheld)):
             is_there = number in self._records or number in self._damaged
-            if not is_there and self._tables.get(SETTINGS, GOING + key(number)) is None:
+            if not is_there and self._tables.get(SETTINGS, DELETING + key(number)) is None:
                 text = f"snapshot {number} is gone, but its rows are not freed"
-                yield self._mended(Kind.SNAPSHOT_INDEX, text, GOING + key(number), _MARK)
+                yield self._corrected(Kind.SNAPSHOT_INDEX, text, DELETING + key(number), _MARK)
 
-    def _mended(self, kind: Kind, text: str, at: bytes, after: bytes) -> Found:
+    def _corrected(self, kind: Kind, text: str, at: bytes, after: bytes) -> Found:
         change = findings.put(SETTINGS, at, self._tables.get(SETTINGS, at), after)
         saved = findings.saved(change) if change.before else b""
-        return Found(kind, text, mend=MendRecords((change,)), saved=saved)
+        return Found(kind, text, remedy=MendRecords((change,)), saved=saved)

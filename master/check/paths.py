@@ -97,12 +97,12 @@ class Paths:
         return b"/" if inode == ROOT_INODE else self._joined(self._names.get(inode))
 
     def _joined(self, name: Name | None) -> bytes:
-        way = list(self._way(name))
-        if not way or way[-1][0] != ROOT_INODE:
+        ancestors = list(self._ancestors(name))
+        if not ancestors or ancestors[-1][0] != ROOT_INODE:
             return b""
-        return b"/" + b"/".join(name for _, name in reversed(way))
+        return b"/" + b"/".join(name for _, name in reversed(ancestors))
 
-    def _way(self, name: Name | None) -> Iterator[Name]:
+    def _ancestors(self, name: Name | None) -> Iterator[Name]:
         """Yield the known entries from that one up to the root."""
         for _ in range(DEPTH_MAX):
             if name is None:
@@ -114,9 +114,9 @@ class Paths:
 def find_below(tables: Readable, top: int, found: dict[int, None]) -> Iterator[int]:
     """Add the inode and everything below it to `found`. Yields the number of entries read."""
     found[top] = None
-    due = [top]
-    while due:
-        directory = due.pop()
+    pending = [top]
+    while pending:
+        directory = pending.pop()
         for seen, (_, value) in enumerate(tables.scan(names.DENTRIES, *range_of(directory)), 1):
             if seen % RECORDS_PER_TICK == 0:
                 yield RECORDS_PER_TICK
@@ -124,7 +124,7 @@ def find_below(tables: Readable, top: int, found: dict[int, None]) -> Iterator[i
             if number and number not in found:
                 found[number] = None
                 if is_directory(find_inode(tables, number)):
-                    due.append(number)
+                    pending.append(number)
         yield 1
 
 

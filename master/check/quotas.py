@@ -54,15 +54,14 @@ class QuotaUse:
                 yield findings.unreadable(names.QUOTAS, quota_key, why, number)
         sums = {name: _with_those_below(found, known) for name, found in self.counts.items()}
         for number, (quota, value) in known.items():
-            due = dataclasses.replace(quota, **{name: sums[name][number] for name in _COUNTS})
-            if due != quota:
-                text = (
-                    f"{due.files_used} files and {due.bytes_used} bytes count against the quota of"
-                )
-                text += f" directory {number}, its record {quota.files_used} and {quota.bytes_used}"
-                change = findings.put(names.QUOTAS, key(number), value, due.encode())
-                mend = MendRecords((change,))
-                yield Found(Kind.QUOTA_USE, text, inode=number, mend=mend)
+            expected = dataclasses.replace(quota, **{name: sums[name][number] for name in _COUNTS})
+            if expected != quota:
+                text = f"{expected.files_used} files and {expected.bytes_used} bytes count against"
+                text += f" the quota of directory {number},"
+                text += f" its record {quota.files_used} and {quota.bytes_used}"
+                change = findings.put(names.QUOTAS, key(number), value, expected.encode())
+                remedy = MendRecords((change,))
+                yield Found(Kind.QUOTA_USE, text, inode=number, remedy=remedy)
         for number in sorted(self.counts["files_used"].keys() - known.keys()):
             text = (
                 f"{self.counts['files_used'][number]} files count against a quota that is not there"

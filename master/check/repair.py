@@ -27,50 +27,50 @@ from master.state.commands import AdjustInode, AttachInode, MendRecords
 
 log = logging.getLogger(__name__)
 
-Tell = Callable[[object], Any]  # passes a message to one of this leader's own handlers
+Dispatch = Callable[[object], Any]  # passes a message to one of this leader's own handlers
 
 
 class FindingRepair:
     """Repairs findings of one audit. `tell` calls the handlers of chunkservers' reports."""
 
-    def __init__(self, leases: Leases, audit: Audit, tell: Tell) -> None:
-        self._leases, self._audit, self._tell = leases, audit, tell
+    def __init__(self, leases: Leases, audit: Audit, dispatch: Dispatch) -> None:
+        self._leases, self._audit, self._dispatch = leases, audit, dispatch
 
     async def run(self, numbers: Sequence[int]) -> None:
         """Repair these findings one after another. A failure becomes a new finding."""
         audit = self._audit
         audit.phase, audit.done, audit.total = "mending", 0, len(numbers)
         for number in numbers:
-            mend = audit.ledger.remedy_of(number)
-            problem = "" if mend is None else await self._mend(mend)
+            remedy = audit.collector.remedy_of(number)
+            problem = "" if remedy is None else await self._repair(remedy)
             if problem:
                 text = f"finding {number} was not mended: {problem}"
                 log.info("fsck: %s", text)
-                audit.ledger.add(Found(Kind.NOT_REPAIRED, text))
-                audit.ledger.publish()
+                audit.collector.add(Found(Kind.NOT_REPAIRED, text))
+                audit.collector.publish()
             audit.done += 1
-            audit.tell()
+            audit.notify()
         audit.finished = True
-        audit.tell()
+        audit.notify()
 
-    async def _mend(self, mend: Remedy) -> str:
+    async def _repair(self, remedy: Remedy) -> str:
         """Do one repair. Returns why it was impossible, or ""."""
         if self._audit.recovering():
             return "the cluster recovers; `dfs meta recovered` ends that"
         try:
-            match mend:
+            match remedy:
                 case ResyncChunk():
-                    return await self._settle(mend)
+                    return await self._resync(remedy)
                 case Discard():
-                    return await self._discard(mend)
+                    return await self._discard(remedy)
                 case _:
-                    return await self._commit(mend)
+                    return await self._commit(remedy)
         except Failure as error:
             return error.message
 
     async def _commit(self, command: object) -> str:
         """Commit a repair once no client caches the rows that it changes."""
-        await self._leases.until_told()
+        await self._leases.until_reported()
         inodes = _inodes(command, self._leases.lost_and_found())
         self._leases.occupy(inodes)
         try:
@@ -80,38 +80,40 @@ class FindingRepair:
             self._leases.release(inodes)
         return answer.message if isinstance(answer, Refused) else ""
 
-    async def _settle(self, mend: ResyncChunk) -> str:
-        found, row = await self._audit.look_at(mend.handle)
-        why = [f.kind for f in found if f.server == mend.server and isinstance(f.mend, ResyncChunk)]
+    async def _resync(self, remedy: ResyncChunk) -> str:
+        found, row = await self._audit.look_at(remedy.handle)
+        why = [
+            f.kind for f in found if f.server == remedy.server and isinstance(f.remedy, ResyncChunk)
+        ]
         if not why:
             return ""  # it was repaired meanwhile
-        replica = row.listed.get(mend.server)
-        report = ReplicaReport(mend.handle, 0, 0)
+        replica = row.listed.get(remedy.server)
+        report = ReplicaReport(remedy.handle, 0, 0)
         if replica is not None and (replica.digest or not row.verified):
             # A differing replica counts as settled. It must not become the source for the others.
             differs = Kind.DIFFERING_REPLICA in why
             report = ReplicaReport(
-                mend.handle,
+                remedy.handle,
                 replica.version,
                 replica.length_bytes,
                 ReplicaState.LOST if differs else replica.state,
                 bool(replica.damaged_blocks),
             )
         # `last=False`: the server may be sending its full report just now, which must not end here.
-        await self._told(ReportReplicas(mend.server, (report,), last=False))
+        await self._send(ReportReplicas(remedy.server, (report,), last=False))
         return ""
 
-    async def _told(self, message: object) -> None:
-        answer = self._tell(message)
+    async def _send(self, message: object) -> None:
+        answer = self._dispatch(message)
         if hasattr(answer, "__await__"):
             await answer
 
-    async def _discard(self, mend: Discard) -> str:
-        found, _ = await self._audit.look_at(mend.handle)
-        if not any(f.mend == mend for f in found):
+    async def _discard(self, remedy: Discard) -> str:
+        found, _ = await self._audit.look_at(remedy.handle)
+        if not any(f.remedy == remedy for f in found):
             return ""
-        due = records.encode_deletion(self._audit.now_ns())
-        change = put(names.DELETIONS, key2(mend.server, mend.handle), None, due)
+        expected = records.encode_deletion(self._audit.now_ns())
+        change = put(names.DELETIONS, key2(remedy.server, remedy.handle), None, expected)
         return await self._commit(MendRecords((change,)))
 
 

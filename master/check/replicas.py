@@ -71,7 +71,7 @@ def compare(row: Row, servers: Servers) -> Iterator[Found]:
     yield from _surplus(row, chunk)
 
 
-def _about(chunk: Chunk, kind: Kind, text: str, server: int = 0, *, mend: bool = False) -> Found:
+def _about(chunk: Chunk, kind: Kind, text: str, server: int = 0, *, remedy: bool = False) -> Found:
     where = f"chunk {chunk.handle:x} (chunk {chunk.index} of inode {chunk.inode})"
     return Found(
         kind,
@@ -81,7 +81,7 @@ def _about(chunk: Chunk, kind: Kind, text: str, server: int = 0, *, mend: bool =
         length_bytes=CHUNK_BYTES,
         handle=chunk.handle,
         server=server,
-        mend=ResyncChunk(chunk.handle, chunk.version, server) if mend else None,
+        remedy=ResyncChunk(chunk.handle, chunk.version, server) if remedy else None,
     )
 
 
@@ -93,22 +93,22 @@ def _judge(row: Row, chunk: Chunk, server: int) -> Found | None:
     replica = row.listed.get(server)
     if replica is None:
         text = f"the replica on chunkserver {server} is missing"
-        found = _about(chunk, Kind.MISSING_REPLICA, text, server, mend=True)
+        found = _about(chunk, Kind.MISSING_REPLICA, text, server, remedy=True)
         return None if chunk.fresh else found
     if replica.disk_state == DiskState.DEAD or (row.verified and not replica.digest):
         text = f"the replica on chunkserver {server} cannot be read"
-        return _about(chunk, Kind.MISSING_REPLICA, text, server, mend=True)
+        return _about(chunk, Kind.MISSING_REPLICA, text, server, remedy=True)
     if replica.version > chunk.version:
         return _newer(chunk, replica, server)
     if replica.version < chunk.version:
         text = f"chunkserver {server} has version {replica.version} of {chunk.version}"
-        return _about(chunk, Kind.STALE_REPLICA, text, server, mend=True)
+        return _about(chunk, Kind.STALE_REPLICA, text, server, remedy=True)
     if replica.state not in _SERVES:
         text = f"the replica on chunkserver {server} is {_state(replica)}"
-        return _about(chunk, Kind.UNSETTLED_REPLICA, text, server, mend=True)
+        return _about(chunk, Kind.UNSETTLED_REPLICA, text, server, remedy=True)
     if replica.damaged_blocks:
         text = f"the replica on chunkserver {server} has {replica.damaged_blocks} damaged blocks"
-        return _about(chunk, Kind.DAMAGED_REPLICA, text, server, mend=True)
+        return _about(chunk, Kind.DAMAGED_REPLICA, text, server, remedy=True)
     if replica.disk_state != DiskState.WORKS:
         text = f"the replica on chunkserver {server} lies on a disk that has failed"
         return _about(chunk, Kind.FAILED_DISK, text, server)
@@ -198,7 +198,7 @@ def _differences(chunk: Chunk, serving: Mapping[int, ListedReplica]) -> Iterator
     for server, replica in whole.items():
         if _content(replica) != most:
             text = f"the replica on chunkserver {server} has other contents than the {count} others"
-            yield _about(chunk, Kind.DIFFERING_REPLICA, text, server, mend=True)
+            yield _about(chunk, Kind.DIFFERING_REPLICA, text, server, remedy=True)
 
 
 def _content(replica: ListedReplica) -> tuple[int, int, str]:
@@ -242,7 +242,7 @@ def _discarded(found: Found, handle: int, server: int) -> Found:
         length_bytes=found.length_bytes,
         handle=handle,
         server=server,
-        mend=Discard(handle, server),
+        remedy=Discard(handle, server),
     )
 
 

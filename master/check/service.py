@@ -33,7 +33,7 @@ from master.shared import Shared
 
 log = logging.getLogger(__name__)
 
-_NEWS_S = 0.5  # the longest time until a follower gets an answer
+_PROGRESS_S = 0.5  # the longest time until a follower gets an answer
 _PAGE_FINDINGS = 256
 _PAGE_BYTES = 1 << 20  # limit for the saved records in one answer
 
@@ -46,7 +46,7 @@ class _Check:
     audit: Audit
     followed_at: float  # boottime
     scope: trio.CancelScope = dataclasses.field(default_factory=trio.CancelScope)
-    mending: bool = False
+    repair: bool = False
 
 
 class Checking:
@@ -73,7 +73,7 @@ class Checking:
         return {
             StartCheck: self._start,
             FollowCheck: self._follow,
-            MendFindings: self._mend,
+            MendFindings: self._repair,
         }
 
     async def run(self, pool: Pool) -> None:
@@ -109,39 +109,39 @@ class Checking:
         check = self._find(message.check)
         check.followed_at = self._env.clock.boottime()
         audit = check.audit
-        if not audit.finished and len(audit.ledger.findings) <= message.after:
-            await self._env.clock.wait(audit.news, _NEWS_S)
+        if not audit.finished and len(audit.collector.findings) <= message.after:
+            await self._env.clock.wait(audit.progress, _PROGRESS_S)
             if not self._shared.raft.may_read():
                 raise self._shared.raft.no_lease()
-        page = _page(audit.ledger.findings[max(0, message.after) :])
-        told_all = message.after + len(page) >= len(audit.ledger.findings)
+        page = _page(audit.collector.findings[max(0, message.after) :])
+        sent_all = message.after + len(page) >= len(audit.collector.findings)
         return CheckProgress(
             audit.phase,
             audit.done,
             audit.total,
             page,
-            audit.finished and told_all,
+            audit.finished and sent_all,
             audit.problem,
             audit.inodes,
             audit.chunks,
             audit.replicas,
         )
 
-    def _mend(self, request: Request) -> Done:
+    def _repair(self, request: Request) -> Done:
         message: MendFindings = request.message
         check = self._find(message.check)
-        if check.mending:
+        if check.repair:
             return Done()  # a repeated request
         if not check.audit.finished:
             raise Failure(Code.UNAVAILABLE, "the check is not finished yet")
         assert self._nursery is not None
-        check.mending, check.audit.finished = True, False
+        check.repair, check.audit.finished = True, False
 
-        def tell(report: object) -> object:
+        def dispatch(report: object) -> object:
             return self._ask(Request(report, memoryview(b""), request.connection))
 
-        mending = FindingRepair(self._leases, check.audit, tell)
-        self._nursery.start_soon(self._run_mending, mending, message.numbers)
+        repair = FindingRepair(self._leases, check.audit, dispatch)
+        self._nursery.start_soon(self._run_repair, repair, message.numbers)
         log.info("%s: fsck mends %d findings", self._env.name, len(message.numbers))
         return Done()
 
@@ -159,7 +159,7 @@ class Checking:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, check)
                 await check.audit.run()
-                found = len(check.audit.ledger.findings)
+                found = len(check.audit.collector.findings)
                 log.info("%s: fsck ends with %d findings", self._env.name, found)
 
     async def _watch(self, check: _Check) -> None:
@@ -172,18 +172,18 @@ class Checking:
             self._check = None
         check.scope.cancel()
 
-    async def _run_mending(self, mending: FindingRepair, numbers: tuple[int, ...]) -> None:
-        await mending.run(numbers)
+    async def _run_repair(self, repair: FindingRepair, numbers: tuple[int, ...]) -> None:
+        await repair.run(numbers)
         log.info("%s: fsck has mended what it could", self._env.name)
 
 
 def _page(findings: list[Finding]) -> tuple[Finding, ...]:
     """Return as many findings as fit into an answer, but at least one if there is one."""
     page: list[Finding] = []
-    room = _PAGE_BYTES
+    bytes_left = _PAGE_BYTES
     for finding in findings[:_PAGE_FINDINGS]:
-        room -= len(finding.saved)
-        if page and room < 0:
+        bytes_left -= len(finding.saved)
+        if page and bytes_left < 0:
             break
         page.append(finding)
     return tuple(page)

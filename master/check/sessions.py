@@ -49,8 +49,8 @@ def check_orphans(tables: Tables, left: Leftovers) -> Iterator[Event]:
             continue
         elif orphan.kind != OrphanKind.INODE or tables.get(names.INODES, key(number)) is None:
             text = f"orphan {number} of kind {orphan.kind} is nothing that could be freed"
-            saved, mend = findings.saved(change), MendRecords((change,))
-            yield Found(Kind.FALSE_ORPHAN, text, inode=number, mend=mend, saved=saved)
+            saved, remedy = findings.saved(change), MendRecords((change,))
+            yield Found(Kind.FALSE_ORPHAN, text, inode=number, remedy=remedy, saved=saved)
 
 
 def _note_again(tables: Tables, number: int, damaged: bytes) -> RecordChange | None:
@@ -83,8 +83,8 @@ def check_answers(tables: Tables, left: Leftovers) -> Iterator[Event]:
 def _stray(session: int, sequence: int, value: bytes) -> Found:
     text = f"answer {sequence} of session {session:#x} is one that nobody can ask for"
     change = findings.drop(names.ANSWERS, key2(session, sequence), value)
-    saved, mend = findings.saved(change), MendRecords((change,))
-    return Found(Kind.STRAY_ANSWER, text, mend=mend, saved=saved)
+    saved, remedy = findings.saved(change), MendRecords((change,))
+    return Found(Kind.STRAY_ANSWER, text, remedy=remedy, saved=saved)
 
 
 def _session(tables: Tables, number: int) -> SessionRecord | None:

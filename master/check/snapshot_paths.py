@@ -76,7 +76,7 @@ class SnapshotPaths:
         except Unreadable:
             del self._paths[number]
 
-    def told(self, found: Found, path: bytes) -> tuple[Found, bytes]:
+    def locate(self, found: Found, path: bytes) -> tuple[Found, bytes]:
         """Return the finding with its snapshot, and its path. `path` is that in the present."""
         old = self._row_of(found)
         if old is None or old not in self._holders:

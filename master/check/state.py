@@ -171,11 +171,11 @@ class _Pass:
                 yield findings.unreadable(names.DELETIONS, deletion_key, why)
                 continue
             if noted_ns > self.counters.now_ns:
-                due = records.encode_deletion(self.counters.now_ns)
-                change = findings.put(names.DELETIONS, deletion_key, value, due)
+                expected = records.encode_deletion(self.counters.now_ns)
+                change = findings.put(names.DELETIONS, deletion_key, value, expected)
                 text = f"chunkserver {server} is to delete {handle:x}, as noted in the future"
-                mend = MendRecords((change,))
-                yield Found(Kind.EARLY_NOTE, text, handle=handle, server=server, mend=mend)
+                remedy = MendRecords((change,))
+                yield Found(Kind.EARLY_NOTE, text, handle=handle, server=server, remedy=remedy)
 
     def _modes(self) -> Iterator[Event]:
         """Check that modes belong to registered servers."""
@@ -190,8 +190,8 @@ class _Pass:
             if self.tables.get(names.SERVERS, key(server)) is None:
                 change = findings.drop(names.MODES, mode_key, value)
                 text = f"chunkserver {server} has a mode and is not in the registry"
-                saved, mend = findings.saved(change), MendRecords((change,))
-                yield Found(Kind.STRAY_MODE, text, server=server, mend=mend, saved=saved)
+                saved, remedy = findings.saved(change), MendRecords((change,))
+                yield Found(Kind.STRAY_MODE, text, server=server, remedy=remedy, saved=saved)
 
     def _sessions(self) -> Iterator[Event]:
         for event in check_sessions(self.tables):
@@ -222,16 +222,16 @@ class _Pass:
         if inodes or sessions or records_lack or contents_lack:
             text = f"off by {-inodes} inodes, {-records_lack} chunks, {-sessions} sessions"
             text += f", {-contents_lack} bytes of small files" if contents_lack else ""
-            mend = AdjustCounts(inodes, records_lack, sessions, contents_bytes=contents_lack)
-            yield Found(Kind.COUNTER, f"the counters are {text}", mend=mend)
+            remedy = AdjustCounts(inodes, records_lack, sessions, contents_bytes=contents_lack)
+            yield Found(Kind.COUNTER, f"the counters are {text}", remedy=remedy)
         top = max(self.top_inode, self.left.top)
         if now.next_inode <= top:
             text = f"inode {top} is in use, and {now.next_inode} would be given out next"
-            yield Found(Kind.COUNTER, text, mend=AdjustCounts(next_inode=top + 1))
+            yield Found(Kind.COUNTER, text, remedy=AdjustCounts(next_inode=top + 1))
         if now.next_handle <= chunks.top_handle:
             top = chunks.top_handle
             text = f"handle {top:x} is in use, and {now.next_handle:x} would be given out next"
-            yield Found(Kind.COUNTER, text, mend=AdjustCounts(next_handle=top + 1))
+            yield Found(Kind.COUNTER, text, remedy=AdjustCounts(next_handle=top + 1))
 
 
 def _set_count(set_key: bytes, count: int, change: int) -> Found:
@@ -241,5 +241,5 @@ def _set_count(set_key: bytes, count: int, change: int) -> Found:
     except Unreadable:
         about = "have a replica set that cannot be read"
     text = f"{count} chunks {about}: off by {-change}"
-    mend = AdjustCounts(replica_sets=(set_key,), set_changes=(change,))
-    return Found(Kind.REPLICA_SET_COUNT, text, mend=mend)
+    remedy = AdjustCounts(replica_sets=(set_key,), set_changes=(change,))
+    return Found(Kind.REPLICA_SET_COUNT, text, remedy=remedy)

@@ -68,11 +68,11 @@ class TrashRecords:
         names, load_bytes = self._shares.get(owner, Share())
         self._shares[owner] = Share(names + 1, load_bytes + lost.load_bytes)
         for entry in entries:
-            stored, due = self._tables.get(SETTINGS, entry), records.index_value(at)
-            if stored != due:
+            stored, expected = self._tables.get(SETTINGS, entry), records.index_value(at)
+            if stored != expected:
                 self._corrected.add(entry)
                 text = f"{about} is missing in an index of the trash"
-                yield _correction(Kind.TRASH_INDEX, text, entry, stored, due)
+                yield _correction(Kind.TRASH_INDEX, text, entry, stored, expected)
 
     def _check_index(self, prefix: bytes) -> Iterator[Event]:
         for rest, value in starting_with(self._tables, prefix):
@@ -93,12 +93,12 @@ class TrashRecords:
             return []
 
     def _check_counts(self) -> Iterator[Found]:
-        due = {owner: share.encode() for owner, share in self._shares.items()}
+        expected = {owner: share.encode() for owner, share in self._shares.items()}
         for rest, _ in starting_with(self._tables, trash_shares.SHARES):
-            due.setdefault(trash_shares.SHARES + rest, b"")
+            expected.setdefault(trash_shares.SHARES + rest, b"")
         if self._names or self._tables.get(SETTINGS, records.COUNT) is not None:
-            due[records.COUNT] = records.encode_number(self._names)
-        for at, value in due.items():
+            expected[records.COUNT] = records.encode_number(self._names)
+        for at, value in expected.items():
             if (stored := self._tables.get(SETTINGS, at)) != (value or None):
                 text = f"the count {at.hex()} of the trash does not agree with its lost names"
                 yield _correction(Kind.TRASH_INDEX, text, at, stored, value)
@@ -124,4 +124,4 @@ def _unreadable(at: bytes, value: bytes, why: Unreadable) -> Found:
 
 def _correction(kind: Kind, text: str, at: bytes, before: bytes | None, after: bytes) -> Found:
     change = findings.put(SETTINGS, at, before, after)
-    return Found(kind, text, mend=MendRecords((change,)), saved=findings.saved(change))
+    return Found(kind, text, remedy=MendRecords((change,)), saved=findings.saved(change))

@@ -65,7 +65,7 @@ def _is_second_best(candidate: Candidate) -> bool:
     return candidate.is_slow or candidate.free_bytes < (candidate.recent + 1) * CHUNK_BYTES
 
 
-def room(spaces: Collection[int], copies: int, fewest: int) -> int:
+def capacity(spaces: Collection[int], copies: int, fewest: int) -> int:
     """How many bytes of files fit into servers with so many bytes each.
 
     No server takes two copies of a chunk. If too few have room for `copies`, chunks get fewer, but

@@ -118,7 +118,7 @@ class Recovery:
     def handlers(self) -> Handlers:
         return {GetRecovery: self._get}
 
-    def under_way(self) -> bool:
+    def in_progress(self) -> bool:
         """Whether a recovery is in progress, so that the chunk map is not reliable."""
         return recovering(self._tables) is not None
 
@@ -136,7 +136,7 @@ class Recovery:
     def _guarded(
         self, handler: Callable[[Request], Any], check: Callable[[], None], request: Request
     ) -> Any:
-        if self.under_way():
+        if self.in_progress():
             check()
         return handler(request)
 
@@ -208,7 +208,7 @@ class Recovery:
 
     async def _get(self, request: Request) -> RecoveryStatus:
         message: GetRecovery = request.message
-        if message.finish and self.under_way():
+        if message.finish and self.in_progress():
             await self._raft.propose(EndRecovery())
             log.warning("%s: the recovery is ended by an operator", self._env.name)
             self._learned = Learned()

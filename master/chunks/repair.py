@@ -43,7 +43,7 @@ from master.chunks.repair_plan import (
 )
 from master.chunks.repair_queue import Assessment, Departures, RepairQueue, Resting, judge, set_key
 from master.chunks.repair_steps import RepairSteps
-from master.chunks.repair_throttle import Pace
+from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.shared import Shared
@@ -74,15 +74,15 @@ class Job:
 class Repair:
     """The leader's repair of the whole cluster."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Resync) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, resync: Resync) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._raft = shared.raft
-        self._notes, self._resync = chunkservers.notes, settling
-        self._absences = chunkservers.absences
-        self._steps = RepairSteps(shared, chunkservers, settling)
+        self._notes, self._resync = chunkservers.notes, resync
+        self._missing_replicas = chunkservers.missing_replicas
+        self._steps = RepairSteps(shared, chunkservers, resync)
         self._fleet = FleetWatch(shared, chunkservers)
         self._began = self._now()
-        self.pace = Pace(self._limits, self._began)
+        self.throttle = RepairThrottle(self._limits, self._began)
         self.assessment = Assessment()
         self.running: dict[int, Job] = {}
         self._queue = RepairQueue(self._tables, self._limits.repair_queue)
@@ -94,7 +94,7 @@ class Repair:
         self._walk_at = 0.0  # when to begin another walk, or go on with one
         self._found, self._fruitless = False, 0  # work was begun; walks without any, in turn
         self._wake = trio.Event()
-        settling.on_changed = self.look_at
+        resync.on_changed = self.look_at
 
     # -- what the rest of the leader says and asks
 
@@ -180,7 +180,7 @@ class Repair:
             self._fleet.outflows.age(now)
             for view in self._fleet.views({}, {}).values():
                 if not view.ready:
-                    self.pace.forget(view.id)
+                    self.throttle.forget(view.id)
             await self._assess()
             self._assessed_at = now
         walking = bool(self.assessment.actionable) and now >= self._walk_at
@@ -199,7 +199,7 @@ class Repair:
             await self._raise_copies()
             sets = list(queries.replica_sets(self._tables))
         for begin in range(0, len(sets), SETS_AT_ONCE):
-            for holders, chunks in self._absences.apply(sets[begin : begin + SETS_AT_ONCE]):
+            for holders, chunks in self._missing_replicas.apply(sets[begin : begin + SETS_AT_ONCE]):
                 judge(assessment, holders, chunks, fleet)
             await trio.lowlevel.checkpoint()
         if assessment.actionable != self.assessment.actionable:
@@ -238,10 +238,10 @@ class Repair:
             handle = self._unseen.popleft()
             chunk = queries.readable_chunk(self._tables, handle)
             if chunk is not None:
-                self._absences.see(chunk, self._notes.of(handle))
+                self._missing_replicas.see(chunk, self._notes.of(handle))
             self._enqueue(handle, fleet)
         if not self._unseen:
-            self._absences.end_round()
+            self._missing_replicas.end_round()
             self._unseen.extend(dict.fromkeys(self._notes.chunks() + self._leaving.chunks()))
 
     def _is_free(self, handle: int, kind: RepairClass) -> bool:
@@ -359,7 +359,7 @@ class Repair:
             return True
         chunk, size = found
         if not self._resync.is_resynced(handle, chunk.version):
-            self._resting.until_settled(handle, kind, now, limits.repair_interval_s / 4)
+            self._resting.until_resynced(handle, kind, now, limits.repair_interval_s / 4)
             return True
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
         judged = self._judge(chunk, needs, fleet)
@@ -445,7 +445,7 @@ class Repair:
         rate = self._rate_of_one(job)
         done = await self._steps.copy(chunk, step, job.size_bytes, rate)
         if done:
-            self.pace.copied(self._now(), job.size_bytes)
+            self.throttle.copied(self._now(), job.size_bytes)
             self._log_done(chunk, job, f"copied to chunkserver {step.target}")
         return done
 
@@ -454,7 +454,7 @@ class Repair:
 
     def _rate_of_one(self, job: Job) -> int:
         """What one copy may take, when as many run as may."""
-        allowed = self.pace.allowed(endangered=job.kind == RepairClass.ENDANGERED)
+        allowed = self.throttle.allowed(endangered=job.kind == RepairClass.ENDANGERED)
         slots = self._limits.repair_copies_at_once
         ready = sum(v.ready for v in self.views().values())
         slots = min(slots, max(1, ready * self._limits.copies_per_server // 2))
@@ -471,8 +471,8 @@ class Repair:
 
         Not before what an earlier leader may have moved shows in the servers' figures.
         """
-        settled_s = self._limits.deletion_grace_s + self._limits.server_timeout_s
-        if self._now() - self._began < settled_s:
+        visible_s = self._limits.deletion_grace_s + self._limits.server_timeout_s
+        if self._now() - self._began < visible_s:
             return
         while self._has_slot(self._limits.rebalance_copies_at_once):
             fleet = self.views(self.copies())

@@ -160,8 +160,8 @@ def choose_target(
 def _fits(view: ServerView, needs: Needs) -> bool:
     member = view.id in needs.servers and view.id not in needs.missing
     outside = not member and view.id not in needs.avoid and view.id not in needs.leaving
-    room = view.free_bytes > needs.size_bytes * (view.copies + 1)
-    return view.takes and outside and room
+    has_space = view.free_bytes > needs.size_bytes * (view.copies + 1)
+    return view.takes and outside and has_space
 
 
 def _target(

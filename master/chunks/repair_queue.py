@@ -117,7 +117,7 @@ class Rest:
     kind: RepairClass  # what it rests as; for more urgent work it does not
     failures: int = 0
     avoid: tuple[int, ...] = ()  # who failed to take it
-    unsettled: bool = False  # that is why
+    awaits_resync: bool = False  # that is why
 
 
 class Resting:
@@ -140,15 +140,15 @@ class Resting:
         """Look at the chunk again then; nothing went wrong."""
         self._rest(handle, kind, now).until = now + for_s
 
-    def until_settled(self, handle: int, kind: RepairClass, now: float, for_s: float) -> None:
+    def until_resynced(self, handle: int, kind: RepairClass, now: float, for_s: float) -> None:
         """Look at the chunk again when its replicas have changed, and then at the latest."""
         rest = self._rest(handle, kind, now)
-        rest.until, rest.unsettled = now + for_s, True
+        rest.until, rest.awaits_resync = now + for_s, True
 
     def changed(self, handle: int, now: float) -> None:
         """End a rest `until_settled`."""
         rest = self._rests.get(handle)
-        if rest is not None and rest.unsettled:
+        if rest is not None and rest.awaits_resync:
             rest.until = now
 
     def failed(self, handle: int, kind: RepairClass, now: float, avoid: int | None = None) -> None:
@@ -176,7 +176,7 @@ class Resting:
             self._rests = {h: r for h, r in self._rests.items() if r.until > now}
             self._many = max(4 * self._limits.repair_queue, 2 * len(self._rests))
         rest = self._rests.setdefault(handle, Rest(now, kind))
-        rest.kind, rest.unsettled = kind, False
+        rest.kind, rest.awaits_resync = kind, False
         return rest
 
 

@@ -38,10 +38,10 @@ JOIN_ATTEMPTS = 4  # a client may change the set at the same moment, more than o
 class RepairSteps:
     """Does what `repair_plan` decided."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers, settling: Resync) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, resync: Resync) -> None:
         self._raft, self._tables, self._limits = shared.raft, shared.tables, shared.limits
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
-        self._resync = settling
+        self._resync = resync
 
     async def copy(self, chunk: Chunk, step: Copy, size_bytes: int, bytes_per_s: int) -> bool:
         """Whether the target has a settled replica now. Raises Failure."""
@@ -83,7 +83,7 @@ class RepairSteps:
         """Whether these are out and the others serve. Raises Failure."""
         staying = tuple(s for s in chunk.servers if s not in step.servers)
         changed = await self._commit(chunk, staying)
-        return changed is not None and await self._settled(changed)
+        return changed is not None and await self._resynced(changed)
 
     async def _join(self, handle: int, target: int, *, has_copy: bool) -> bool:
         for _ in range(JOIN_ATTEMPTS):
@@ -96,8 +96,8 @@ class RepairSteps:
             servers = chunk.servers if target in chunk.servers else (*chunk.servers, target)
             changed = await self._commit(chunk, servers)
             if changed is not None:
-                settled = await self._settled(changed)
-                return settled and target not in self._notes.of(handle)
+                resynced = await self._resynced(changed)
+                return resynced and target not in self._notes.of(handle)
         raise Failure(Code.UNAVAILABLE, f"chunk {handle:x}: its replica set kept changing")
 
     async def _commit(self, chunk: Chunk, servers: tuple[int, ...]) -> Chunk | None:
@@ -113,9 +113,9 @@ class RepairSteps:
         self._resync.changed(now.handle, now.version)
         return now
 
-    async def _settled(self, chunk: Chunk) -> bool:
+    async def _resynced(self, chunk: Chunk) -> bool:
         timeout_s = 2 * self._limits.settle_timeout_s
-        if not await self._resync.until_settled((chunk.handle,), timeout_s):
+        if not await self._resync.until_resynced((chunk.handle,), timeout_s):
             text = f"chunk {chunk.handle:x}: version {chunk.version} is not settled in time"
             raise Failure(Code.TIMEOUT, text)
         return True

@@ -15,7 +15,7 @@ from dfs.config import MasterLimits
 _SMOOTHING = 0.3  # weight of the latest interval between two heartbeats
 
 
-class Pace:
+class RepairThrottle:
     """All times are in seconds of boottime. `now` is when repair began."""
 
     def __init__(self, limits: MasterLimits, now: float) -> None:

@@ -39,11 +39,11 @@ class ReplicaAudit:
     """A task of the leader. It has the reports that are not checked yet."""
 
     def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, settling: Resync, repair: Repair
+        self, shared: Shared, chunkservers: Chunkservers, resync: Resync, repair: Repair
     ) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
-        self._resync, self._repair = settling, repair
+        self._resync, self._repair = resync, repair
         self._reports: dict[int, array[int]] = {}  # server -> sorted handles of its replicas
         self._wake = trio.Event()
         self._again_s = AGAIN_S

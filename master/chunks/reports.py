@@ -49,11 +49,11 @@ class Reports:
     """The handlers of the chunkservers' reports."""
 
     def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, settling: Resync, recovery: Recovery
+        self, shared: Shared, chunkservers: Chunkservers, resync: Resync, recovery: Recovery
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
-        self._resync, self._recovery = settling, recovery
+        self._resync, self._recovery = resync, recovery
         self.on_reported: Callable[[int, array[int]], None] = _ignore
         self._held: dict[int, int] = {}  # server -> number of chunks, counted a moment ago
         self._held_at, self._held_until = -1, 0.0  # applied index; monotonic
@@ -64,10 +64,10 @@ class Reports:
     async def _report(self, request: Request) -> ReportAnswer:
         message: ReportReplicas = request.message
         live = self._chunkservers.registered(message.server)
-        if self._recovery.under_way():
+        if self._recovery.in_progress():
             return await self._recovery.report(message, request.connection)
         if not live.reported:
-            live.expected = max(live.expected, self._due(live.id))
+            live.expected = max(live.expected, self._expected(live.id))
         delete = tuple(r.handle for r in message.replicas if not self._judge(live, r))
         if message.last and not live.reported:
             live.reported, seen = True, live.seen
@@ -75,7 +75,7 @@ class Reports:
             self.on_reported(live.id, seen)
         return ReportAnswer(delete)
 
-    def _due(self, server: int) -> int:
+    def _expected(self, server: int) -> int:
         """The number of chunks of which the server should have a replica."""
         now, applied = self._env.clock.monotonic, self._raft.applied_index
         if applied != self._held_at and now() >= self._held_until:
@@ -129,7 +129,7 @@ class Reports:
 
     def _suspect(self, request: Request) -> Done:
         message: ReportSuspicions = request.message
-        if not self._recovery.under_way():
+        if not self._recovery.in_progress():
             for suspicion in message.suspicions:
                 self._weigh(message.server, suspicion)
         return Done()

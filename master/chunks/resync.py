@@ -83,7 +83,7 @@ class PendingResync:
     again: bool = False  # try again after the present attempt
     due: float = 0.0  # boottime of the next attempt, if it is not queued
     scope: trio.CancelScope | None = None  # cancels the present attempt, if that is possible
-    settled: trio.Event = field(default_factory=trio.Event)
+    resynced: trio.Event = field(default_factory=trio.Event)
 
 
 class Resync:
@@ -135,8 +135,8 @@ class Resync:
         if entry.unserved:
             return
         entry.suspected, entry.urgent = version, True
-        if entry.settled.is_set():
-            entry.settled = trio.Event()
+        if entry.resynced.is_set():
+            entry.resynced = trio.Event()
         self._schedule(entry, 0.0)
 
     def changed(self, handle: int, version: int, *, urgent: bool = False) -> None:
@@ -147,18 +147,18 @@ class Resync:
         entry.unserved, entry.source, entry.attempts = version, None, 0
         entry.since = self._now()
         entry.urgent = entry.urgent or urgent
-        if entry.settled.is_set():
-            entry.settled = trio.Event()
+        if entry.resynced.is_set():
+            entry.resynced = trio.Event()
         if entry.scope is not None:
             entry.scope.cancel()  # the present attempt is about an old version
         self._schedule(entry, 0.0)
 
-    async def until_settled(self, handles: Iterable[int], timeout_s: float) -> bool:
+    async def until_resynced(self, handles: Iterable[int], timeout_s: float) -> bool:
         """Wait until the present versions of these chunks are served.
 
         Returns False after the timeout.
         """
-        events = [self._entries[h].settled for h in handles if h in self._entries]
+        events = [self._entries[h].resynced for h in handles if h in self._entries]
         with self._env.clock.move_on_after(timeout_s) as scope:
             for event in events:
                 await event.wait()
@@ -199,7 +199,7 @@ class Resync:
     def _finish(self, entry: PendingResync) -> None:
         if self._entries.get(entry.handle) is entry:
             del self._entries[entry.handle]
-        entry.settled.set()
+        entry.resynced.set()
         if self._notes.of(entry.handle):
             self.on_changed(entry.handle)  # repair replaces what is left
 
@@ -230,7 +230,7 @@ class Resync:
                     await self._env.clock.wait(self._wake, self._pause_s())
         finally:
             for entry in self._entries.values():
-                entry.settled.set()
+                entry.resynced.set()
 
     def may_work(self) -> bool:
         """Whether the chunk map can be relied on. During a recovery it cannot."""
@@ -312,7 +312,7 @@ class Resync:
         elif not entry.urgent and self._is_busy(decision.source):
             self._schedule(entry, self._limits.settle_retry_s)
         else:
-            await self._settle(entry, chunk, decision)
+            await self._send_order(entry, chunk, decision)
 
     def _members(self, entry: PendingResync, chunk: Chunk) -> list[Member]:
         notes, returning = self._notes.of(chunk.handle), self._chunkservers.may_return()
@@ -377,7 +377,7 @@ class Resync:
         orders = sum(e.source == source for e in self._running.values())
         return orders >= self._limits.settles_per_server
 
-    async def _settle(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
+    async def _send_order(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
         version = chunk.version
         if self._must_raise(entry, chunk, order):
             if chunk.fresh and await self._has_none(order.source, chunk.handle):
@@ -444,8 +444,8 @@ class Resync:
             log.error(text, self._env.name, change.handle)
         entry.lost = entry.lost or change.lost
         entry.unserved, entry.source = chunk.version, None
-        if entry.settled.is_set():
-            entry.settled = trio.Event()
+        if entry.resynced.is_set():
+            entry.resynced = trio.Event()
         self._drop_strangers(chunk)
         self.on_changed(change.handle)
         return True
@@ -475,7 +475,7 @@ class Resync:
         entry.full.clear()
         if entry.unserved == version:
             entry.unserved, entry.source = 0, None
-            entry.settled.set()
+            entry.resynced.set()
         self.on_changed(entry.handle)
         self.on_resynced(entry.handle, version, answer)
         self._go_on(entry, order, version)

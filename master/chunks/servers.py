@@ -133,7 +133,7 @@ class Chunkservers:
         self._awaited_since = self._now()  # boottime
         self.refusals = Refusals(shared.env.clock, REFUSED_S)
         self.notes = ReplicaNotes()
-        self.absences = MissingReplicas()  # the notes, counted by replica set
+        self.missing_replicas = MissingReplicas()  # the notes, counted by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
         self.frees_space: Callable[[], bool] = lambda: False  # whether the trash can free any
         self.on_heartbeat: Callable[[int, int], None] = _ignore_bytes  # server, client bytes
@@ -222,8 +222,8 @@ class Chunkservers:
         """(total, free) bytes of user data, with replication taken into account."""
         alive, copies = self.alive(), self._limits.chunk_replicas
         fewest = min(self._limits.min_replicas, copies)
-        total = placement.room([s.total_bytes for s in alive], copies, fewest)
-        free = placement.room([s.free_bytes for s in alive], copies, fewest)
+        total = placement.capacity([s.total_bytes for s in alive], copies, fewest)
+        free = placement.capacity([s.free_bytes for s in alive], copies, fewest)
         return max(total, free), free
 
     def find(self, server: int) -> LiveServer | None:
@@ -486,7 +486,7 @@ class Chunkservers:
     def _place_among(
         self, alive: list[LiveServer], avoid: frozenset[int], spared: frozenset[int]
     ) -> tuple[int, ...]:
-        roomy = [s for s in alive if s.free_bytes > 0]
+        with_space = [s for s in alive if s.free_bytes > 0]
         candidates, jitters = self._rated(_fit(alive))
         chosen = self._choose(candidates, jitters, avoid | spared)
         if len(chosen) < self._limits.min_replicas:
@@ -497,7 +497,7 @@ class Chunkservers:
             rest.sort(key=spared.__contains__)
             chosen += tuple(rest[: self._limits.min_replicas - len(chosen)])
         if len(chosen) < self._limits.min_replicas:
-            failure = _too_few(len(alive), len(roomy), len(chosen), self._limits.min_replicas)
+            failure = _too_few(len(alive), len(with_space), len(chosen), self._limits.min_replicas)
             if failure.errno == errno.ENOSPC and self.frees_space():
                 raise Failure(Code.OVERLOADED, f"{failure.message}; the trash makes room")
             raise failure
@@ -551,14 +551,14 @@ def _ignore_bytes(server: int, client_bytes: int) -> None:
     pass
 
 
-def _too_few(alive: int, roomy: int, chosen: int, needed: int) -> Failure:
+def _too_few(alive: int, with_space: int, chosen: int, needed: int) -> Failure:
     """The error for too few servers.
 
     If enough servers are alive but full, space is missing (ENOSPC). Otherwise servers are missing,
     or their disks stall, and the client should wait.
     """
     text = f"a chunk needs {needed} chunkservers, {chosen} can take it ({alive} are alive)"
-    if alive >= needed and roomy < needed:
+    if alive >= needed and with_space < needed:
         return Failure(Code.DISK, text, errno=errno.ENOSPC)
     return Failure(Code.OVERLOADED, text)
 

@@ -17,7 +17,7 @@ from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
-NAMES_TOLD = 64
+NAMES_LISTED = 64
 INDEXED_AT_ONCE = 1000
 WAIT_S = 0.5  # for the index, until a request is refused for now
 
@@ -30,9 +30,9 @@ class NameIndex:
         self._wanted, self._whole = trio.Event(), trio.Event()
 
     def handlers(self) -> Handlers:
-        return {GetNames: self._tell}
+        return {GetNames: self._list}
 
-    async def _tell(self, request: Request) -> Names:
+    async def _list(self, request: Request) -> Names:
         message: GetNames = request.message
         if not level_at_least(self._tables, name_index.LEVEL):
             text = "there is no index of names until all nodes run dfs 0.3.0"
@@ -42,7 +42,7 @@ class NameIndex:
             if not await self._env.clock.wait(self._whole, WAIT_S):
                 raise Failure(Code.OVERLOADED, "the index of names is being made")
         names_of = trash.lost_names if message.lost else name_index.names_of
-        return Names(names_of(self._tables, message.inode, NAMES_TOLD))
+        return Names(names_of(self._tables, message.inode, NAMES_LISTED))
 
     async def run(self) -> None:
         """Make the index once it is wanted."""

@@ -55,16 +55,16 @@ class Operations:
         sessions: LiveSessions,
         leases: Leases,
         chunkservers: Chunkservers,
-        settling: Resync,
+        resync: Resync,
         repair: Repair,
     ) -> None:
         self._raft, self._tables, self._clock = shared.raft, shared.tables, shared.env.clock
         self._leases = leases
         self._gate = Gate(shared, leases)
-        self._gate.on_over = self._settle_changed
+        self._gate.on_over = self._resync_changed
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
-        self._chunkservers, self._resync, self._repair = chunkservers, settling, repair
-        self._room = DiskSpace(shared)
+        self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
+        self._disk_space = DiskSpace(shared)
         self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get any soon
 
     def handlers(self) -> Handlers:
@@ -166,7 +166,7 @@ class Operations:
         While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has
         been carried out already.
         """
-        lacks = isinstance(numbered.operation, GROWING) and not self._room.has_for_names()
+        lacks = isinstance(numbered.operation, GROWING) and not self._disk_space.has_for_names()
         if lacks and not self._gate.is_repeated(session, numbered.sequence):
             if self.frees_space():
                 raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash makes room")
@@ -180,7 +180,7 @@ class Operations:
             self._meter.answered(numbered.operation, answer)
             changed += self._follow_up(sender.session, numbered, answer)
         if changed:
-            await self._resync.until_settled(changed, self._limits.raise_timeout_s)
+            await self._resync.until_resynced(changed, self._limits.raise_timeout_s)
         return answers
 
     def _filled_in(self, numbered: Numbered) -> Numbered:
@@ -205,7 +205,7 @@ class Operations:
             return self._dropped(operation, answer)
         return []
 
-    def _settle_changed(self, operation: Operation) -> None:
+    def _resync_changed(self, operation: Operation) -> None:
         """Settle a chunk whose set has changed, even if its client has died meanwhile.
 
         Otherwise its replicas would keep the old version, and serve nobody.

@@ -22,14 +22,14 @@ class QuotaOverview:
         self._tables = shared.tables
 
     def handlers(self) -> Handlers:
-        return {GetQuotas: self._tell}
+        return {GetQuotas: self._list}
 
-    def _tell(self, request: Request) -> Quotas:
+    def _list(self, request: Request) -> Quotas:
         message: GetQuotas = request.message
         rows = self._tables.scan(names.QUOTAS, key(max(0, message.after) + 1))
         found = [Quota.decode(key_number(k), value) for k, value in islice(rows, PAGE_QUOTAS)]
         paths = paths_found_soon(self._tables, [quota.directory for quota in found])
-        told = tuple(
+        listed = tuple(
             QuotaStatus(
                 quota.directory,
                 paths.of_inode(quota.directory),
@@ -41,4 +41,4 @@ class QuotaOverview:
             )
             for quota in found
         )
-        return Quotas(told, len(found) < PAGE_QUOTAS)
+        return Quotas(listed, len(found) < PAGE_QUOTAS)

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 RIPENING = 8
 
 # Seconds until an unreadable orphan is tried again; the state may be mended (`dfs fsck --repair`).
-MENDED_S = 600.0
+UNREADABLE_RETRY_S = 600.0
 
 
 class Reaper:
@@ -113,7 +113,7 @@ class Reaper:
 
         The other orphans do not wait for them. Returns whether there were any such orphans.
         """
-        again_at, left = self._now() + MENDED_S, 0
+        again_at, left = self._now() + UNREADABLE_RETRY_S, 0
         for number in due:
             command = ReapOrphans((number,), self._limits.reap_batch)
             try:

@@ -61,7 +61,7 @@ class Clients:
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._sessions, self._leases = sessions, leases
         self._reaper, self._chunkservers = reaper, chunkservers
-        self._room = DiskSpace(shared)
+        self._disk_space = DiskSpace(shared)
         self._sizes = SizeRelay(shared, sessions, leases)
 
     def handlers(self) -> Handlers:
@@ -120,7 +120,10 @@ class Clients:
         else:
             introduced = self._leases.hear(session, connection)
         now_ns = self._raft.clock.now_ns()
-        small_files, full = self._room.has_for_contents(), not self._room.has_for_names()
+        small_files, full = (
+            self._disk_space.has_for_contents(),
+            not self._disk_space.has_for_names(),
+        )
         about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
@@ -132,7 +135,7 @@ class Clients:
         self._sessions.touch(message.session, self._now())
         if self._reaper.is_reaping(message.inode) or trash.is_kept(self._tables, message.inode):
             raise os_failure(errno.ENOENT, f"inode {message.inode}")
-        if self._leases.keeper.is_stuck(message.inode):
+        if self._leases.size_recovery.is_stuck(message.inode):
             text = f"inode {message.inode} has no end yet: the chunkservers that know it are away"
             raise Failure(Code.OVERLOADED, text)
         attributes = namespace.attributes(showing(self._tables, message.inode), message.inode)

@@ -31,7 +31,7 @@ PAGE = 1000
 PRUNED_AT_ONCE = 1000
 PRUNE_EVERY_S, PRUNE_OFF_EVERY_S = 5.0, 60.0  # while the feed is on, and while it is off
 KEPT_NS = 7 * 86_400 * 10**9
-KEPT_WITHOUT_ROOM_NS = 60 * 10**9  # enough for readers that follow
+KEPT_WHEN_FULL_NS = 60 * 10**9  # enough for readers that follow
 GONE_MAX = 1_000_000  # entries; a removed file has two, for its name and its inode
 
 
@@ -40,16 +40,16 @@ class FeedReader:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._leases, self._room, self._retention_ns = (
+        self._leases, self._disk_space, self._retention_ns = (
             leases,
             DiskSpace(shared),
             shared.retention_ns,
         )
 
     def handlers(self) -> Handlers:
-        return {GetChanges: self._tell, TurnFeedOff: self._turn_off}
+        return {GetChanges: self._list, TurnFeedOff: self._turn_off}
 
-    async def _tell(self, request: Request) -> Changed:
+    async def _list(self, request: Request) -> Changed:
         message: GetChanges = request.message
         if not level_at_least(self._tables, LEVEL):
             text = "there is no feed until all nodes run dfs 0.3.0 (docs/operate/upgrading.md)"
@@ -118,5 +118,5 @@ class FeedReader:
         """Return the entries of what is gone that are to be dropped next."""
         if now.gone > GONE_MAX:
             return feed.oldest_gone(self._tables, min(now.gone - GONE_MAX, PRUNED_AT_ONCE))
-        kept_ns = KEPT_NS if self._room.has_for_names() else KEPT_WITHOUT_ROOM_NS
+        kept_ns = KEPT_NS if self._disk_space.has_for_names() else KEPT_WHEN_FULL_NS
         return feed.oldest_gone(self._tables, PRUNED_AT_ONCE, self._retention_ns() - kept_ns)

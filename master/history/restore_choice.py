@@ -21,7 +21,7 @@ from master.state.trash.trees import RUN_GAP_NS, Restored
 JOURNAL = b"-journal"
 COMPANIONS = (b"-wal", b"-shm", JOURNAL)
 TRANSIENT = (*COMPANIONS, b".swp", b".pid")
-LOCK, LOCK_LIFE_NS = b".lock", 60 * 10**9  # Cargo.lock and its like stay for longer
+LOCK, LOCK_LIFETIME_NS = b".lock", 60 * 10**9  # Cargo.lock and its like stay for longer
 
 
 class Scope(NamedTuple):
@@ -94,7 +94,7 @@ def _covers(scope: Scope, note_id: int, note: Lost, id: int, lost: Lost) -> bool
 
 def is_transient(name: bytes, lost: Lost) -> bool:
     """Whether a program may have removed the file because its work was done."""
-    is_lock = name.endswith(LOCK) and lost.lost_ns - lost.since_ns < LOCK_LIFE_NS
+    is_lock = name.endswith(LOCK) and lost.lost_ns - lost.since_ns < LOCK_LIFETIME_NS
     return is_lock or name.endswith(TRANSIENT)
 
 

@@ -123,13 +123,13 @@ class StepWork:
     def _lasting(self, scope: Scope, name: bytes, versions: list[Found]) -> list[Found]:
         """Leave out locks and journals, unless a removed directory had them."""
 
-        def lasts(id: int, lost: Lost) -> bool:
+        def is_lasting(id: int, lost: Lost) -> bool:
             if lost.note or scope.in_tree(id, lost) or not is_transient(name, lost):
                 return True
             inode = find_inode(self.tables, lost.inode)
             return inode is not None and not stat.S_ISREG(inode.mode)
 
-        return [one for one in versions if lasts(*one)]
+        return [one for one in versions if is_lasting(*one)]
 
     def _logs_of(self, source: Inode, name: bytes, choice: Choice) -> dict[bytes, list[Found]]:
         """Return the names and records of the logs that a database needs."""

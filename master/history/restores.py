@@ -128,7 +128,7 @@ class Restores:
             return []
         changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
         busy = list[int]()
-        await self._leases.until_told()
+        await self._leases.until_reported()
         try:
             await self._clear(changing, busy)
             # Only now is it certain what is there.

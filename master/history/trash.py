@@ -117,7 +117,7 @@ class Trash:
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:
                 if lost.lost_ns >= since_ns and self._is_shown(asked, name, lost):
-                    yield from self._told(name, (id, lost), extension.end_of(id, lost))
+                    yield from self._listed(name, (id, lost), extension.end_of(id, lost))
 
         return shown
 
@@ -150,14 +150,18 @@ class Trash:
 
     def _is_below(self, number: int, known: dict[int, bool]) -> bool:
         """Climb to a directory for which the answer is known, and note it for those on the way."""
-        way = list[int]()
+        ancestors = list[int]()
         while number not in known:
             inode = self._inode(number)
-            if inode is None or not (inode.nlink and inode.parent) or len(way) > PATH_MAX_BYTES:
+            if (
+                inode is None
+                or not (inode.nlink and inode.parent)
+                or len(ancestors) > PATH_MAX_BYTES
+            ):
                 return False
-            way.append(number)
+            ancestors.append(number)
             number = inode.parent
-        known.update(dict.fromkeys(way, known[number]))
+        known.update(dict.fromkeys(ancestors, known[number]))
         return known[number]
 
     async def _show(self, request: Request) -> Done:
@@ -170,7 +174,7 @@ class Trash:
             await self._leases.propose(WakeKept(lost.inode))
         return Done()
 
-    def _told(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
+    def _listed(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
         id, lost = found
         inode = self._inode(lost.inode)
         loss = lost.lost_ns, ends_ns, lost.uid, lost.since_ns
@@ -225,7 +229,7 @@ class Trash:
                 break
             keys = [at for _, at in page if trash.find(self._tables, at) is not None]
             after, left = page[-1][0], left - len(keys)
-            forgotten += await self._forget(request, keys)
+            forgotten += await self._purge(request, keys)
         return BroughtBack(forgotten)
 
     async def _empty_below(self, request: Request) -> int:
@@ -239,37 +243,37 @@ class Trash:
                 directories += [one.number for one in inner if may(one, caller, EXECUTE)]
         async for inodes in self._inodes_in(top):
             mine = (inode.number for inode in inodes if _may_write(inode, caller))
-            forgotten += await self._forget(request, self._contents_of(mine))
+            forgotten += await self._purge(request, self._contents_of(mine))
         for directory in reversed(directories):
             async for page in self._pages(directory):
-                forgotten += await self._forget(request, self._to_forget(directory, page, caller))
+                forgotten += await self._purge(request, self._to_purge(directory, page, caller))
         return forgotten
 
-    def _to_forget(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
+    def _to_purge(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
         """Return the records of a page that the caller may forget, after those of their files."""
         names = {
             key(directory) + name + b"\0" + key(id): lost.inode
             for name, versions in page
             for id, lost in versions
-            if self._may_forget(directory, lost, caller)
+            if self._may_purge(directory, lost, caller)
         }
         files = (n for n in dict.fromkeys(names.values()) if self._is_given_up(n, names, caller))
         return [*self._contents_of(files), *names]
 
-    def _is_given_up(self, file: int, going: Container[bytes], caller: Credentials) -> bool:
+    def _is_given_up(self, file: int, purged: Container[bytes], caller: Credentials) -> bool:
         """Whether the caller may write the file, or only the records in `going` lead to it."""
         inode = self._inode(file)
         if inode is None or _may_write(inode, caller):
             return True
         names = trash.records_of(self._tables, file, AT_ONCE + 1)
-        return not inode.nlink and all(at in going for at in names)
+        return not inode.nlink and all(at in purged for at in names)
 
     def _contents_of(self, files: Iterable[int]) -> list[bytes]:
         """Return the records of what these files had before they were emptied."""
         found = ((file, trash.of_name(self._tables, file, b"", notes=True)) for file in files)
         return [key(file) + b"\0" + key(id) for file, versions in found for id, _ in versions]
 
-    def _may_forget(self, directory: int, lost: Lost, caller: Credentials) -> bool:
+    def _may_purge(self, directory: int, lost: Lost, caller: Credentials) -> bool:
         """Whether the caller could have removed that name, with all that was in it."""
         parent, victim = self._inode(directory), self._inode(lost.inode)
         if parent is None or victim is None:
@@ -278,7 +282,7 @@ class Trash:
             return False
         return not trash.holds_names(self._tables, victim.number)
 
-    async def _forget(self, request: Request, keys: Sequence[bytes]) -> int:
+    async def _purge(self, request: Request, keys: Sequence[bytes]) -> int:
         """Forget records. Returns how many of them were names that are kept."""
         found = (trash.find(self._tables, at) for at in keys)
         names = sum(lost is not None and not lost.note for lost in found)

@@ -70,7 +70,7 @@ class Measure(NamedTuple):
 class _Batch(NamedTuple):
     """Records of one user."""
 
-    going: dict[bytes, None]
+    victims: dict[bytes, None]
     postponed: list[bytes]  # parts of trees, which end later than their places in the order say
     gain: int
     last: bytes  # the last place that was looked at; b"" for none
@@ -81,19 +81,19 @@ class TrashLimits:
 
     def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._limits, self._room = shared.limits, DiskSpace(shared)
+        self._limits, self._disk_space = shared.limits, DiskSpace(shared)
         self._leases, self._chunkservers = leases, chunkservers
         self._retention_ns = shared.retention_ns  # so a leap of the clock empties nothing
         self._short_since = math.inf  # the chunkservers have been nearly full since then
         self._asked_at = -math.inf  # when a writer has last found no room on them
-        self._room_until = self._names_until = -math.inf  # when all that was freed shows
+        self._space_until = self._names_until = -math.inf  # when all that was freed shows
         self._freed: deque[tuple[float, int]] = deque()  # bytes, and when they show; one a look
         self._names_wanted = 0  # at the last look, to make room on the masters
         self._rests_until = -math.inf  # a search for chunks has found too few
         self.spent_at = -math.inf  # when the trash last had less to give than was needed
         self._is_spent = False  # whether that still holds
         self._useless_bytes = -1  # the bytes in the trash when it last had no chunks to give at all
-        self.snapshots_give_way: Callable[[Eviction], bool] = lambda _: False
+        self.snapshots_can_free_space: Callable[[Eviction], bool] = lambda _: False
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
 
     # -- questions
@@ -101,7 +101,7 @@ class TrashLimits:
     def lacks_space(self) -> bool:
         """Whether the chunkservers or the masters' disks are nearly full."""
         total, free = self._chunkservers.space()
-        return not self._room.has_for_names() or free < FREE_LEAST * total
+        return not self._disk_space.has_for_names() or free < FREE_LEAST * total
 
     def frees_space(self) -> bool:
         """Whether full chunkservers get room soon. It is asked for a writer who has found none.
@@ -109,22 +109,22 @@ class TrashLimits:
         Nothing goes for a few full disks in a cluster with room: the trash may be on other disks.
         """
         if not self.lacks_space():
-            return self._now() < self._room_until
+            return self._now() < self._space_until
         self._asked_at = self._now()
-        if self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL):
-            self._room_until = self._shown_at()
+        if self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
+            self._space_until = self._shown_at()
         has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
-        return has_chunks or self._now() < self._room_until
+        return has_chunks or self._now() < self._space_until
 
     def frees_space_for_names(self) -> bool:
         """Whether full masters get room soon."""
-        if trash.count(self._tables) or self.snapshots_give_way(Eviction.MASTERS_FULL):
+        if trash.count(self._tables) or self.snapshots_can_free_space(Eviction.MASTERS_FULL):
             self._names_until = self._now() + 2 * LOOK_S
         return self._now() < self._names_until
 
     def shortage(self) -> Eviction | None:
         """Return which space writers lack that the trash cannot give, if any."""
-        if self._is_spent and not self._room.has_for_names():
+        if self._is_spent and not self._disk_space.has_for_names():
             return Eviction.MASTERS_FULL
         return Eviction.CHUNKSERVERS_FULL if self._is_spent and self._is_asked() else None
 
@@ -138,7 +138,7 @@ class TrashLimits:
 
     def note_emptied(self) -> None:
         """A user has emptied the trash. Writers on a full cluster wait for that space."""
-        self._room_until = self._shown_at()
+        self._space_until = self._shown_at()
 
     # -- the task
 
@@ -146,7 +146,7 @@ class TrashLimits:
         """Look at the trash again and again, until cancelled."""
         while True:
             await self._env.clock.sleep(LOOK_S)
-            await self._try(self._forget_due)
+            await self._try(self._purge_due)
             await self._try(self._keep_limits)
             await self._try(self._relieve_masters)
             await self._try(self._relieve_chunkservers)
@@ -159,12 +159,12 @@ class TrashLimits:
         except (Failure, struct.error) as error:
             log.info("%s: the trash is not emptied yet: %s", self._env.name, error)
 
-    async def _forget_due(self) -> None:
+    async def _purge_due(self) -> None:
         """Go through what is due once. A damaged entry of the index is passed over."""
         now_ns, after = self._retention_ns(), b""
         while page := list(islice(records.by_end(self._tables, now_ns, after), AT_ONCE)):
             after = page[-1][0]
-            await self._forget([at for place, at in page if self._stands_at(place, at)])
+            await self._purge([at for place, at in page if self._stands_at(place, at)])
             await trio.lowlevel.checkpoint()
         while name_ages.due(self._tables, now_ns, 1):
             if isinstance(await self._leases.propose(ForgetLost(())), Refused):
@@ -178,7 +178,7 @@ class TrashLimits:
             return False
         return lost is not None and place == key2(lost.ends_ns, records.id_of(at))
 
-    async def _forget(self, keys: Sequence[bytes]) -> None:
+    async def _purge(self, keys: Sequence[bytes]) -> None:
         """Commit `ForgetLost`. A record that needs an unreadable row holds up no other one."""
         try:
             if keys:
@@ -187,7 +187,7 @@ class TrashLimits:
             if failure.code is not Code.DISK:
                 raise
             for half in (keys[::2], keys[1::2]) if len(keys) > 1 else ():
-                await self._forget(half)
+                await self._purge(half)
 
     async def _keep_limits(self) -> None:
         await self._take(Measure(None, _as_one), trash_shares.total(self._tables) - NAMES_MAX)
@@ -199,7 +199,7 @@ class TrashLimits:
 
     async def _relieve_masters(self) -> None:
         """Forget more names at each look, since nobody knows how much room a name takes."""
-        if self._room.has_for_names():
+        if self._disk_space.has_for_names():
             self._names_wanted = 0
             return
         is_first = not self._names_wanted
@@ -226,8 +226,8 @@ class TrashLimits:
             freed = await self._take(measure._replace(gain=gain), need)
             self._useless_bytes = -1 if freed else held
         if freed:
-            self._room_until = self._shown_at()
-            self._freed.append((self._room_until, freed))
+            self._space_until = self._shown_at()
+            self._freed.append((self._space_until, freed))
         if freed < need:
             self.spent_at, self._is_spent = began, True
             self._rests_until = self._now() + SHORT_S
@@ -238,8 +238,8 @@ class TrashLimits:
         Then files with shared chunks go, too: they may share them only with each other, or with
         snapshots that can go next.
         """
-        is_coming = self.snapshots_give_way(Eviction.CHUNKSERVERS_FULL)
-        return self._is_asked() and not is_coming and self._now() >= self._room_until
+        is_coming = self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL)
+        return self._is_asked() and not is_coming and self._now() >= self._space_until
 
     # -- how much room the chunkservers need
 
@@ -323,10 +323,10 @@ class TrashLimits:
             batch = self._batch(measure, uid, after, min(need - freed, max(1, lead)))
             if batch.last:
                 heapq.heappush(users, (negative + batch.gain, uid, batch.last))
-            await self._forget(batch.postponed)
-            if batch.going:
-                await self._evict(tuple(batch.going), measure)
-                evicted[uid] += len(batch.going)
+            await self._purge(batch.postponed)
+            if batch.victims:
+                await self._evict(tuple(batch.victims), measure)
+                evicted[uid] += len(batch.victims)
             freed += batch.gain
             await trio.lowlevel.checkpoint()
         for uid, names in evicted.items():
@@ -343,22 +343,22 @@ class TrashLimits:
     def _batch(self, measure: Measure, uid: int, after: bytes, need: float) -> _Batch:
         """Choose among a user's next records."""
         tables, loads = self._tables, Load if measure.load is None else (measure.load,)
-        going, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
+        victims, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
         has_trees = level_at_least(tables, TREES_LEVEL)
         for place, at in islice(trash_shares.of_user(tables, loads, uid, after), AT_ONCE):
-            if gained >= need or len(going) >= AT_ONCE:
+            if gained >= need or len(victims) >= AT_ONCE:
                 break
             last = place
             lost = trash.find(tables, at) if self._stands_at(place, at) else None
-            if lost is None or at in going:
+            if lost is None or at in victims:
                 continue
             if has_trees and trees.kept_until(tables, at, lost) > lost.ends_ns:
                 postponed.append(at)
             elif expiry.may_evict(tables, at, lost) and (gain := measure.gain(lost)):
-                going[at], gained = None, gained + gain
+                victims[at], gained = None, gained + gain
                 if measure.load == Load.CHUNKS:  # they go only with the file's last name
-                    going |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
-        return _Batch(going, postponed, gained, last)
+                    victims |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
+        return _Batch(victims, postponed, gained, last)
 
 
 def _load_bytes(lost: Lost) -> int:

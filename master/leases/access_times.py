@@ -34,15 +34,15 @@ class Accesses:
         If another client owns the inode, that client changes the row itself.
         """
         message: ReportAccess = request.message
-        told = message.accesses
-        if len(told) % 3 or len(told) > MAX_NUMBERS:
-            raise Failure(Code.BAD_MESSAGE, f"{len(told)} numbers of access times")
+        numbers = message.accesses
+        if len(numbers) % 3 or len(numbers) > MAX_NUMBERS:
+            raise Failure(Code.BAD_MESSAGE, f"{len(numbers)} numbers of access times")
         self._leases.check_leading()
         good = tuple(
             number
-            for at in range(0, len(told), 3)
-            if self._is_free(told[at], message.session)
-            for number in told[at : at + 3]
+            for at in range(0, len(numbers), 3)
+            if self._is_free(numbers[at], message.session)
+            for number in numbers[at : at + 3]
         )
         if good:
             inodes = good[::3]
@@ -58,5 +58,5 @@ class Accesses:
         return Done()
 
     def _is_free(self, inode: int, session: int) -> bool:
-        owner = self._leases.book.owner(inode)
+        owner = self._leases.table.owner(inode)
         return owner in (0, session) and not (self._leases.may_be_owned(inode) or is_history(inode))

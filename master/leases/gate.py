@@ -88,7 +88,7 @@ class Gate:
         self._speculative_state = SpeculativeState(shared.tables)
         self._numbers = Numbers(shared.raft)
         # (session, sequence) of the operations in the log that are not applied yet.
-        self._on_way: set[tuple[int, int]] = set()
+        self._in_flight: set[tuple[int, int]] = set()
         # Requests that wait for recalls: the session, its operations, and how to cancel the wait.
         self._waiting: dict[object, tuple[int, list[_Change], trio.CancelScope]] = {}
         leases.on_held_up = self._let_go
@@ -115,7 +115,7 @@ class Gate:
                     self._send_free(sender, waiting, sent)
                     if waiting:
                         asking = asking or self._begin_asking(sender, waiting[0])
-                        await self._have_forgotten(sender, waiting, asking)
+                        await self._recall_conflicts(sender, waiting, asking)
             answers: dict[int, Answer] = {c.numbered.sequence: _postponed(c) for c in waiting}
             answers |= {c.numbered.sequence: c.refused for c in asked if c.refused is not None}
         except Failure as failure:
@@ -155,8 +155,8 @@ class Gate:
 
     def is_repeated(self, session: int, sequence: int) -> bool:
         """Whether the session's operation has been carried out already, or is in the log."""
-        on_way = (session, sequence) in self._on_way
-        return on_way or queries.is_answered(self._tables, session, sequence)
+        in_flight = (session, sequence) in self._in_flight
+        return in_flight or queries.is_answered(self._tables, session, sequence)
 
     async def apply_owned(
         self, session: int, answered_below: int, operations: tuple[Numbered, ...]
@@ -168,7 +168,7 @@ class Gate:
         that it does not own, it is ended, and NO_SESSION is raised.
         """
         if self._leases.holders.connection(session) is None:
-            await self._leases.until_told()
+            await self._leases.until_reported()
         self._leases.check_leading()
         self._check_claims(session, operations)
         least = self._limits.min_replicas
@@ -210,8 +210,8 @@ class Gate:
         expected: list[int] = []
         try:
             for change in waiting:
-                self._foresee(sender, change)
-                if change.refused is None and not self._in_the_way(sender, change):
+                self._speculate(sender, change)
+                if change.refused is None and not self._conflicts(sender, change):
                     expected.append(self._speculative_state.expect(change.changes))
                     free.append(change)
         except BaseException:  # none of them gets into the log
@@ -228,7 +228,7 @@ class Gate:
             over()
             raise
         waiter.on_done = over
-        self._on_way.update((sender.session, change.numbered.sequence) for change in free)
+        self._in_flight.update((sender.session, change.numbered.sequence) for change in free)
         sent.append((free, waiter))
 
     def _submit(self, sender: Sender, free: list[_Change]) -> Waiter:
@@ -247,10 +247,10 @@ class Gate:
         for change, number in zip(changes, expected, strict=True):
             self._speculative_state.over(number, change.changes)
             self._leases.release(change.busy)
-            self._on_way.discard((session, change.numbered.sequence))
+            self._in_flight.discard((session, change.numbered.sequence))
             self.on_over(change.numbered.operation)
 
-    def _foresee(self, sender: Sender, change: _Change) -> None:
+    def _speculate(self, sender: Sender, change: _Change) -> None:
         """Find out which rows the operation would change now, and mark their inodes as busy."""
         sequence, operation = change.numbered.sequence, change.numbered.operation
         if self.is_repeated(sender.session, sequence):
@@ -300,35 +300,35 @@ class Gate:
 
     # -- those in the way
 
-    def _in_the_way(self, sender: Sender, change: _Change) -> Wants:
+    def _conflicts(self, sender: Sender, change: _Change) -> Wants:
         """The recalls that the operation needs before it may enter the log.
 
         Sessions have to forget the rows that will change, and to commit their changes of inodes
         that the operation reads.
         """
-        book, own = self._leases.book, self._forgotten_by_sender(sender, change)
+        table, own = self._leases.table, self._invalidated_by_sender(sender, change)
         found: Wants = {}
-        if not self._leases.holders.all_told():
+        if not self._leases.holders.all_reported():
             doubtful = [i for i in change.looked_at if self._leases.may_be_owned(i)]
-            doubtful += [i for i in change.touched if not book.owner(i) and i != change.number]
+            doubtful += [i for i in change.touched if not table.owner(i) and i != change.number]
             if doubtful:
                 found[UNTOLD] = {inode: Changing(inode) for inode in doubtful}
         for inode in change.looked_at:
-            owner = book.owner(inode)
+            owner = table.owner(inode)
             # Owners may have uncommitted changes, which the forecast does not contain; the sender,
             # too.
             if owner and (owner != sender.session or inode not in own):
                 found.setdefault(owner, {})[inode] = Changing(inode, read=True)
         for inode, names in change.touched.items():
-            for session in book.holders(inode):
+            for session in table.holders(inode):
                 if session == sender.session and inode in own:
                     continue
                 forgotten = change.forgotten.get(session, {}).get(inode)
-                if forgotten is None or not names <= forgotten or book.owner(inode) == session:
+                if forgotten is None or not names <= forgotten or table.owner(inode) == session:
                     found.setdefault(session, {})[inode] = Changing(inode, tuple(sorted(names)))
         return found
 
-    def _forgotten_by_sender(self, sender: Sender, change: _Change) -> Container[int]:
+    def _invalidated_by_sender(self, sender: Sender, change: _Change) -> Container[int]:
         """The inodes whose rows the sender has already forgotten.
 
         Its word counts only on the connection on which it has reported its leases.
@@ -344,19 +344,21 @@ class Gate:
             sender.session, (sender.session, change.numbered.operation)
         )
 
-    async def _have_forgotten(self, sender: Sender, waiting: list[_Change], asking: Asking) -> None:
+    async def _recall_conflicts(
+        self, sender: Sender, waiting: list[_Change], asking: Asking
+    ) -> None:
         """Recall all that the operations need, from all clients at once.
 
         If some session has not reported its leases yet, wait for that instead.
         """
         wants: Wants = {}
         for change in waiting:
-            for session, rows in self._in_the_way(sender, change).items():
+            for session, rows in self._conflicts(sender, change).items():
                 asked = wants.setdefault(session, {})
                 for inode, changing in rows.items():
                     asked[inode] = _both(asked.get(inode), changing)
         if UNTOLD in wants:
-            await self._leases.until_more_told()
+            await self._leases.until_next_report()
             return
 
         def spare(awaited: Collection[int]) -> None:

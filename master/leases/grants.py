@@ -15,13 +15,13 @@ Wants = dict[int, dict[int, Changing]]
 UNTOLD = 0  # stands for all sessions that have not reported their leases yet
 
 
-class Giving(Protocol):
+class LeaseSource(Protocol):
     """The part of `master.leases.leases.Leases` that a `LeaseGranter` needs."""
 
-    book: LeaseTable
-    keeper: SizeRecovery
+    table: LeaseTable
+    size_recovery: SizeRecovery
 
-    def may_give(self, session: int, connection: Connection) -> bool: ...
+    def may_grant(self, session: int, connection: Connection) -> bool: ...
 
     def has_space(self) -> bool: ...
 
@@ -40,23 +40,23 @@ class LeaseGranter:
     """
 
     def __init__(
-        self, leases: Giving, session: int, connection: Connection, missed: dict[int, None]
+        self, leases: LeaseSource, session: int, connection: Connection, missed: dict[int, None]
     ) -> None:
         """`missed`: inodes that do not exist, and whose possible creator has been asked already."""
         self._leases, self._session, self._missed = leases, session, missed
-        self._may = leases.may_give(session, connection)
-        self.in_the_way: Wants = {}
+        self._may = leases.may_grant(session, connection)
+        self.conflicts: Wants = {}
         # session -> what to ask for as well, if it is asked for anything
         self._besides: dict[int, list[Changing]] = {}
 
     def owned_by_others(self, inode: int) -> bool:
         """Whether another client may have changed the inode without having committed it."""
-        owner = self._leases.book.owner(inode)
+        owner = self._leases.table.owner(inode)
         return owner != self._session if owner else self._leases.may_be_owned(inode)
 
     def miss(self, inode: int) -> None:
         """The inode is not committed. Ask the session that may have created it."""
-        creator = self._leases.book.owner(inode) or self._leases.taker(inode)
+        creator = self._leases.table.owner(inode) or self._leases.taker(inode)
         if self._leases.may_be_owned(inode):
             self._want(UNTOLD, Changing(inode, read=True))
         elif creator not in (0, self._session) and inode not in self._missed:
@@ -68,7 +68,7 @@ class LeaseGranter:
 
         It will be recalled if that session is asked for anything else.
         """
-        owner = self._leases.book.owner(inode)
+        owner = self._leases.table.owner(inode)
         self._besides.setdefault(owner, []).append(Changing(inode, read=True))
 
     def want_along(self, inode: int) -> None:
@@ -76,7 +76,7 @@ class LeaseGranter:
 
         Others have to forget it if they are asked for anything else.
         """
-        for holder in self._leases.book.holders(inode):
+        for holder in self._leases.table.holders(inode):
             if holder != self._session:
                 self._besides.setdefault(holder, []).append(Changing(inode, wholly=True))
 
@@ -85,51 +85,51 @@ class LeaseGranter:
 
         A session that has to be asked is also asked for what may be wanted next.
         """
-        for session, rows in self.in_the_way.items():
+        for session, rows in self.conflicts.items():
             for changing in self._besides.get(session, ()):
                 rows.setdefault(changing.inode, changing)
-        return self.in_the_way
+        return self.conflicts
 
-    def give(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
+    def grant(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
         """Give a lease if possible.
 
         Returns whether the session has one now, and whether it owns the inode.
         """
-        book, session = self._leases.book, self._session
+        table, session = self._leases.table, self._session
         own = own and self._may and not is_history(inode)
-        if self._leases.keeper.is_stuck(inode) and not own:
+        if self._leases.size_recovery.is_stuck(inode) and not own:
             return False, False
         if self.owned_by_others(inode):
-            self._want(book.owner(inode), Changing(inode, wholly=own, read=not own))
+            self._want(table.owner(inode), Changing(inode, wholly=own, read=not own))
             return False, False
         if not self._may or self._leases.is_busy(inode, self._session):
             return False, False
-        others = [holder for holder in book.holders(inode) if holder != session]
+        others = [holder for holder in table.holders(inode) if holder != session]
         if own and others:
             for holder in others:
                 self._want(holder, Changing(inode, wholly=True))
             return False, False
-        is_more = not (own or directory or session in book.holders(inode))
+        is_more = not (own or directory or session in table.holders(inode))
         if is_more and not self._leases.has_space():
             return False, False
-        own = own or book.owner(inode) == session
-        book.give(session, inode, own=own)
+        own = own or table.owner(inode) == session
+        table.grant(session, inode, own=own)
         return True, own
 
-    def give_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
+    def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Like `give`, but no other session is asked to give anything up."""
         own = own and not is_history(inode)
-        if not self._leases.book.holders(inode):
+        if not self._leases.table.holders(inode):
             if (
                 not self._may
                 or self._leases.is_busy(inode, self._session)
                 or not self._leases.has_space()
             ):
                 return False, False
-            self._leases.book.give(self._session, inode, own=own)
+            self._leases.table.grant(self._session, inode, own=own)
             return True, own
-        alone = all(h == self._session for h in self._leases.book.holders(inode))
-        return self.give(inode, own=own and alone, directory=False)
+        alone = all(h == self._session for h in self._leases.table.holders(inode))
+        return self.grant(inode, own=own and alone, directory=False)
 
     def _want(self, holder: int, changing: Changing) -> None:
-        self.in_the_way.setdefault(holder, {})[changing.inode] = changing
+        self.conflicts.setdefault(holder, {})[changing.inode] = changing

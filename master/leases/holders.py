@@ -21,7 +21,7 @@ class LeaseHolders:
         self.ttl_s = ttl_s
         self._heard = dict.fromkeys(known, now)  # session -> last sign of life
         # The connection on which a session has reported its leases. None: it gets no recalls.
-        self._told: dict[int, Connection | None] = {}
+        self._reported_on: dict[int, Connection | None] = {}
         self._numbers: dict[int, int] = {}  # session -> number of its newest report
 
     def introduce(self, session: int, connection: Connection, number: int, now: float) -> bool:
@@ -33,7 +33,7 @@ class LeaseHolders:
             raise Failure(Code.BAD_MESSAGE, f"session {session:#x} has introduced itself anew")
         self._numbers[session] = number
         holds = session in self._heard
-        self._heard[session], self._told[session] = now, connection
+        self._heard[session], self._reported_on[session] = now, connection
         return holds
 
     def hear(self, session: int, connection: Connection, now: float) -> bool:
@@ -41,28 +41,28 @@ class LeaseHolders:
 
         Returns whether the session has reported its leases on this connection.
         """
-        if self._told.get(session) is not connection:
+        if self._reported_on.get(session) is not connection:
             return False
         self._heard[session] = now
         return True
 
     def connection(self, session: int) -> Connection | None:
         """The connection on which the session has reported its leases, and gets recalls."""
-        return self._told.get(session)
+        return self._reported_on.get(session)
 
     def disregard(self, session: int) -> None:
         """Take no more signs of life and answers from the session.
 
         Its leases end when its time is over.
         """
-        if session in self._told:
-            self._told[session] = None
+        if session in self._reported_on:
+            self._reported_on[session] = None
 
     def end(self, session: int) -> None:
         """Remove a session that is over, or has lost its leases."""
         self._numbers.pop(session, None)
         self._heard.pop(session, None)
-        self._told.pop(session, None)
+        self._reported_on.pop(session, None)
 
     def may_hold(self, session: int) -> bool:
         """Whether the session may have a lease, as far as is known."""
@@ -72,9 +72,9 @@ class LeaseHolders:
         """All sessions that may have a lease."""
         return list(self._heard)
 
-    def all_told(self) -> bool:
+    def all_reported(self) -> bool:
         """Whether all sessions have reported their leases."""
-        return len(self._told) == len(self._heard)
+        return len(self._reported_on) == len(self._heard)
 
     def silent(self, now: float) -> list[int]:
         """The sessions that have been silent for longer than the time to live."""
@@ -90,5 +90,5 @@ class LeaseHolders:
         Without a session: until the first one does that has not reported its leases.
         """
         waited = self._heard.items() if session is None else ((session, self._heard[session]),)
-        times = [at for s, at in waited if session is not None or s not in self._told]
+        times = [at for s, at in waited if session is not None or s not in self._reported_on]
         return max(0.0, min(times, default=now) + self.ttl_s - now)

@@ -80,8 +80,8 @@ class Leases:
         self._noted_silent: dict[int, object] = dict.fromkeys(silent)
         heard = [session for session in known if session not in self._noted_silent]
         self.holders = LeaseHolders(self._limits.lease_ttl_s, heard, self._now())
-        self.book = LeaseTable()
-        self.keeper = SizeRecovery(shared, self.book)
+        self.table = LeaseTable()
+        self.size_recovery = SizeRecovery(shared, self.table)
         self._taken: deque[tuple[int, int, int]] = deque(maxlen=RANGES_REMEMBERED)
         self._busy: dict[int, int] = {}  # inode -> number of changes on their way; no new leases
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
@@ -91,7 +91,7 @@ class Leases:
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
         # Set, and replaced, whenever a session begins or ends to hold leases.
-        self._news = trio.Event()
+        self._changed = trio.Event()
         self._over = False
         self._endings: dict[int, bool] = {}  # silent session -> whether to end it, too
         self._begun = trio.Event()  # set when `_endings` has new sessions
@@ -111,19 +111,19 @@ class Leases:
     def _get_rows(self, request: Request) -> Any:
         scans = Scans()
         try:
-            rows, giver = self._tell(request, {}, scans)
+            rows, granter = self._reply(request, {}, scans)
         except Unfinished:
-            return self._tell_in_steps(request, scans)
-        return self._tell_in_steps(request, scans) if giver.in_the_way else rows
+            return self._reply_in_steps(request, scans)
+        return self._reply_in_steps(request, scans) if granter.conflicts else rows
 
-    def _tell(
+    def _reply(
         self, request: Request, missed: dict[int, None], scans: Scans
     ) -> tuple[Rows, LeaseGranter]:
         message: GetRows = request.message
-        giver = LeaseGranter(self, message.session, request.connection, missed)
+        granter = LeaseGranter(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
-        rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, giver)
-        return Rows(rows.inodes, self._used_only_by(message)), giver
+        rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, granter)
+        return Rows(rows.inodes, self._used_only_by(message)), granter
 
     def _used_only_by(self, message: GetRows) -> tuple[int, ...]:
         """The inodes that the sender has asked to own and owns, and no other mount has open."""
@@ -131,25 +131,25 @@ class Leases:
         owned = (inode for inode in asked if session and self.owns(session, inode))
         return tuple(inode for inode in owned if not self._sessions.following(inode, session))
 
-    async def _tell_in_steps(self, request: Request, scans: Scans) -> Rows:
+    async def _reply_in_steps(self, request: Request, scans: Scans) -> Rows:
         while True:
             try:
-                return await self._tell_later(request, scans)
+                return await self._reply_later(request, scans)
             except Unfinished:
                 request.is_at_work()
                 await self._env.clock.sleep(STEP_S)
 
-    async def _tell_later(self, request: Request, scans: Scans) -> Rows:
+    async def _reply_later(self, request: Request, scans: Scans) -> Rows:
         """Return the rows once no other session owns them.
 
         Raises OVERLOADED if that takes too long.
         """
         with self._env.clock.move_on_after(self._limits.recall_wait_s):
-            return await self._tell_when_free(request, scans)
+            return await self._reply_when_free(request, scans)
         text = "the client that owns these rows does not answer; ask again"
         raise Failure(Code.OVERLOADED, text)
 
-    async def _tell_when_free(self, request: Request, scans: Scans) -> Rows:
+    async def _reply_when_free(self, request: Request, scans: Scans) -> Rows:
         missed, asking = (
             dict[int, None](),
             self.begin_asking(request.message.session, request.message),
@@ -159,22 +159,22 @@ class Leases:
             # Another master may lead by now, and have changed the rows.
             if not self._raft.may_read():
                 raise self._raft.no_lease()
-            rows, giver = self._tell(request, missed, scans)
-            if not giver.in_the_way:
+            rows, granter = self._reply(request, missed, scans)
+            if not granter.conflicts:
                 return rows
-            if UNTOLD in giver.in_the_way:
-                await self.until_more_told()
+            if UNTOLD in granter.conflicts:
+                await self.until_next_report()
                 continue
-            await self.recall_busy(giver.wants(), asking)
+            await self.recall_busy(granter.wants(), asking)
 
-    def may_give(self, session: int, connection: Connection) -> bool:
+    def may_grant(self, session: int, connection: Connection) -> bool:
         """Whether the session may be given leases on that connection now."""
         holders = self.holders
-        return holders.connection(session) is connection and holders.all_told()
+        return holders.connection(session) is connection and holders.all_reported()
 
     def has_space(self) -> bool:
         """Whether more read leases may be given. Leases for writers are not limited."""
-        return self.book.count < self._limits.max_leases
+        return self.table.count < self._limits.max_leases
 
     def share(self) -> int:
         """How many leases each session may keep; 0 for any number.
@@ -183,14 +183,14 @@ class Leases:
         leases for ever, and others would get none.
         """
         enough = int(ENOUGH * self._limits.max_leases)
-        return 0 if self.book.count < enough else max(1, enough // max(1, self.book.sessions))
+        return 0 if self.table.count < enough else max(1, enough // max(1, self.table.sessions))
 
     def may_be_owned(self, inode: int) -> bool:
         """Whether a session that has not reported its leases yet may own the inode.
 
         If another session has reported a lease on the inode, nobody can own it.
         """
-        is_known = self.holders.all_told() or self.book.holders(inode)
+        is_known = self.holders.all_reported() or self.table.holders(inode)
         return not is_known and not history.is_history(inode)
 
     def is_busy(self, inode: int, session: int) -> bool:
@@ -248,8 +248,8 @@ class Leases:
         """Record the session as the owner of inodes that it has created."""
         if self.holders.may_hold(session):
             for inode in inodes:
-                if self.book.may_hold(session, inode, own=True):
-                    self.book.give(session, inode, own=True)
+                if self.table.may_hold(session, inode, own=True):
+                    self.table.grant(session, inode, own=True)
 
     def enter_removed(self, inodes: Iterable[int]) -> None:
         """Drop all leases on those of these inodes that no longer exist.
@@ -259,8 +259,8 @@ class Leases:
         """
         for inode in inodes:
             if self._tables.get(INODES, key(inode)) is None:
-                for session in tuple(self.book.holders(inode)):
-                    self.book.take_back(session, (inode,))
+                for session in tuple(self.table.holders(inode)):
+                    self.table.take_back(session, (inode,))
 
     # -- sessions that may hold leases
 
@@ -286,7 +286,7 @@ class Leases:
             self._sessions.touch(session, self._now())
         number, now = message.introduces, self._now()
         holds = self.holders.introduce(session, connection, number, now)
-        self.book.end(session)
+        self.table.end(session)
         if holds:
             inodes = array("Q", bytes(held))
             if byteorder == "little":
@@ -303,17 +303,17 @@ class Leases:
         """
         for place, inode in enumerate(inodes):
             own = place < owned and not history.is_history(inode)
-            if inode in self.keeper:
-                self.keeper.give_back(inode)
-            if not self.book.may_hold(session, inode, own=own):
-                others = ", ".join(f"{other:#x}" for other in self.book.holders(inode))
+            if inode in self.size_recovery:
+                self.size_recovery.give_back(inode)
+            if not self.table.may_hold(session, inode, own=own):
+                others = ", ".join(f"{other:#x}" for other in self.table.holders(inode))
                 self.distrust(session, f"inode {inode}, which it claims, is held by {others}")
-            self.book.give(session, inode, own=own)
+            self.table.grant(session, inode, own=own)
 
     def owns(self, session: int, inode: int) -> bool:
         """Whether the session owns the inode: only its client caches rows of it, and may change
         them."""
-        return self.book.owner(inode) == session
+        return self.table.owner(inode) == session
 
     def distrust(self, session: int, why: str) -> NoReturn:
         """End a session that has claimed something impossible. Raises NO_SESSION."""
@@ -347,9 +347,9 @@ class Leases:
 
     def end(self, session: int) -> None:
         """Forget everything about a session that is over."""
-        open_ended = self.keeper.owned_by(session)
-        self.book.end(session)
-        self.keeper.take(open_ended)
+        open_ended = self.size_recovery.owned_by(session)
+        self.table.end(session)
+        self.size_recovery.take(open_ended)
         self.holders.end(session)
         self._noted_silent.pop(session, None)
         self.on_ended(session)
@@ -378,30 +378,30 @@ class Leases:
         """
         self._sessions.drop(session, 0.0)
         self.holders.disregard(session)
-        is_news = not self._endings.get(session, False)
+        is_new = not self._endings.get(session, False)
         self._endings[session] = True
         self._begun.set()
-        return is_news
+        return is_new
 
     def _lapse(self, session: int) -> None:
         """Take the leases of a silent session. If it may have uncommitted changes, end it."""
-        if not self._has_told_all(session):
+        if not self._has_reported_all(session):
             self.end_session(session)
         self._endings.setdefault(session, False)
         self._begun.set()
 
-    def _has_told_all(self, session: int) -> bool:
+    def _has_reported_all(self, session: int) -> bool:
         """Whether the session certainly owns nothing and has no file locks."""
         if self.holders.connection(session) is None or self.has_locks(session):
             return False
-        return not self.book.owns_any(session)
+        return not self.table.owns_any(session)
 
     async def run(self) -> None:
         """Take the leases of the sessions in `_endings`, until cancelled.
 
         This goes on even if the client that waits for them gives up.
         """
-        under_way: dict[int, None] = {}
+        in_progress: dict[int, None] = {}
 
         async def take(session: int) -> None:
             try:
@@ -409,7 +409,7 @@ class Leases:
             except Failure as failure:
                 log.info("session %#x keeps its leases for now: %s", session, failure.message)
             finally:
-                del under_way[session], self._endings[session]
+                del in_progress[session], self._endings[session]
                 self._wake()
 
         async with trio.open_nursery() as nursery:
@@ -418,8 +418,8 @@ class Leases:
                 await self._begun.wait()
                 self._begun = trio.Event()
                 for session in self._endings:
-                    if session not in under_way:
-                        under_way[session] = None
+                    if session not in in_progress:
+                        in_progress[session] = None
                         nursery.start_soon(take, session)
 
     async def _take_leases(self, session: int, *, ending: bool) -> None:
@@ -442,9 +442,9 @@ class Leases:
         if self._noted_silent.get(session) is note:  # otherwise the session has returned meanwhile
             log.info("session %#x is silent: its leases have ended", session, extra=extra)
             # The client may have opened it without telling the leader.
-            for inode in self.book.held_by(session):
+            for inode in self.table.held_by(session):
                 self._sessions.open(session, inode)
-            self.book.end(session)
+            self.table.end(session)
             self.holders.end(session)
             self.on_ended(session)
 
@@ -452,22 +452,22 @@ class Leases:
         """Note silent sessions in the replicated state, so that the next leader does not wait for
         them."""
         for session in self.holders.silent(self._now()):
-            if self._has_told_all(session):
+            if self._has_reported_all(session):
                 self._lapse(session)
 
-    async def until_told(self) -> None:
+    async def until_reported(self) -> None:
         """Return when all sessions have reported their leases, or count as dead."""
-        while not self.holders.all_told():
-            await self.until_more_told()
+        while not self.holders.all_reported():
+            await self.until_next_report()
 
-    async def until_more_told(self) -> None:
+    async def until_next_report(self) -> None:
         """Return when one more session has reported its leases, or counts as dead."""
         self.check_leading()
         for session in self.holders.silent(self._now()):
             if self.holders.connection(session) is None:
                 self._lapse(session)
         wait_s = self.holders.silent_in(self._now()) or AGAIN_S
-        await self._env.clock.wait(self._news, wait_s + 0.001)
+        await self._env.clock.wait(self._changed, wait_s + 0.001)
 
     def end_leadership(self) -> None:
         """Stop all recalls. From now on the silence of a session has no consequences."""
@@ -493,8 +493,8 @@ class Leases:
         return waiter
 
     def _wake(self) -> None:
-        self._news.set()
-        self._news = trio.Event()
+        self._changed.set()
+        self._changed = trio.Event()
 
     # -- taking back
 
@@ -516,7 +516,7 @@ class Leases:
         while True:
             wants: Wants = {}
             for inode in inodes:
-                for session in self.book.holders(inode):
+                for session in self.table.holders(inode):
                     wants.setdefault(session, {})[inode] = Changing(inode, wholly=True)
             if not wants:
                 return
@@ -583,7 +583,7 @@ class Leases:
                 for session in wants:
                     nursery.start_soon(recall, session)
                 if not await self._env.clock.wait(all_done, HELD_UP_S):
-                    self._put_off_askers(awaited)
+                    self._postpone_askers(awaited)
                     await self._env.clock.wait(all_done, moment_s - HELD_UP_S)
                 is_late = True
                 if awaited:
@@ -594,7 +594,7 @@ class Leases:
             return
         raise failure
 
-    def _put_off_askers(self, awaited: Wants) -> None:
+    def _postpone_askers(self, awaited: Wants) -> None:
         """Put off the operations of sessions that are slow to forget names.
 
         Such a session may itself wait at the gate, while its kernel holds the lock of the same
@@ -607,7 +607,7 @@ class Leases:
         began = self._env.clock.monotonic()
         inodes = [rows.inode for rows in changing]
         if session == RECOVERY_SESSION:
-            await self.keeper.until_free(inodes, self.check_leading)
+            await self.size_recovery.until_free(inodes, self.check_leading)
             return
 
         async def ask(connection: Connection, timeout_s: float) -> bool:
@@ -617,7 +617,7 @@ class Leases:
         try:
             self.overdue.ask(session, inodes, self._now())
             await self.until_obeyed(session, ask)
-            self.overdue.settle(session, inodes)
+            self.overdue.resolve(session, inodes)
         finally:  # the request may have given up; that counts, too
             self._meter.recalls.observe(self._env.clock.monotonic() - began)
 
@@ -632,18 +632,18 @@ class Leases:
                 return
             if self.holders.is_silent(session, self._now()):
                 self._lapse(session)
-                await self._env.clock.wait(self._news, AGAIN_S)
+                await self._env.clock.wait(self._changed, AGAIN_S)
 
     async def _ask_once(self, session: int, ask: Ask) -> bool:
         """Ask the client, or wait if it cannot be asked now. Returns whether it has obeyed."""
         left_s = self.holders.silent_in(self._now(), session) + 0.001
         connection = self.holders.connection(session)
         if connection is None or connection.closed.is_set():
-            await self._env.clock.wait(self._news, left_s)
+            await self._env.clock.wait(self._changed, left_s)
         elif await ask(connection, left_s):
             return True
         else:
-            await self._env.clock.wait(self._news, min(left_s, AGAIN_S))
+            await self._env.clock.wait(self._changed, min(left_s, AGAIN_S))
         return False
 
     async def _ask(
@@ -671,11 +671,11 @@ class Leases:
                 rows.inode, self.overdue.age_s(session, rows.inode, now), now
             )
             self.contention.note_recall(rows.inode, now)
-            if self.book.owner(rows.inode) == session and not rows.read:
+            if self.table.owner(rows.inode) == session and not rows.read:
                 self.contention.note_loss(rows.inode, now)
-        self.book.disown(session, (rows.inode for rows in changing))
+        self.table.disown(session, (rows.inode for rows in changing))
         wholly = (rows.inode for rows in changing if rows.wholly)
-        self.book.take_back(session, (*answer.returned, *wholly))
+        self.table.take_back(session, (*answer.returned, *wholly))
         for inode in answer.opens:
             self._sessions.open(session, inode)
         return True
@@ -687,7 +687,7 @@ class Leases:
         """
         message: ReturnLeases = request.message
         if self.holders.connection(message.session) is request.connection:
-            self.book.take_back(message.session, message.inodes)
+            self.table.take_back(message.session, message.inodes)
         return Done()
 
     def _now(self) -> float:

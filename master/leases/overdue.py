@@ -36,7 +36,7 @@ class OverdueRecalls:
             since, _ = self._owed.pop((session, inode), (now, now))
             self._owed[session, inode] = (since, now)
 
-    def settle(self, session: int, inodes: Iterable[int]) -> None:
+    def resolve(self, session: int, inodes: Iterable[int]) -> None:
         """The session has answered, or holds nothing any more."""
         for inode in inodes:
             self._owed.pop((session, inode), None)

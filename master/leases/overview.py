@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 PAGE_SESSIONS = 1000
 INODES_MAX = 100  # in each list
-HOLDERS_TOLD = 8  # sessions listed for each inode
+HOLDERS_LISTED = 8  # sessions listed for each inode
 # Directory entries read in search of the names of files; takes some hundredths of a second.
 ENTRIES_FOR_FILES = 5_000
 ENTRIES_IN_ALL = 20_000
@@ -49,25 +49,25 @@ class Overview:
 
     def handlers(self) -> Handlers:
         return {
-            GetSessions: self._tell_sessions,
-            GetLeases: self._tell_leases,
+            GetSessions: self._list_sessions,
+            GetLeases: self._list_leases,
             DropSession: self._drop,
         }
 
     # -- sessions
 
-    def _tell_sessions(self, request: Request) -> Sessions:
+    def _list_sessions(self, request: Request) -> Sessions:
         message: GetSessions = request.message
         known = queries.sessions_after(self._tables, max(0, message.after), PAGE_SESSIONS)
-        book, owned = self._leases.book, self._leases.book.owned_by_session()
-        now, told = self._now(), []
+        table, owned = self._leases.table, self._leases.table.owned_by_session()
+        now, listed = self._now(), []
         owed = {debt.session: debt.for_s for debt in reversed(self._leases.overdue.oldest(now))}
         for session in known:
             number, live = session.number, self._sessions.find(session.number)
             if live is None:
                 continue  # the session is over, and its end is on its way into the log
-            silent_s, leases = now - live.heard_at, len(book.held_by(number))
-            told.append(
+            silent_s, leases = now - live.heard_at, len(table.held_by(number))
+            listed.append(
                 SessionStatus(
                     number,
                     session.client,
@@ -81,7 +81,7 @@ class Overview:
                     "" if live.release is None else live.release.version,
                 )
             )
-        return Sessions(tuple(told), len(known) < PAGE_SESSIONS)
+        return Sessions(tuple(listed), len(known) < PAGE_SESSIONS)
 
     def _state(self, live: LiveSession, silent_s: float) -> SessionState:
         if live.dropped:
@@ -101,21 +101,21 @@ class Overview:
 
     # -- leases
 
-    def _tell_leases(self, request: Request) -> LeaseOverview:
+    def _list_leases(self, request: Request) -> LeaseOverview:
         message: GetLeases = request.message
         limit = max(0, min(message.limit, INODES_MAX))
-        book, recalls, now = self._leases.book, self._meter.recalls, self._now()
+        table, recalls, now = self._leases.table, self._meter.recalls, self._now()
         awaited: dict[int, float] = {}
         for debt in self._leases.overdue.oldest(now):
             awaited.setdefault(debt.inode, debt.for_s)
         recalled = self._leases.contention.most_wanted(limit, now)
         wanted = tuple(dict.fromkeys((*awaited, *recalled)))[:limit]
-        shared = book.most_shared(limit)
+        shared = table.most_shared(limit)
         paths = paths_found_soon(self._tables, (*wanted, *shared))
         return LeaseOverview(
-            book.sessions,
-            book.count,
-            book.owned,
+            table.sessions,
+            table.count,
+            table.owned,
             self._leases.busy_count,
             recalls.count,
             recalls.quantile(0.5),
@@ -125,14 +125,14 @@ class Overview:
         )
 
     def _leased(self, inode: int, paths: Paths, awaited: Mapping[int, float]) -> LeasedInode:
-        book, contention, now = self._leases.book, self._leases.contention, self._now()
-        holders = book.holders(inode)
+        table, contention, now = self._leases.table, self._leases.contention, self._now()
+        holders = table.holders(inode)
         return LeasedInode(
             inode,
             paths.of_inode(inode),
             len(holders),
-            tuple(heapq.nsmallest(HOLDERS_TOLD, holders)),
-            book.owner(inode),
+            tuple(heapq.nsmallest(HOLDERS_LISTED, holders)),
+            table.owner(inode),
             contention.recalls(inode, now),
             awaited.get(inode, 0.0),
             contention.is_fought_over(inode, now),

@@ -59,11 +59,11 @@ class Granter(Protocol):
         """Note that the client would like to own the inode, if others have to be asked anyway."""
         ...
 
-    def give(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
+    def grant(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
         """Give a lease on an inode that the client has asked for."""
         ...
 
-    def give_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
+    def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Give a lease on an inode that the client has not asked for.
 
         No other client loses one for it.
@@ -72,21 +72,21 @@ class Granter(Protocol):
 
 
 def reply_with_rows(
-    tables: Readable, wanted: Iterable[Wanted], limits: MasterLimits, giver: Granter
+    tables: Readable, wanted: Iterable[Wanted], limits: MasterLimits, granter: Granter
 ) -> Rows:
     """The answer to a request for rows. All rows are of the same moment."""
-    teller = _Teller(tables, limits, giver)
+    builder = _ReplyBuilder(tables, limits, granter)
     for one in wanted:
-        teller.add(one)
-    return Rows(tuple(teller.rows))
+        builder.add(one)
+    return Rows(tuple(builder.rows))
 
 
-class _Teller:
+class _ReplyBuilder:
     """Puts one answer together. An inode that several names lead to is contained once."""
 
-    def __init__(self, tables: Readable, limits: MasterLimits, giver: Granter) -> None:
-        self._tables, self._limits, self._giver = tables, limits, giver
-        self._told: set[int] = set()
+    def __init__(self, tables: Readable, limits: MasterLimits, granter: Granter) -> None:
+        self._tables, self._limits, self._granter = tables, limits, granter
+        self._added: set[int] = set()
         # Whether inodes that names lead to come with all extended attributes.
         self._with_xattrs = False
         self._bytes = 0  # of extended attributes and link targets
@@ -100,11 +100,11 @@ class _Teller:
             return
         row = self._row(inode)
         if row is None:
-            self._giver.miss(inode)
+            self._granter.miss(inode)
             self.rows.append(InodeRows(inode, False, b""))
             return
         record = Inode.decode(inode, row)
-        leased = self._tell(record, row, wanted.own, wanted)
+        leased = self._add_rows(record, row, wanted.own, wanted)
         if not stat.S_ISDIR(record.mode):
             return
         lists_parent = wanted.listing and not wanted.by_name and wanted.after_cookie < FIRST_COOKIE
@@ -124,14 +124,14 @@ class _Teller:
     def _add_along(self, wanted: Wanted) -> None:
         """Add an inode that has a name, and the names in it, unless another client owns it."""
         row = self._row(wanted.inode)
-        if not row or not Inode.links_of(row) or self._giver.owned_by_others(wanted.inode):
+        if not row or not Inode.links_of(row) or self._granter.owned_by_others(wanted.inode):
             return
         if wanted.own:
-            self._giver.want_along(wanted.inode)
+            self._granter.want_along(wanted.inode)
         record = Inode.decode(wanted.inode, row)
         if not wanted.listing or not stat.S_ISDIR(record.mode):
             self._follow(wanted.inode, own=wanted.own)
-        elif self._tell(record, row, wanted.own, wanted, along=True):
+        elif self._add_rows(record, row, wanted.own, wanted, along=True):
             self._list(record, True, wanted, wanted.after_cookie, wanted.listing)
 
     def _row(self, inode: int) -> bytes | None:
@@ -141,7 +141,7 @@ class _Teller:
             return None
         return row
 
-    def _tell(
+    def _add_rows(
         self,
         record: Inode,
         row: bytes,
@@ -157,13 +157,13 @@ class _Teller:
         `dfs.client.rows.local_changes` knows when it may.
         """
         inode = record.number
-        self._told.add(inode)
+        self._added.add(inode)
         leased, owned = False, False
         if along:
-            leased, owned = self._giver.give_along(inode, own=own)
-        elif record.nlink or own or self._giver.owned_by_others(inode):
+            leased, owned = self._granter.grant_along(inode, own=own)
+        elif record.nlink or own or self._granter.owned_by_others(inode):
             directory = stat.S_ISDIR(record.mode)
-            leased, owned = self._giver.give(inode, own=own, directory=directory)
+            leased, owned = self._granter.grant(inode, own=own, directory=directory)
         target = b""
         if stat.S_ISLNK(record.mode):
             target = self._tables.get(SYMLINKS, key(inode)) or b""
@@ -209,15 +209,15 @@ class _Teller:
 
         If it is not `wanted`, it is left out when another client owns it.
         """
-        if inode in self._told:
+        if inode in self._added:
             return
-        owned_by_others = self._giver.owned_by_others(inode)
+        owned_by_others = self._granter.owned_by_others(inode)
         if not wanted and owned_by_others:
-            self._giver.pass_over(inode)
+            self._granter.pass_over(inode)
             return
         row = self._row(inode)
         if row is not None:
-            self._tell(Inode.decode(inode, row), row, own, along=not owned_by_others)
+            self._add_rows(Inode.decode(inode, row), row, own, along=not owned_by_others)
 
     def _add_names(self, directory: Inode, leased: bool, wanted: Wanted) -> None:
         entries = []

@@ -44,10 +44,10 @@ AGAIN_S = 0.5  # until a file is tried again
 STUCK_S = 10.0  # from then on the rows of a kept file are told as they are
 
 
-class Settler(Protocol):
+class Resyncer(Protocol):
     """The part of `master.chunks.resync.Settling` that a `SizeRecovery` needs."""
 
-    async def until_settled(self, handles: Iterable[int], timeout_s: float) -> bool: ...
+    async def until_resynced(self, handles: Iterable[int], timeout_s: float) -> bool: ...
 
     def doubt(self, handle: int, version: int) -> None: ...
 
@@ -69,13 +69,13 @@ class _Kept:
 class SizeRecovery:
     """The open-ended files that no session owns."""
 
-    def __init__(self, shared: Shared, book: LeaseTable) -> None:
+    def __init__(self, shared: Shared, table: LeaseTable) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._book = book
+        self._table = table
         self._kept: dict[int, _Kept] = {}
         self._waiting: list[int] = []  # those that nobody looks after yet
         self._begun = trio.Event()
-        self._news = Broadcast()  # told whenever a file is free, and whenever a chunk is settled
+        self._changed = Broadcast()  # told whenever a file is free, and whenever a chunk is settled
         for inode in deferred_sizes.noted(self._tables):
             self._keep(inode)
 
@@ -100,7 +100,7 @@ class SizeRecovery:
 
     def owned_by(self, session: int) -> list[int]:
         """Return the open-ended files that the session owns."""
-        return [i for i in deferred_sizes.noted(self._tables) if self._book.owner(i) == session]
+        return [i for i in deferred_sizes.noted(self._tables) if self._table.owner(i) == session]
 
     def take(self, inodes: Iterable[int]) -> None:
         """Own these files, whose owner is gone. Nobody has a lease on them."""
@@ -108,7 +108,7 @@ class SizeRecovery:
             self._keep(inode)
 
     def _keep(self, inode: int) -> None:
-        self._book.give(RECOVERY_SESSION, inode, own=True)
+        self._table.grant(RECOVERY_SESSION, inode, own=True)
         self._kept[inode] = _Kept()
         self._waiting.append(inode)
         self._begun.set()
@@ -117,77 +117,77 @@ class SizeRecovery:
         """The file is no longer kept: its end is committed, or a session has it after all."""
         if inode in self._kept:
             del self._kept[inode]
-            self._book.take_back(RECOVERY_SESSION, (inode,))
-            self._news.notify_all()
+            self._table.take_back(RECOVERY_SESSION, (inode,))
+            self._changed.notify_all()
 
     async def until_free(self, inodes: Iterable[int], check: Callable[[], None]) -> None:
         """Return when none of these files is kept. `check` raises Failure to end the wait."""
         for inode in inodes:
             while inode in self._kept:
                 check()
-                await self._env.clock.wait(self._news.next(), AGAIN_S)
+                await self._env.clock.wait(self._changed.next(), AGAIN_S)
 
     # -- looking after them
 
-    async def run(self, settler: Settler, until_told: Callable[[], Awaitable[None]]) -> None:
+    async def run(self, resyncer: Resyncer, until_reported: Callable[[], Awaitable[None]]) -> None:
         """Have the ends committed, until cancelled. Begins when all sessions have reported."""
         try:
-            await until_told()
+            await until_reported()
         except Failure:
             return  # the leadership is over
-        room = trio.CapacityLimiter(AT_ONCE)
+        slots = trio.CapacityLimiter(AT_ONCE)
         async with trio.open_nursery() as nursery:
             while True:
                 await self._begun.wait()
                 self._begun = trio.Event()
                 waiting, self._waiting = self._waiting, []
                 for inode in waiting:
-                    nursery.start_soon(self._look_after, inode, settler, room)
+                    nursery.start_soon(self._recover, inode, resyncer, slots)
 
-    async def _look_after(self, inode: int, settler: Settler, room: trio.CapacityLimiter) -> None:
+    async def _recover(self, inode: int, resyncer: Resyncer, slots: trio.CapacityLimiter) -> None:
         kept = self._kept.get(inode)
         if kept is not None:
             kept.since = self._env.clock.boottime()
         while kept is not None and self._kept.get(inode) is kept:
             try:
-                async with room:
-                    await self._raft.propose(await self._closing(inode, kept, settler))
+                async with slots:
+                    await self._raft.propose(await self._closing(inode, kept, resyncer))
                 self.give_back(inode)
             except Failure as failure:
                 text = "%s: the end of inode %d is not known yet: %s"
                 log.info(text, self._env.name, inode, failure.message)
                 await self._env.clock.sleep(AGAIN_S)
 
-    async def _closing(self, inode: int, kept: _Kept, settler: Settler) -> CloseEnd:
+    async def _closing(self, inode: int, kept: _Kept, resyncer: Resyncer) -> CloseEnd:
         note, row = deferred_sizes.find(self._tables, inode), self._tables.get(INODES, key(inode))
         if not note or row is None:
             return CloseEnd(inode, note)
         index = deferred_sizes.end_chunk(Inode.decode(inode, row).size_bytes)
         for _, extent in extents.between(self._tables, inode, index, 1):
-            told = await self._ask(extent.handle, kept, settler)
-            if told.note == note:
-                return CloseEnd(inode, note, index, told.end_bytes, told.blocks)
+            answer = await self._ask(extent.handle, kept, resyncer)
+            if answer.note == note:
+                return CloseEnd(inode, note, index, answer.end_bytes, answer.blocks)
         return CloseEnd(inode, note)
 
-    async def _ask(self, handle: int, kept: _Kept, settler: Settler) -> Settled:
+    async def _ask(self, handle: int, kept: _Kept, resyncer: Resyncer) -> Settled:
         """Have the chunk settled under its next version. Raises UNAVAILABLE if that takes long."""
-        may_ask = kept.handle != handle and await settler.until_settled((handle,), AGAIN_S)
+        may_ask = kept.handle != handle and await resyncer.until_resynced((handle,), AGAIN_S)
         chunk = chunkmap.find_chunk(self._tables, handle)
         if chunk is None or chunk.fresh:
             return Settled(0, 0, 0)  # nothing was ever told to it
         if may_ask:
             kept.handle, kept.after, kept.answer = handle, chunk.version, None
-            settler.doubt(handle, chunk.version)
+            resyncer.doubt(handle, chunk.version)
         with self._env.clock.move_on_after(AGAIN_S):
             while kept.answer is None:
-                await self._news.wait()
+                await self._changed.wait()
         if kept.answer is None:
             raise Failure(Code.UNAVAILABLE, f"chunk {handle:x} is not settled yet")
         return kept.answer
 
-    def settled(self, handle: int, version: int, answer: Settled) -> None:
+    def note_resynced(self, handle: int, version: int, answer: Settled) -> None:
         """A chunk is settled. Its end counts here if that began after the file was kept."""
         for kept in self._kept.values():
             if kept.handle == handle and kept.after < version:
                 kept.answer = answer
-                self._news.notify_all()
+                self._changed.notify_all()

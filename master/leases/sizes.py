@@ -32,7 +32,7 @@ class SizeRelay:
         """Raises OVERLOADED if a mount is slow or silent. The sender then asks again."""
         message: AnnounceSize = request.message
         with self._clock.move_on_after(self._limits.recall_wait_s):
-            await self._leases.until_told()
+            await self._leases.until_reported()
             return SizeTaken(await self._pass_on(message))
         text = f"a mount that has inode {message.size.inode} open does not answer; ask again"
         raise Failure(Code.OVERLOADED, text)

@@ -26,7 +26,7 @@ class LeaseTable:
         ] = {}  # number of sessions, if above 1 -> inodes that so many hold
         self.count = 0
 
-    def give(self, session: int, inode: int, *, own: bool = False) -> None:
+    def grant(self, session: int, inode: int, *, own: bool = False) -> None:
         """Record a lease of the session on the inode, if it has none yet."""
         holders = self._holders.get(inode)
         if holders is None:

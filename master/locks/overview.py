@@ -19,23 +19,23 @@ ASKING_S = 0.5  # seconds to ask the sessions that keep locks
 class LocksOverview:
     """The handler of `dfs lease locks`."""
 
-    def __init__(self, shared: Shared, service: LockService, book: LockTable) -> None:
+    def __init__(self, shared: Shared, service: LockService, table: LockTable) -> None:
         self._env, self._tables = shared.env, shared.tables
-        self._service, self._book = service, book
+        self._service, self._table = service, table
 
     def handlers(self) -> Handlers:
-        return {GetLocks: self._tell}
+        return {GetLocks: self._list}
 
-    async def _tell(self, request: Request) -> LockOverview:
+    async def _list(self, request: Request) -> LockOverview:
         message: GetLocks = request.message
         limit = max(0, min(message.limit, FILES_MAX))
         with self._env.clock.move_on_after(ASKING_S):
-            await self._service.ask_keepers(limit)
-        files = {inode: file for inode, file in self._book.files.items() if file.held or file.line}
+            await self._service.ask_delegates(limit)
+        files = {inode: file for inode, file in self._table.files.items() if file.held or file.line}
         order = sorted(files, key=lambda inode: (not files[inode].line, inode))
         chosen = list(islice(order, limit))
         paths = paths_found_soon(self._tables, chosen)
-        told = tuple(
+        listed = tuple(
             LockedFile(
                 inode,
                 paths.of_inode(inode),
@@ -44,7 +44,7 @@ class LocksOverview:
             )
             for inode in chosen
         )
-        return LockOverview(len(files), told)
+        return LockOverview(len(files), listed)
 
 
 def _with_sessions(locks: Iterable[tuple[int, Lock]]) -> tuple[SessionLock, ...]:

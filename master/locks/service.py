@@ -44,13 +44,13 @@ class LockService:
     """The handler of `ChangeLocks`."""
 
     def __init__(
-        self, shared: Shared, sessions: LiveSessions, leases: Leases, book: LockTable
+        self, shared: Shared, sessions: LiveSessions, leases: Leases, table: LockTable
     ) -> None:
         self._env, self._raft, self._limits = shared.env, shared.raft, shared.limits
-        self._sessions, self._leases, self._book = sessions, leases, book
+        self._sessions, self._leases, self._table = sessions, leases, table
         # How often sessions take from each other the right to keep locks.
         self._fights = Contention(shared.limits.fought_over_s)
-        leases.has_locks = book.has_any
+        leases.has_locks = table.has_any
         leases.on_introduced, leases.on_ended = self._introduced, self._ended
 
     def handlers(self) -> Handlers:
@@ -59,10 +59,10 @@ class LockService:
     def _change(self, request: Request) -> LocksChanged | Awaitable[LocksChanged]:
         message: ChangeLocks = request.message
         self._sessions.touch(message.session, self._now())
-        file = self._book.file(message.inode)
+        file = self._table.file(message.inode)
         self._hear(request, file)
         file.asking += 1
-        if not self._leases.holders.all_told() or self._to_be_asked(message, file, ()):
+        if not self._leases.holders.all_reported() or self._to_be_asked(message, file, ()):
             return self._change_later(request, file)
         try:
             return self._decide(request, file)
@@ -80,8 +80,8 @@ class LockService:
             return
         file.newest[session] = message.number
         if self._leases.holders.connection(session) is request.connection:
-            file.keeper = 0 if file.keeper == session else file.keeper
-            file.tell(session, message.held, (*message.waiting, *_in_line(message)))
+            file.delegate = 0 if file.delegate == session else file.delegate
+            file.update(session, message.held, (*message.waiting, *_in_line(message)))
 
     async def _change_later(self, request: Request, file: LockedFile) -> LocksChanged:
         """Decide once all locks are known. Raises OVERLOADED if that takes too long."""
@@ -91,8 +91,8 @@ class LockService:
             with self._env.clock.move_on_after(self._limits.recall_wait_s):
                 while True:
                     self._check(request, file)
-                    if not self._leases.holders.all_told():
-                        await self._leases.until_more_told()
+                    if not self._leases.holders.all_reported():
+                        await self._leases.until_next_report()
                     elif holder := self._to_be_asked(message, file, asked):
                         await self._ask(message.inode, file, holder)
                         asked.add(holder)
@@ -111,18 +111,18 @@ class LockService:
         That is the session that keeps the file's locks. Also, before a lock is refused, the session
         in the way is asked once: it may have closed the file without having reported that yet.
         """
-        if file.keeper not in (0, message.session):
-            return file.keeper
+        if file.delegate not in (0, message.session):
+            return file.delegate
         if message.wanted is None or message.waits:
             return 0
-        blocker = file.in_the_way(message.session, message.wanted, self._now())
+        blocker = file.first_conflict(message.session, message.wanted, self._now())
         if blocker is None or blocker[0] in (message.session, *asked):
             return 0
         return 0 if self._leases.holders.is_silent(blocker[0], self._now()) else blocker[0]
 
     def _answered(self, inode: int, file: LockedFile) -> None:
         file.asking -= 1
-        self._book.tidy(inode)
+        self._table.tidy(inode)
 
     def _check(self, request: Request, file: LockedFile) -> None:
         """Raise Failure if the request is outdated, or if this master may not decide on it."""
@@ -141,27 +141,27 @@ class LockService:
         message: ChangeLocks = request.message
         session, wanted = message.session, message.wanted
         held, in_line = file.held.get(session, ()), _in_line(message)
-        blocker = None if wanted is None else file.in_the_way(session, wanted, self._now())
+        blocker = None if wanted is None else file.first_conflict(session, wanted, self._now())
         if wanted is not None and blocker is None and not message.asks:
-            file.tell(session, with_lock(held, wanted), message.waiting)
+            file.update(session, with_lock(held, wanted), message.waiting)
             file.newest[session] = message.number + 1
-        elif any(self._book.would_wait_for_itself(message.inode, session, w) for w in in_line):
-            file.tell(session, held, message.waiting)
+        elif any(self._table.would_wait_for_itself(message.inode, session, w) for w in in_line):
+            file.update(session, held, message.waiting)
             text = f"waiting for a lock of inode {message.inode} would be a deadlock"
             raise os_failure(errno.EDEADLK, text)
-        self._tell_next(message.inode, file)
+        self._notify_next(message.inode, file)
         if blocker is not None:
             self._leases.lapse_if_silent(blocker[0])
         kept = message.keeps and blocker is None and self._may_keep(message, file)
         if kept:
-            file.keeper, file.newest[session] = session, message.number + 1
+            file.delegate, file.newest[session] = session, message.number + 1
         return LocksChanged(None if blocker is None else blocker[1], kept)
 
     def _may_keep(self, message: ChangeLocks, file: LockedFile) -> bool:
         others = file.is_used_by_others(message.session) or file.asking > 1
         return not others and not self._fights.is_fought_over(message.inode, self._now())
 
-    def _tell_next(self, inode: int, file: LockedFile) -> None:
+    def _notify_next(self, inode: int, file: LockedFile) -> None:
         """Tell those sessions to ask again that would get a lock now."""
         if not file.line:
             return
@@ -185,8 +185,8 @@ class LockService:
                     return  # the session has reported more meanwhile, or got more
                 if self._leases.holders.connection(holder) is connection:
                     file.newest[holder] = answer.number
-                    file.keeper = 0 if file.keeper == holder else file.keeper
-                    file.tell(holder, answer.held, answer.waiting)
+                    file.delegate = 0 if file.delegate == holder else file.delegate
+                    file.update(holder, answer.held, answer.waiting)
 
             try:
                 message, within_s = RecallLocks(inode), min(timeout_s, RETURN_S)
@@ -194,47 +194,47 @@ class LockService:
             except Failure as failure:
                 text = "session %#x did not say what it locks of inode %d: %s"
                 log.debug(text, holder, inode, failure.message)
-            return file.keeper != holder
+            return file.delegate != holder
 
-        if file.keeper == holder:
+        if file.delegate == holder:
             self._fights.note_loss(inode, self._now())
         await self._leases.until_obeyed(holder, ask)
 
-    async def ask_keepers(self, limit: int) -> None:
+    async def ask_delegates(self, limit: int) -> None:
         """Have the sessions that keep locks report them, for at most `limit` files."""
-        kept = [(inode, file) for inode, file in self._book.files.items() if file.keeper]
+        kept = [(inode, file) for inode, file in self._table.files.items() if file.delegate]
         async with trio.open_nursery() as nursery:
             for inode, file in kept[:limit]:
-                nursery.start_soon(self._ask, inode, file, file.keeper)
+                nursery.start_soon(self._ask, inode, file, file.delegate)
 
     # -- clients that come and go
 
-    def _introduced(self, session: int, told: Iterable[FileLocks]) -> None:
+    def _introduced(self, session: int, reported: Iterable[FileLocks]) -> None:
         """Record the locks that a session reports to a new leader.
 
         Raises NO_SESSION if other sessions hold them.
         """
-        concerned = self._book.end(session)
-        for one in told:
-            file = self._book.file(one.inode)
-            wrong = file.keeper or any(self._is_taken(file, lock) for lock in one.held)
+        concerned = self._table.end(session)
+        for one in reported:
+            file = self._table.file(one.inode)
+            wrong = file.delegate or any(self._is_taken(file, lock) for lock in one.held)
             if wrong or (one.kept and file.is_held_by_others(session)):
                 self._leases.distrust(session, f"locks of inode {one.inode} are held by others")
-            file.tell(session, one.held, ())
-            file.keeper = session if one.kept else 0
-            self._book.tidy(one.inode)
-        self._tell_all_next(concerned)
+            file.update(session, one.held, ())
+            file.delegate = session if one.kept else 0
+            self._table.tidy(one.inode)
+        self._notify_all_next(concerned)
 
     def _is_taken(self, file: LockedFile, lock: Lock) -> bool:
         return any(exclude(lock, other) for locks in file.held.values() for other in locks)
 
     def _ended(self, session: int) -> None:
-        self._tell_all_next(self._book.end(session))
+        self._notify_all_next(self._table.end(session))
 
-    def _tell_all_next(self, inodes: Iterable[int]) -> None:
+    def _notify_all_next(self, inodes: Iterable[int]) -> None:
         for inode in inodes:
-            if inode in self._book.files:
-                self._tell_next(inode, self._book.files[inode])
+            if inode in self._table.files:
+                self._notify_next(inode, self._table.files[inode])
 
     def _now(self) -> float:
         return self._leases.lease_clock.now()

@@ -27,7 +27,9 @@ class LockedFile:
     # The session that was told that it may have the lock now, the lock, and until when no other
     # session can get ahead of it.
     promised: tuple[int, Lock, float] | None = None
-    keeper: int = 0  # the session that decides on these locks by itself; `held` has its last report
+    delegate: int = (
+        0  # the session that decides on these locks by itself; `held` has its last report
+    )
     # session -> number of its latest message, plus one if that message got it something
     newest: dict[int, int] = field(default_factory=dict)
     asking: int = 0  # number of requests that are being answered
@@ -35,9 +37,9 @@ class LockedFile:
     @property
     def is_over(self) -> bool:
         """Whether nothing about the file has to be remembered."""
-        return not (self.held or self.line or self.keeper or self.asking)
+        return not (self.held or self.line or self.delegate or self.asking)
 
-    def in_the_way(self, session: int, wanted: Lock, now: float) -> tuple[int, Lock] | None:
+    def first_conflict(self, session: int, wanted: Lock, now: float) -> tuple[int, Lock] | None:
         """The lock that the wanted one has to wait for, with its session; None if it is free.
 
         A lock that is promised to another session is in the way, too.
@@ -46,9 +48,9 @@ class LockedFile:
             other, lock, until = self.promised
             if other != session and now < until and exclude(lock, wanted):
                 return other, lock
-        return self._held_in_the_way(session, wanted)
+        return self._held_conflict(session, wanted)
 
-    def _held_in_the_way(self, session: int, wanted: Lock) -> tuple[int, Lock] | None:
+    def _held_conflict(self, session: int, wanted: Lock) -> tuple[int, Lock] | None:
         for holder, locks in self.held.items():
             if holder == session:
                 found = first_conflict(wanted, locks)
@@ -58,7 +60,7 @@ class LockedFile:
                 return holder, found
         return None
 
-    def tell(self, session: int, held: Locks, waiting: Locks) -> None:
+    def update(self, session: int, held: Locks, waiting: Locks) -> None:
         """Record all that the session holds and wants of the file."""
         if self.promised is not None and self.promised[0] == session:
             self.promised = None
@@ -81,7 +83,7 @@ class LockedFile:
         before, ahead = self.promised, list[Lock]()
         found: dict[int, None] = {}
         for session, wanted in self.line:
-            if self._held_in_the_way(session, wanted) is not None:
+            if self._held_conflict(session, wanted) is not None:
                 continue
             if any(exclude(lock, wanted) for lock in ahead):
                 continue
@@ -123,16 +125,16 @@ class LockTable:
 
         Then it has to end before other sessions get them.
         """
-        return any(session == f.keeper or session in f.held for f in self.files.values())
+        return any(session == f.delegate or session in f.held for f in self.files.values())
 
     def end(self, session: int) -> list[int]:
         """Remove a session that is over. Returns the files whose locks others may now get."""
         concerned = []
         for inode, file in list(self.files.items()):
-            if session == file.keeper:
-                file.keeper = 0
+            if session == file.delegate:
+                file.delegate = 0
             if session in file.held or any(waiter == session for waiter, _ in file.line):
-                file.tell(session, (), ())
+                file.update(session, (), ())
                 concerned.append(inode)
             file.newest.pop(session, None)
             self.tidy(inode)
@@ -166,7 +168,7 @@ class LockTable:
         """The owners of the locks that the wanted one has to wait for."""
         file = self.files[inode]
         for holder, locks in file.held.items():
-            if holder == file.keeper:
+            if holder == file.delegate:
                 continue  # it reports its locks before anybody has to wait for them
             for lock in locks:
                 if (holder, lock.owner) != (session, wanted.owner) and exclude(lock, wanted):

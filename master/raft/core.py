@@ -104,7 +104,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self.meter = meter or RaftMeter()
         self.journal = StoreJournal(store)
         self.stickiness, self.lease = Stickiness(env, limits), Lease(env, limits)
-        self.prevote, self.turns = PreVote(env, limits), FollowerBatching(limits)
+        self.prevote, self.batching = PreVote(env, limits), FollowerBatching(limits)
         self.defers = False  # as a follower, apply entries in `apply_deferred` and not in `tick`
         self._apply_at = 0.0  # monotonic: when a follower that defers applies entries again
         self.installing = False  # a snapshot is being installed: acknowledge no entries
@@ -189,16 +189,16 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             return
         members, linked = self._SyncObj__otherNodes, self._SyncObj__connectedNodes
         matched = self._SyncObj__raftMatchIndex
-        self.turns.rank({n.id: matched[n] for n in members & linked}, (len(members) + 1) // 2)
+        self.batching.rank({n.id: matched[n] for n in members & linked}, (len(members) + 1) // 2)
         now = self.env.clock.monotonic()
-        waiting = self.turns.waiting(now)
+        waiting = self.batching.waiting(now)
         waits = [node.id in waiting for node in self._lacking()]
-        self.turns.is_owed = any(waits)
+        self.batching.is_owed = any(waits)
         if not all(waits):
             for peer in waiting:
                 self.transport.pause(NumberedNode(peer))
             self.replicate()
-            self.turns.sent(now)
+            self.batching.sent(now)
 
     def apply_deferred(self) -> None:
         """Apply what `tick` has left, unless that was done less than `together_s` ago."""
@@ -246,7 +246,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             election_at = self._election_at()
             return min(election_at, self._apply_at) if self.backlog() else election_at
         heartbeat_at = float(self._SyncObj__newAppendEntriesTime)
-        return min(heartbeat_at, self.turns.spare_at) if self.turns.is_owed else heartbeat_at
+        return min(heartbeat_at, self.batching.spare_at) if self.batching.is_owed else heartbeat_at
 
     def _election_at(self) -> float:
         if not self.may_stand():

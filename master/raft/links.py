@@ -85,7 +85,7 @@ class Links:
     def start(self, nursery: trio.Nursery) -> None:
         """Start the tasks that keep the links."""
         self._nursery = nursery
-        nursery.start_soon(self._tell_who_is_missing)
+        nursery.start_soon(self._log_missing)
         for peer in self._wanted:
             nursery.start_soon(self._keep, peer)
 
@@ -155,9 +155,9 @@ class Links:
             known.connection.close()
         self._nursery.start_soon(self._watch, link)
 
-    def put_off(self, connection: Connection) -> None:
+    def postpone(self, connection: Connection) -> None:
         """The peer's hello was neither accepted nor refused. It will dial again."""
-        self._settle(connection)
+        self._end_handshake(connection)
         connection.close()
 
     async def _watch(self, link: Link) -> None:
@@ -168,17 +168,17 @@ class Links:
             if clock.monotonic() - link.heard_at > self.limits.link_timeout_s:
                 log.warning("%s: master %d has gone silent", self.env.name, link.peer)
                 link.connection.close()
-        self._settle(link.connection)
+        self._end_handshake(link.connection)
         if self._links.get(link.peer) is link:
             del self._links[link.peer]
             self.on_down(link.peer)
 
-    def _settle(self, connection: Connection) -> None:
+    def _end_handshake(self, connection: Connection) -> None:
         event = self._greeted.pop(connection, None)
         if event is not None:
             event.set()
 
-    async def _tell_who_is_missing(self) -> None:
+    async def _log_missing(self) -> None:
         """Log why no leader can be elected, and what to do."""
         clock, whole_s = self.env.clock, 0.0
         while True:
@@ -236,8 +236,8 @@ class Links:
             connection.close()
             raise Failure(Code.CONFIG, f"{connection.peer} is at {address}")
         self.greet(connection)
-        settled = self._greeted[connection]
-        if not await self.env.clock.wait(settled, self.endpoint.limits.handshake_timeout_s):
+        handshake_over = self._greeted[connection]
+        if not await self.env.clock.wait(handshake_over, self.endpoint.limits.handshake_timeout_s):
             connection.close()
         link = self._links.get(peer)
         if link is None or link.connection is not connection:

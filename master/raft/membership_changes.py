@@ -44,10 +44,10 @@ class Changes:
     """The changes of one node's group. `RaftNode` has the methods that carry them out."""
 
     def __init__(
-        self, env: Env, node: RaftNode, store: Store, links: Links, reach: Reach, guests: Learners
+        self, env: Env, node: RaftNode, store: Store, links: Links, reach: Reach, learners: Learners
     ) -> None:
         self._env, self._node, self._store = env, node, store
-        self._links, self._reach, self._learners = links, reach, guests
+        self._links, self._reach, self._learners = links, reach, learners
         self._limits: Raft = node.limits
         self._hidden_since = math.inf  # monotonic: since when clients cannot find this master
 
@@ -179,7 +179,7 @@ class Changes:
             text = f"master {id} cannot lead, since clients would not find it: {why}"
             raise Failure(Code.CONFIG, text)
 
-    def give_way(self) -> None:
+    def transfer_if_unreachable(self) -> None:
         """Transfer leadership if clients can find another master with the log, but not this one.
 
         Without such a master this one goes on leading, which is no worse for anybody.

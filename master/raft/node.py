@@ -82,13 +82,13 @@ class RaftNode:
         self._store, self._machine = store, machine
         self.on_leadership: Callable[[bool], None] = _ignore
         # Raises Failure for a command that would end the process. Not for operations: see `Gate`.
-        self.rehearse: Callable[[object], None] = _ignore
+        self.dry_run: Callable[[object], None] = _ignore
         self.proposals, self.meter = Proposals(config.raft), RaftMeter()
         self.clock = GroupClock(env, config.id)
         self._source = SnapshotSource(env, config, store)
         self._fetch = SnapshotFetch(env, config)
         self._links = Links(
-            env, endpoint, config, self.handlers(), self._hello, self._news, self._lost
+            env, endpoint, config, self.handlers(), self._hello, self._alive_message, self._lost
         )
         self._reach = Reach(env, endpoint, config, self._links, self._reach_changed)
         self._may_have_moved = False  # a master's new address may have to be registered
@@ -131,7 +131,7 @@ class RaftNode:
         """Like `propose`, with `Waiter.on_done`. An idle leader adds the entry in this task."""
         waiter, core = self._queue(command), self._core
         waiter.on_done = on_done
-        if core is not None and not self.proposals.under_way and self._may_cut_short():
+        if core is not None and not self.proposals.in_flight and self._may_cut_short():
             self._short_step(core, partial(self._begin_entries, core))
         else:
             self._wake.set()
@@ -141,7 +141,7 @@ class RaftNode:
         if not self.is_leader() or self.handing_over:
             raise self.not_leader()
         if not isinstance(command, ApplyOperations):
-            self.rehearse(command)
+            self.dry_run(command)
         return self.proposals.submit(command)
 
     def is_leader(self) -> bool:
@@ -376,16 +376,16 @@ class RaftNode:
         if core is not None:
             self._register_moved(core)
             self._begin_entries(core)
-            self._see_guests_off(core)
+            self._drop_overdue_learners(core)
             self._part_with_impostors(core)
             self._links.want(self._wanted(core))
         await self._flush(core)
         if core is not None:
             core.transport.release()
             core.apply_deferred()
-        self._tell_of_step()
+        self._announce_step()
 
-    def _tell_of_step(self) -> None:
+    def _announce_step(self) -> None:
         self._stepped.set()
         self._stepped = trio.Event()
 
@@ -411,11 +411,11 @@ class RaftNode:
             self._requests.append(partial(_raise, error))
             self._wake.set()
             return
-        self._tell_of_step()
+        self._announce_step()
         if self._due(core, self._env.clock.monotonic()) < self._rests_until:
             self._wake.set()
 
-    def _see_guests_off(self, core: Core) -> None:
+    def _drop_overdue_learners(self, core: Core) -> None:
         for id in self._learners.overdue():
             self._learners.see_off(id)
             core.dismiss(id)
@@ -525,7 +525,7 @@ class RaftNode:
             log.warning("%s: %s: %s", self._env.name, connection.peer, failure.message)
             connection.close()
             return
-        if self._rests and not self._inbox and self._is_no_news(connection.peer.id, message):
+        if self._rests and not self._inbox and self._is_only_heartbeat(connection.peer.id, message):
             current_env.set(self._env)  # this task belongs to the connection
             self._process(connection, message)  # no reason to wake the loop
             return
@@ -550,7 +550,7 @@ class RaftNode:
         if changing or core.change_pending():  # links follow the members
             self._wake.set()
 
-    def _is_no_news(self, peer: int, message: Message) -> bool:
+    def _is_only_heartbeat(self, peer: int, message: Message) -> bool:
         """Whether the message only shows that its sender is alive, so that no step has to follow.
 
         Most messages of an idle cluster are signs of life, and acknowledgements of heartbeats.
@@ -573,10 +573,10 @@ class RaftNode:
         elif not self._links.heard(connection):
             return
         elif kind == "alive":
-            self._reach.told(connection.peer.id, message)
+            self._reach.reported(connection.peer.id, message)
             self.clock.heard(connection.peer.id, message["wall_ns"])
             self._may_have_moved = True
-            self._changes.give_way()
+            self._changes.transfer_if_unreachable()
         elif self._core is not None:
             self._core.receive(connection.peer.id, message)
 
@@ -585,12 +585,12 @@ class RaftNode:
         own["started_ns"] = self.started_ns
         return {**greeting.hello(self._store, self._config.cluster), **own}
 
-    def _news(self) -> Message:
-        return self._reach.news()
+    def _alive_message(self) -> Message:
+        return self._reach.alive_message()
 
     def _reach_changed(self) -> None:
         """Tell all masters at once, since any of them may be the leader."""
-        self._links.broadcast(self._reach.news())
+        self._links.broadcast(self._reach.alive_message())
         self._may_have_moved = True
         self._wake.set()
 
@@ -632,7 +632,7 @@ class RaftNode:
     def _on_rival(self, link: Link, connection: Connection, hello: Message) -> None:
         """Another process has greeted as the master at the end of that link."""
         if not self._clones.both_run(link, hello):
-            self._links.put_off(connection)
+            self._links.postpone(connection)
             return
         stays, goes = (link.connection, link.address), (connection, hello["address"])
         if stays[1] != goes[1] == self._links.address(link.peer):
@@ -713,7 +713,7 @@ class RaftNode:
         self.on_leadership(leads)
         if leads:
             self._may_have_moved = True
-            self._changes.give_way()
+            self._changes.transfer_if_unreachable()
 
     def offers_snapshot(self) -> bool:
         if self._core is None or self.nursery is None:

@@ -84,7 +84,7 @@ class Proposals:
         return waiter
 
     @property
-    def under_way(self) -> int:
+    def in_flight(self) -> int:
         """How many entries with waiting callers are in the log, and not applied yet."""
         return len(self._in_flight)
 
@@ -102,10 +102,10 @@ class Proposals:
 
     def _take(self) -> list[tuple[bytes, Waiter]]:
         taken: list[tuple[bytes, Waiter]] = []
-        room = self._limits.max_command_bytes - _BATCH_OVERHEAD_BYTES
+        bytes_left = self._limits.max_command_bytes - _BATCH_OVERHEAD_BYTES
         while self._queue and len(taken) < self._limits.max_commands_per_batch:
-            room -= len(self._queue[0][0]) + _COMMAND_OVERHEAD_BYTES
-            if taken and room < 0:
+            bytes_left -= len(self._queue[0][0]) + _COMMAND_OVERHEAD_BYTES
+            if taken and bytes_left < 0:
                 break
             taken.append(self._queue.popleft())
         return taken

@@ -64,8 +64,10 @@ class Reach:
         self._problems: dict[int, str] = {}  # errors of the last test; "" if it succeeded
         self._last_met: dict[int, float] = {}  # monotonic time of the last successful test
         self._moved: dict[int, str] = {}  # by master: a new address at which it was reached
-        self._told: dict[int, Collection[int]] = {}  # by other master: those that it cannot reach
-        self._told_moved: dict[int, dict[int, str]] = {}  # the same for `_moved`
+        self._reported: dict[
+            int, Collection[int]
+        ] = {}  # by other master: those that it cannot reach
+        self._reported_moved: dict[int, dict[int, str]] = {}  # the same for `_moved`
 
     # -- results
 
@@ -82,11 +84,11 @@ class Reach:
         """The masters to which this one cannot connect, though they are up."""
         return sorted(id for id, problem in self._problems.items() if problem)
 
-    def news(self) -> Message:
+    def alive_message(self) -> Message:
         """Return the message for the other masters: see "alive" in `formats`."""
         moved = [[id, address] for id, address in sorted(self._moved.items())]
-        news = {"unreached": self.unreached(), "moved": moved}
-        return {"type": "alive", "wall_ns": self._env.clock.wall_ns(), **news}
+        alive_message = {"unreached": self.unreached(), "moved": moved}
+        return {"type": "alive", "wall_ns": self._env.clock.wall_ns(), **alive_message}
 
     def new_addresses(self, members: Mapping[int, str]) -> dict[int, str]:
         """Return the new addresses of members that most others can reach only there.
@@ -115,28 +117,28 @@ class Reach:
 
     def _met_at(self, id: int) -> str:
         """The address at which a master has reached that one, if it is not the registered one."""
-        told = (places.get(id, "") for places in (self._moved, *self._told_moved.values()))
-        return next(filter(None, told), "")
+        reported = (places.get(id, "") for places in (self._moved, *self._reported_moved.values()))
+        return next(filter(None, reported), "")
 
     def _is_up(self, id: int) -> bool:
         return id == self._links.me or self._links.get(id) is not None
 
     def _unreached_by(self, id: int) -> Collection[int]:
-        return self.unreached() if id == self._links.me else self._told.get(id, ())
+        return self.unreached() if id == self._links.me else self._reported.get(id, ())
 
     # -- events
 
-    def told(self, peer: int, alive: Message) -> None:
+    def reported(self, peer: int, alive: Message) -> None:
         """Store the results that another master has sent."""
-        self._told[peer], self._told_moved[peer] = alive["unreached"], dict(alive["moved"])
+        self._reported[peer], self._reported_moved[peer] = alive["unreached"], dict(alive["moved"])
 
     def lost(self, peer: int) -> None:
         """The link to that master has ended."""
         self._problems.pop(peer, None)
         self._last_met.pop(peer, None)
         self._moved.pop(peer, None)
-        self._told.pop(peer, None)
-        self._told_moved.pop(peer, None)
+        self._reported.pop(peer, None)
+        self._reported_moved.pop(peer, None)
 
     def begin(self, peer: int, nursery: trio.Nursery) -> None:
         """Start to test a master to which there is a new link.
@@ -150,7 +152,7 @@ class Reach:
             nursery.start_soon(self._test, link)
 
     async def _test(self, link: Link) -> None:
-        clock, chance = self._env.clock, self._env.random
+        clock, random = self._env.clock, self._env.random
         while self._links.get(link.peer) is link:
             address = self._links.address(link.peer)
             if address:
@@ -159,7 +161,7 @@ class Reach:
                     moved = bool(problem) and await self._has_moved(link, address)
                     self._judge(link, address, problem, moved=moved)
             times = 1 if self._problems.get(link.peer) else RARER
-            pause_s = times * self._limits.reach_s * chance.uniform(0.75, 1)
+            pause_s = times * self._limits.reach_s * random.uniform(0.75, 1)
             await clock.wait(link.connection.closed, pause_s)
         if self._tested.get(link.peer) is link:
             del self._tested[link.peer]

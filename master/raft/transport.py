@@ -202,7 +202,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
             return None
         if self._core.installing:
             self._deliver(node, self._without_place(message))
-            self._acknowledge_life(node)
+            self._acknowledge_heartbeat(node)
             return None
         return self._new_part(message)
 
@@ -282,7 +282,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
             "serialized": None,
         }
 
-    def _acknowledge_life(self, node: NumberedNode) -> None:
+    def _acknowledge_heartbeat(self, node: NumberedNode) -> None:
         """Report neither success nor failure: this follower is alive but installing a snapshot."""
         nothing = {"next_node_idx": 0, "reset": False, "success": False}
         self.send(node, {"type": "next_node_idx", **nothing})
@@ -294,13 +294,13 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         core = self._core
         self._deliver(node, self._without_place(message))
         if core.installing:
-            self._acknowledge_life(node)
+            self._acknowledge_heartbeat(node)
         elif core.raftCommitIndex >= message["first"]:
             place = {"next_node_idx": core.raftCommitIndex + 1, "reset": False, "success": True}
             self.send(node, {"type": "next_node_idx", **place})
         else:
             core.host.fetch_snapshot(node.id)
-            self._acknowledge_life(node)
+            self._acknowledge_heartbeat(node)
 
     # -- incoming: acknowledgements
 

@@ -16,11 +16,11 @@ def note_accesses(transaction: Transaction, command: NoteAccesses) -> Done:
     Nothing else in the row changes, so a client that still caches the old row is wrong only about
     the access time.
     """
-    told = command.accesses
-    if len(told) % 3:
-        raise Failure(Code.BAD_MESSAGE, f"{len(told)} numbers of access times")
+    numbers = command.accesses
+    if len(numbers) % 3:
+        raise Failure(Code.BAD_MESSAGE, f"{len(numbers)} numbers of access times")
     rows = Rows(transaction.tables, transaction.now_ns)
-    for number, atime_ns, ctime_ns in zip(told[::3], told[1::3], told[2::3], strict=True):
+    for number, atime_ns, ctime_ns in zip(numbers[::3], numbers[1::3], numbers[2::3], strict=True):
         inode = rows.find_inode(number)
         if inode is None or inode.ctime_ns != ctime_ns:
             continue

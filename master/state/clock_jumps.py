@@ -34,15 +34,15 @@ from master.tables import COUNTERS, SETTINGS, Tables
 
 LEVEL = 3
 NS = 10**9
-LEAP_NS = 600 * NS  # a shorter step is no leap
+JUMP_NS = 600 * NS  # a shorter step is no leap
 BEHIND_NS = 60 * NS  # clocks that are less behind the state's time simply catch up
 SCHEDULES_WAIT_NS = 3600 * NS
-LEAPS_MAX = 8
+JUMPS_MAX = 8
 KEY = b"leaps"
-_LEAP = struct.Struct(">qq")
+_JUMP = struct.Struct(">qq")
 
 
-class Leap(NamedTuple):
+class ClockJump(NamedTuple):
     before_ns: int
     after_ns: int
 
@@ -60,35 +60,35 @@ def time_of(tables: Tables) -> int:
     return 0 if stored is None else records.Counters.decode(stored).now_ns
 
 
-def _stored(tables: Tables) -> list[Leap]:
+def _stored(tables: Tables) -> list[ClockJump]:
     """A damaged record counts as none: it must not stop every entry of the log."""
     value = tables.get(SETTINGS, KEY) or b""
-    if value[:1] != bytes([FORMAT]) or (len(value) - 1) % _LEAP.size:
+    if value[:1] != bytes([FORMAT]) or (len(value) - 1) % _JUMP.size:
         return []
-    return [Leap(*times) for times in _LEAP.iter_unpack(value[1:])]
+    return [ClockJump(*times) for times in _JUMP.iter_unpack(value[1:])]
 
 
-def _until(tables: Tables, clock_ns: int) -> list[Leap]:
+def _until(tables: Tables, clock_ns: int) -> list[ClockJump]:
     """Return the leaps, with the one that the next entry is going to make."""
     if not level_at_least(tables, LEVEL):
         return []
-    coming = Leap(time_of(tables), clock_ns)
-    return [*_stored(tables), *([coming] if coming.length_ns >= LEAP_NS else [])]
+    coming = ClockJump(time_of(tables), clock_ns)
+    return [*_stored(tables), *([coming] if coming.length_ns >= JUMP_NS else [])]
 
 
-def _with_age(leaps: list[Leap], now_ns: int) -> Iterator[tuple[Leap, int]]:
+def _with_age(jumps: list[ClockJump], now_ns: int) -> Iterator[tuple[ClockJump, int]]:
     """Yield the leaps, the newest first, each with the time since that was no leap."""
-    for leap in reversed(leaps):
-        yield leap, now_ns - leap.after_ns
-        now_ns -= leap.length_ns
+    for jump in reversed(jumps):
+        yield jump, now_ns - jump.after_ns
+        now_ns -= jump.length_ns
 
 
 def doubted(tables: Tables, clock_ns: int, doubt_s: float) -> tuple[int, int]:
     """Return the sum of the leaps of the last `doubt_s`, and for how long it is not 0 (ns)."""
     aged = _with_age(_until(tables, clock_ns), max(clock_ns, time_of(tables)))
-    recent = [(leap, age_ns) for leap, age_ns in aged if age_ns < doubt_s * NS]
+    recent = [(jump, age_ns) for jump, age_ns in aged if age_ns < doubt_s * NS]
     left_ns = int(doubt_s * NS) - recent[0][1] if recent else 0
-    return sum(leap.length_ns for leap, _ in recent), left_ns
+    return sum(jump.length_ns for jump, _ in recent), left_ns
 
 
 def steady_ns(tables: Tables, clock_ns: int, doubt_s: float) -> int:
@@ -99,9 +99,9 @@ def steady_ns(tables: Tables, clock_ns: int, doubt_s: float) -> int:
 def postponed(tables: Tables, due_ns: int, clock_ns: int, doubt_s: float) -> int:
     """Return when a snapshot is to be taken that its schedule has due at `due_ns`."""
     wait_ns = min(SCHEDULES_WAIT_NS, int(doubt_s * NS))
-    for leap in _until(tables, clock_ns):
-        if leap.before_ns < due_ns <= leap.after_ns:
-            due_ns = min(due_ns + leap.length_ns, leap.after_ns + wait_ns)
+    for jump in _until(tables, clock_ns):
+        if jump.before_ns < due_ns <= jump.after_ns:
+            due_ns = min(due_ns + jump.length_ns, jump.after_ns + wait_ns)
     return due_ns
 
 
@@ -112,7 +112,7 @@ def is_ahead(tables: Tables, clock_ns: int) -> bool:
 
 def has_returned(tables: Tables, clock_ns: int) -> bool:
     """Whether the clock is behind the state's time, by no more than the leaps explain."""
-    leapt_ns = sum(leap.length_ns for leap in _stored(tables))
+    leapt_ns = sum(jump.length_ns for jump in _stored(tables))
     return bool(leapt_ns) and BEHIND_NS <= time_of(tables) - clock_ns < leapt_ns + BEHIND_NS
 
 
@@ -125,7 +125,7 @@ def follow(transaction: Transaction) -> bool:
     Returns whether anything has changed.
     """
     tables, clock_ns = transaction.tables, transaction.clock_ns
-    if -BEHIND_NS < clock_ns - transaction.counters.now_ns < LEAP_NS:
+    if -BEHIND_NS < clock_ns - transaction.counters.now_ns < JUMP_NS:
         return False
     if not level_at_least(tables, LEVEL):
         return False
@@ -147,30 +147,30 @@ def reset_time(transaction: Transaction, command: ResetTime) -> Done:
 
 def note_time(transaction: Transaction, command: NoteTime) -> Done:
     """See `NoteTime`. A leap that the state's time has not made is ignored."""
-    leap, known = Leap(*command.leap or (0, 0)), _stored(transaction.tables)
-    if not known and 0 < leap.before_ns < leap.after_ns <= transaction.now_ns:
-        _put(transaction.tables, [leap])
+    jump, known = ClockJump(*command.leap or (0, 0)), _stored(transaction.tables)
+    if not known and 0 < jump.before_ns < jump.after_ns <= transaction.now_ns:
+        _put(transaction.tables, [jump])
     return Done()
 
 
 def _set_back(transaction: Transaction) -> None:
     """Give the state the entry's time. The newest leaps are undone as far as that goes."""
-    tables, leaps = transaction.tables, _stored(transaction.tables)
+    tables, jumps = transaction.tables, _stored(transaction.tables)
     back_ns = transaction.now_ns - transaction.clock_ns
-    while leaps and back_ns > 0:
-        leap = leaps.pop()
-        back_ns -= leap.length_ns
-        if -back_ns >= LEAP_NS:
-            leaps.append(Leap(leap.before_ns, leap.before_ns - back_ns))
-    _put(tables, leaps)
+    while jumps and back_ns > 0:
+        jump = jumps.pop()
+        back_ns -= jump.length_ns
+        if -back_ns >= JUMP_NS:
+            jumps.append(ClockJump(jump.before_ns, jump.before_ns - back_ns))
+    _put(tables, jumps)
     transaction.now_ns = transaction.counters.now_ns = transaction.clock_ns
     with suppress(Failure):  # a damaged schedule must not stop the entry; `dfs fsck` finds it
         snapshots.bring_forward(tables, transaction.now_ns)
 
 
-def _put(tables: Tables, leaps: list[Leap]) -> None:
-    if leaps:
-        packed = b"".join(_LEAP.pack(*leap) for leap in leaps[-LEAPS_MAX:])
+def _put(tables: Tables, jumps: list[ClockJump]) -> None:
+    if jumps:
+        packed = b"".join(_JUMP.pack(*jump) for jump in jumps[-JUMPS_MAX:])
         tables.put(SETTINGS, KEY, bytes([FORMAT]) + packed)
     else:
         tables.delete(SETTINGS, KEY)

@@ -76,9 +76,9 @@ def keep_for_snapshots(transaction: Transaction, changes: Changes) -> None:
 def sweep_past(transaction: Transaction, command: SweepPast) -> Done:
     """See `SweepPast`."""
     tables = transaction.tables
-    for going in list(islice(snapshots.going(tables), 1)):
+    for deleting in list(islice(snapshots.deleting(tables), 1)):
         past = Past(tables, snapshots.catalog(tables))
-        past.sweep(going, max(1, min(command.limit, SWEPT_MAX)))
+        past.sweep(deleting, max(1, min(command.limit, SWEPT_MAX)))
         _follow_extents(transaction, {}, past.references)
     return Done()
 

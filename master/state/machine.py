@@ -212,9 +212,9 @@ class StateMachine:
         except Failure as failure:
             return [as_answer(failure)]
         transaction = Transaction(self._tables, batch.now_ns)
-        has_leapt = clock_jumps.follow(transaction)
+        has_jumped = clock_jumps.follow(transaction)
         answers = [_apply(transaction, encoded) for encoded in batch.commands]
-        if has_leapt or any(type(answer) is not Refused for answer in answers):
+        if has_jumped or any(type(answer) is not Refused for answer in answers):
             transaction.commit()
         return answers
 

@@ -275,20 +275,20 @@ class Past:
             snapshots.put_catalog(self._tables, self._catalog)
             self._contents_bytes = 0
 
-    def sweep(self, going: int, limit: int) -> None:
+    def sweep(self, deleting: int, limit: int) -> None:
         """Hand on or drop up to `limit` records of a removed snapshot. It ends with the last."""
         tables = self._tables
-        found = list(islice(held_by(tables, going), limit))
-        older = next(snapshots.up_to(tables, going), None)
+        found = list(islice(held_by(tables, deleting), limit))
+        older = next(snapshots.up_to(tables, deleting), None)
         for old in found:
             holder = 0 if older is None else self._next_holder(old, older)
             if holder and _serves(tables, old, holder):
-                tables.delete(SETTINGS, INDEX + key(going) + old.encode())
+                tables.delete(SETTINGS, INDEX + key(deleting) + old.encode())
                 tables.put(SETTINGS, INDEX + key(holder) + old.encode(), _ABSENT)
             else:
-                self._drop(old, going)
+                self._drop(old, deleting)
         if len(found) < limit:
-            tables.delete(SETTINGS, snapshots.GOING + key(going))
+            tables.delete(SETTINGS, snapshots.DELETING + key(deleting))
         self._count_contents()
 
     def _next_holder(self, old: Old, older: snapshots.Record) -> int:

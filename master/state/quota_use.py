@@ -30,7 +30,7 @@ from master.state.transaction import Transaction
 from master.tables import Tables
 
 _QUOTA = struct.Struct(">BBQ2Q2q2Q")
-_ROOM = struct.Struct(">B2Q")
+_RESERVATION = struct.Struct(">B2Q")
 
 
 @dataclass(slots=True)
@@ -149,8 +149,8 @@ def follow_move(transaction: Transaction, rows: Rows, directory: Inode) -> None:
 def _forget(transaction: Transaction, quota: Quota) -> None:
     """Remove a quota against which nothing counts any more, with the room promised from it."""
     transaction.tables.delete(names.QUOTAS, key(quota.directory))
-    rooms = [reservation_key for reservation_key, _ in transaction.tables.scan(names.ROOMS)]
-    for reservation_key in rooms:
+    reservations = [reservation_key for reservation_key, _ in transaction.tables.scan(names.ROOMS)]
+    for reservation_key in reservations:
         if key_number(reservation_key, 8) == quota.directory:
             transaction.tables.delete(names.ROOMS, reservation_key)
 
@@ -160,8 +160,8 @@ def _forget(transaction: Transaction, quota: Quota) -> None:
 
 def end_session(transaction: Transaction, session: int) -> None:
     """Release all room that was promised to the session."""
-    rooms = transaction.tables.scan(names.ROOMS, *range_of(session))
-    for quota in [key_number(reservation_key, 8) for reservation_key, _ in rooms]:
+    reservations = transaction.tables.scan(names.ROOMS, *range_of(session))
+    for quota in [key_number(reservation_key, 8) for reservation_key, _ in reservations]:
         give_back(transaction, session, quota)
 
 
@@ -200,7 +200,7 @@ def reservation_of(transaction: Transaction, session: int, quota: int) -> tuple[
 def decode_reservation(value: bytes) -> tuple[int, int]:
     """Decode a record of `rooms` as (files, bytes)."""
     check_format(value, names.ROOMS)
-    _, files, size = _ROOM.unpack(value)
+    _, files, size = _RESERVATION.unpack(value)
     return files, size
 
 
@@ -217,6 +217,6 @@ def put_reservation(
     """Store how much room is promised to the session."""
     reservation_key = key2(session, quota)
     if files or size:
-        transaction.tables.put(names.ROOMS, reservation_key, _ROOM.pack(FORMAT, files, size))
+        transaction.tables.put(names.ROOMS, reservation_key, _RESERVATION.pack(FORMAT, files, size))
     else:
         transaction.tables.delete(names.ROOMS, reservation_key)

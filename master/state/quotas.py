@@ -42,10 +42,10 @@ def check(transaction: Transaction, rows: Rows) -> None:
             wanted[use.quota] = Use(use.quota, sum_.files + use.files, sum_.bytes + use.bytes)
     for use in wanted.values():
         if use.files > 0 or use.bytes > 0:
-            _room(transaction.tables, use)
+            _remaining(transaction.tables, use)
 
 
-def _room(tables: Tables, use: Use) -> Use:
+def _remaining(tables: Tables, use: Use) -> Use:
     """Return the room that is left after that use. Raises EDQUOT if the use does not fit."""
     files_left = bytes_left = NUMBER_END
     for quota in quota_use.chain(tables, use.quota):
@@ -76,7 +76,7 @@ def reserve_quota(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
         some = (files, size) if files or size else None
         quota_use.give_back(transaction, transaction.sender, operation.quota, some)
         return RoomTaken(0, 0)
-    left = _room(transaction.tables, Use(operation.quota, files, size))
+    left = _remaining(transaction.tables, Use(operation.quota, files, size))
     files += min(more_files, left.files // MORE_OF_FREE)
     size += min(more_bytes, left.bytes // MORE_OF_FREE)
     if quota_use.find(transaction.tables, operation.quota) is not None:

@@ -65,7 +65,7 @@ _OF_SNAPSHOTS = (
     snapshots.CATALOG,
     snapshots.BY_NAME,
     snapshots.BY_SLOT,
-    snapshots.GOING,
+    snapshots.DELETING,
     past.INDEX,
 )
 LEVEL = 3  # from here on the trash is repaired, and the feed has repairs
@@ -94,7 +94,7 @@ def repair_records(transaction: Transaction, command: MendRecords) -> Done:
         raise Failure(Code.BAD_MESSAGE, "an inode is adjusted twice")
     effects.keep_for_snapshots(transaction, _for_snapshots(command))
     if level_at_least(transaction.tables, LEVEL):
-        _tell_followers(transaction, command)
+        _update_indexes(transaction, command)
     for change in command.changes:
         if change.table == names.CONTENTS:
             transaction.counters.contents_bytes += len(change.after) - len(change.before)
@@ -121,7 +121,7 @@ def _for_snapshots(command: MendRecords) -> Changes:
     return changes
 
 
-def _tell_followers(transaction: Transaction, command: MendRecords) -> None:
+def _update_indexes(transaction: Transaction, command: MendRecords) -> None:
     """Keep the feed and the index of names in step with the rows that are about to change."""
     tables, changes = transaction.tables, Changes({names.INODES: {}, names.DENTRIES: {}})
     for change in command.changes:

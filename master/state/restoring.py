@@ -67,7 +67,7 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
-        _forget_twins(transaction, lost)
+        _purge_twins(transaction, lost)
         for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
             _note_done(transaction, place, command, lost)
     return inode.attributes()
@@ -88,7 +88,7 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
         raise refusal(errno.EACCES, f"contents of inode {source.number}")
 
 
-def _forget_twins(transaction: Transaction, lost: Lost) -> None:
+def _purge_twins(transaction: Transaction, lost: Lost) -> None:
     """A version that has followed its file through a rename has two records."""
     if lost.how == How.REPLACED:
         for at in trash.records_of(transaction.tables, lost.inode, trash.LOOKS_AT):

@@ -52,7 +52,7 @@ DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9
 EVERY_MIN_S, EVERY_MAX_S = 60, 3660 * 86_400
 
 CATALOG, BY_NUMBER, BY_NAME, BY_SLOT = b"snap c", b"snap s", b"snap n", b"snap l"
-GOING, SCHEDULES = b"snap g", b"snap e"
+DELETING, SCHEDULES = b"snap g", b"snap e"
 _CATALOG, _RECORD = struct.Struct(">B6Q?"), struct.Struct(">BQq4Q?")
 _SCHEDULE = struct.Struct(">BQq")
 
@@ -88,7 +88,7 @@ class Record(NamedTuple):
     def slot(self) -> int:
         return slot_for(self.number)
 
-    def told(self) -> Snapshot:
+    def to_message(self) -> Snapshot:
         """Return what operators see of it."""
         root = history.in_slot(self.slot, ROOT_INODE)
         return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root)
@@ -152,10 +152,10 @@ def _at(number: int) -> bytes:
     return BY_NUMBER + key(NUMBER_END - number)
 
 
-def going(tables: Readable) -> Iterator[int]:
+def deleting(tables: Readable) -> Iterator[int]:
     """Yield the numbers of removed snapshots whose records are not swept yet, the oldest first."""
-    found = tables.scan(SETTINGS, GOING, GOING + b"\xff")
-    return (key_number(at, len(GOING)) for at, _ in found)
+    found = tables.scan(SETTINGS, DELETING, DELETING + b"\xff")
+    return (key_number(at, len(DELETING)) for at, _ in found)
 
 
 def schedules(tables: Readable) -> tuple[Schedule, ...]:
@@ -204,7 +204,7 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
     tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
-    return record.told()
+    return record.to_message()
 
 
 def with_newest(before: Catalog, record: Record | None) -> Catalog:
@@ -237,7 +237,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
     if record is not None:
         for at in (_at(record.number), BY_NAME + record.name, BY_SLOT + key(record.slot)):
             tables.delete(SETTINGS, at)
-        tables.put(SETTINGS, GOING + key(record.number), bytes([FORMAT]))
+        tables.put(SETTINGS, DELETING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
         put_catalog(tables, with_newest(before._replace(kept=before.kept - 1), newest))
         if command.reason and level_at_least(tables, evictions.LEVEL):

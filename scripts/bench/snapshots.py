@@ -138,7 +138,7 @@ class Bench:
         with measured(f"sweep, for each of {held} rows, {what}", max(1, held)):
             for number in numbers:
                 self.apply(commands.DropSnapshot(number))
-            while next(snapshots.going(self.store), 0):
+            while next(snapshots.deleting(self.store), 0):
                 self.apply(commands.SweepPast(SWEPT))
             self.flush()
 

@@ -342,8 +342,8 @@ def test_the_leader_tells_of_the_repair_queue(tmp_path: Path) -> None:
         classes = (RepairClass("endangered", 7, 2, 4096), RepairClass("surplus", 1, 0, 0))
         status = RepairStatus(classes, (), 10.0, 2048, 3.0, 512, 1)
         leader = cluster.leader()
-        upkeep = cluster.leadership().upkeep
-        upkeep.repair_status = lambda: status  # type: ignore[method-assign]
+        maintenance = cluster.leadership().maintenance
+        maintenance.repair_status = lambda: status  # type: ignore[method-assign]
         seen = await cluster.scrape(leader)
         assert seen.value("dfs_master_repair_chunks", **{"class": "endangered"}) == 7
         assert seen.value("dfs_master_repair_running", **{"class": "endangered"}) == 2

@@ -28,7 +28,7 @@ async def check(stage: Stage, observer: Client) -> None:
     """Do all checks. The first violation ends the run."""
     cluster = stage.cluster
     if not await cluster.until_redundant(REDUNDANT_S):
-        counts = cluster.leadership().settling.counts() if cluster.leader() else "no leader"
+        counts = cluster.leadership().resync.counts() if cluster.leader() else "no leader"
         stage.broken("repair converges", f"not all is redundant after {REDUNDANT_S:g} s: {counts}")
     await cluster.until_clean(
         CLEAN_S

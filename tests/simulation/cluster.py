@@ -309,7 +309,7 @@ class SimCluster:
             not redundancy.lacks(len(servers))
             for redundancy, servers, _ in queries.replica_sets(tables)
         )
-        settled = known.settling.counts() == (0, 0)
+        settled = known.resync.counts() == (0, 0)
         return (
             whole and settled and reported == list(self.chunkservers) and not self._out_of_order()
         )

@@ -227,7 +227,7 @@ def test_what_is_gone_is_forgotten_and_a_cursor_before_it_is_refused(
         elif limit == "count":
             monkeypatch.setattr(service, "GONE_MAX", 1)
         else:
-            monkeypatch.setattr(service, "KEPT_WITHOUT_ROOM_NS", 10**9)
+            monkeypatch.setattr(service, "KEPT_WHEN_FULL_NS", 10**9)
             media = cluster.world.disk(cluster.leader())
             media.capacity_bytes += MasterLimits().names_reserve_bytes // 2 - media.free_bytes()
         await clock.sleep(service.PRUNE_EVERY_S + 1)

@@ -53,8 +53,8 @@ async def all_work(cluster: SimCluster, rounds: int) -> None:
             for number, client in enumerate(clients):
                 nursery.start_soon(measured, client, number, shared[number % DIRECTORIES])
         leases = cluster.leadership().leases
-        assert leases.book.sessions == CLIENTS
-        assert FILES < leases.book.count <= MAX_LEASES
+        assert leases.table.sessions == CLIENTS
+        assert FILES < leases.table.count <= MAX_LEASES
         assert not leases.busy_count
     assert len(took_s) == CLIENTS * rounds
     assert max(took_s) < STALL_MAX_S

@@ -189,7 +189,7 @@ def test_a_server_that_comes_back_from_a_crash_has_no_old_disks(tmp_path: Path) 
                 await cluster.world.clock.sleep(5.0)
                 assert await cluster.until_redundant(60.0)
                 assert power_loss or [c.version for c in chunks(cluster)] == versions
-            assert not cluster.leadership().settling.copied_bytes
+            assert not cluster.leadership().resync.copied_bytes
 
     simulate(tmp_path, scenario, masters=1)
 

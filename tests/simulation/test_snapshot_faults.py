@@ -130,7 +130,7 @@ def test_a_copy_keeps_its_holes_though_the_chunk_has_a_new_version(
             await s.clock.sleep(0.1)
             await file._state._locations.for_read(0)  # as a reader does
             [chunk] = (await client.chunk_map(file.inode, 0, 1)).chunks
-            s.cluster.leadership().settling.doubt(chunk.handle, chunk.version)
+            s.cluster.leadership().resync.doubt(chunk.handle, chunk.version)
             await s.clock.sleep(1.0)
             await file.write(0, b"x")
             await file.sync()
@@ -229,7 +229,7 @@ def test_a_leader_ends_while_it_commits_a_change_of_the_snapshots(
             await written(client)
             snapshot, proposals = await take(s), s.cluster.leading().raft.proposals
             nursery.start_soon(snapshots.remove, client, snapshot)
-            while not (proposals.under_way and s.cluster.leadership().leases.closed_slots.total()):
+            while not (proposals.in_flight and s.cluster.leadership().leases.closed_slots.total()):
                 await s.clock.sleep(0.0001)
             s.world.crash(s.cluster.leader())
         async with s.command() as operator:

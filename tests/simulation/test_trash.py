@@ -445,7 +445,7 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
             leases.holders = holders
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(change)
-                while not cluster.leading().raft.proposals.under_way:
+                while not cluster.leading().raft.proposals.in_flight:
                     await clock.sleep(0.00001)
                 nursery.cancel_scope.cancel()
             assert leases.is_busy(inode, 7)

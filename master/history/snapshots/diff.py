@@ -83,7 +83,7 @@ def touched(tables: Readable, asked: ListTouched) -> Touched:
 def _holder_below(tables: Readable, number: int) -> int:
     """Return the newest snapshot before that one, going ones included; 0 for none."""
     kept = [record.number for record in islice(snapshots.up_to(tables, max(0, number - 1)), 1)]
-    return max((*kept, *(one for one in snapshots.going(tables) if one < number)), default=0)
+    return max((*kept, *(one for one in snapshots.deleting(tables) if one < number)), default=0)
 
 
 def _other_entries(

@@ -28,7 +28,7 @@ LOOKS_AT = 4096  # old extents, to see whether a snapshot frees chunks
 KNOWN_S = 1.0  # for how long that answer is used: each waiting writer asks
 
 
-class Surplus:
+class Retention:
     """The choice of one leadership."""
 
     def __init__(self, shared: Shared, trash: TrashLimits) -> None:
@@ -36,7 +36,7 @@ class Surplus:
         self._trash, self._retention_ns = trash, shared.retention_ns
         self._scheduled: dict[int, list[Record]] = {}
         self._read_at: object = None  # what the catalog was when they were read
-        self._gave_way_at = -math.inf  # monotonic
+        self._evicted_at = -math.inf  # monotonic
         self._evictable: dict[Eviction, tuple[float, Record | None]] = {}  # with when it was found
 
     def scheduled(self) -> dict[int, list[Record]]:
@@ -63,7 +63,7 @@ class Surplus:
         record = None if reason is None or not self._is_due() else self.evictable(reason)
         if reason is None or record is None:
             return None
-        self._gave_way_at = self._clock.monotonic()
+        self._evicted_at = self._clock.monotonic()
         return record, reason
 
     def _is_due(self) -> bool:
@@ -71,12 +71,12 @@ class Surplus:
         servers = queries.servers(self._tables)
         is_deleting = any(queries.deletions(self._tables, id, 1) for id, _, _ in servers)
         wait_s = FREED_S + self._limits.deletion_grace_s * is_deleting
-        return self._trash.spent_at >= self._gave_way_at + wait_s
+        return self._trash.spent_at >= self._evicted_at + wait_s
 
     def staying(self) -> list[Record]:
         """Return the snapshots that are never evicted, the newest first."""
-        going = {record.number for record in self._unprotected()}
-        return [one for one in snapshots.up_to(self._tables) if one.number not in going]
+        evictable = {record.number for record in self._unprotected()}
+        return [one for one in snapshots.up_to(self._tables) if one.number not in evictable]
 
     def _unprotected(self) -> list[Record]:
         """Return the scheduled snapshots that may be evicted, the oldest first."""

@@ -39,7 +39,7 @@ from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from master.clients.disk_space import DiskSpace
 from master.history.snapshots import diff
-from master.history.snapshots.retention import Surplus
+from master.history.snapshots.retention import Retention
 from master.history.snapshots.scheduling import Timetable
 from master.history.snapshots.taking import Taking, accepted, busy, commit
 from master.history.trash import Trash
@@ -78,10 +78,10 @@ class SnapshotService:
         self._limits, self._leases, self._taking = shared.limits, leases, taking
         self._turn = Lock()  # held while a snapshot is taken
         self._jobs: dict[int, _Job] = {}  # by token
-        self._news = Broadcast()  # of schedules and snapshots
-        self._surplus, self._room = Surplus(shared, trash.limits), DiskSpace(shared)
-        trash.limits.snapshots_give_way = self.gives_way
-        trash.limits.staying_snapshots = self._surplus.staying
+        self._changed = Broadcast()  # of schedules and snapshots
+        self._retention, self._disk_space = Retention(shared, trash.limits), DiskSpace(shared)
+        trash.limits.snapshots_can_free_space = self.can_free_space
+        trash.limits.staying_snapshots = self._retention.staying
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
         self._timetable, self._meter = Timetable(shared), shared.meter
@@ -108,7 +108,7 @@ class SnapshotService:
         if job is None:
             for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
                 if record.shown and record.token == message.token:  # by an earlier leader
-                    return Creating("done", record.told())
+                    return Creating("done", record.to_message())
             job = self._begin(message)
         await self._env.clock.wait(job.done, ANSWER_S)
         if isinstance(job.outcome, Failure):
@@ -136,10 +136,10 @@ class SnapshotService:
     def _list(self, request: Request) -> Snapshots:
         message: ListSnapshots = request.message
         newest = message.before - 1 if 0 < message.before < NUMBER_END else NUMBER_END - 1
-        found = [record.told() for record in islice(self._shown(newest), PAGE + 1)]
+        found = [record.to_message() for record in islice(self._shown(newest), PAGE + 1)]
         about = self._timetable.schedules(), snapshots.catalog(self._tables).root_only
-        going = sum(1 for _ in snapshots.going(self._tables))
-        return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, going)
+        deleting = sum(1 for _ in snapshots.deleting(self._tables))
+        return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, deleting)
 
     def _shown(self, newest: int = NUMBER_END - 1) -> Iterator[snapshots.Record]:
         return (record for record in snapshots.up_to(self._tables, newest) if record.shown)
@@ -154,7 +154,7 @@ class SnapshotService:
     async def _set_schedule(self, request: Request) -> Done:
         self._must_be_possible()
         await commit(self._leases, request.message)
-        self._news.notify_all()
+        self._changed.notify_all()
         return Done()
 
     async def _set_access(self, request: Request) -> Done:
@@ -176,7 +176,7 @@ class SnapshotService:
         if taking.unended:
             text = "%s: the new snapshot may lack a dead client's last appends to inodes %s"
             log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
-        self._news.notify_all()
+        self._changed.notify_all()
         self.on_change()
         return snapshot
 
@@ -208,8 +208,8 @@ class SnapshotService:
             leases.release((history.SNAPSHOTS,))
 
         try:
-            await leases.until_told()
-            await leases.clear([history.SNAPSHOTS, *leases.book.in_slot(slot)])
+            await leases.until_reported()
+            await leases.clear([history.SNAPSHOTS, *leases.table.in_slot(slot)])
             leases.check_leading()
             waiter = self._raft.submit(command)
         except BaseException:
@@ -225,7 +225,7 @@ class SnapshotService:
             log.info("%s: snapshot %r is removed", *about)
         else:
             log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
-        self._news.notify_all()
+        self._changed.notify_all()
         self.on_change()
 
     # -- the tasks
@@ -250,13 +250,13 @@ class SnapshotService:
         """Take steps as long as they find work, and then look again after a while."""
         await self._env.clock.sleep(pause_s)  # chunkservers have told their room by then
         while True:
-            news = self._news.next()
+            changed = self._changed.next()
             try:
                 while self._raft.may_read() and recovering(self._tables) is None and await step():
                     pass
             except Failure as failure:
                 log.info("%s: snapshots wait: %s", self._env.name, failure.message)
-            await self._env.clock.wait(news, pause_s)
+            await self._env.clock.wait(changed, pause_s)
 
     async def _take_due(self) -> bool:
         """Take a scheduled snapshot. It waits for a silent client until its session expires."""
@@ -267,7 +267,7 @@ class SnapshotService:
             return False
         command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
         try:
-            if not self._room.has_for_names():
+            if not self._disk_space.has_for_names():
                 raise busy("the masters' disks are nearly full")
             await self._take(self._taking(), command, self._limits.session_ttl_s)
             self._timetable.taken(command.every_s)
@@ -282,19 +282,19 @@ class SnapshotService:
         """Do one step of removing. Returns whether there may be more."""
         if not snapshots.catalog(self._tables).last:
             return False
-        if next(snapshots.going(self._tables), 0):
+        if next(snapshots.deleting(self._tables), 0):
             await commit(self._leases, SweepPast(self._limits.reap_batch))
             return True
         if not self._turn.locked():
             async with self._turn:
                 await self._drop_hidden()
-        if (surplus := self._surplus.next()) is not None:
+        if (surplus := self._retention.next()) is not None:
             await self._drop(surplus)
-        elif (evicted := self._surplus.to_evict()) is not None:
+        elif (evicted := self._retention.to_evict()) is not None:
             await self._drop(*evicted)
         return surplus is not None
 
-    def gives_way(self, reason: Eviction) -> bool:
+    def can_free_space(self, reason: Eviction) -> bool:
         """Whether a snapshot is being removed, or can be evicted to free that kind of space."""
-        is_going = next(snapshots.going(self._tables), 0) > 0
-        return is_going or self._surplus.evictable(reason) is not None
+        is_deleting = next(snapshots.deleting(self._tables), 0) > 0
+        return is_deleting or self._retention.evictable(reason) is not None

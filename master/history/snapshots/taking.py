@@ -98,11 +98,11 @@ class Taking:
         sessions: LiveSessions,
         leases: Leases,
         chunkservers: Chunkservers,
-        settling: Resync,
+        resync: Resync,
     ) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._sessions, self._leases = sessions, leases
-        self._chunkservers, self._resync = chunkservers, settling
+        self._chunkservers, self._resync = chunkservers, resync
         self.step = "waiting for another snapshot"
         self.silent: tuple[str, ...] = ()
         self.unended: tuple[int, ...] = ()
@@ -141,7 +141,7 @@ class Taking:
         self.step = "waiting for " + (", ".join(names.values()) or "the files of dead clients")
         with self._env.clock.move_on_after(self._limits.hand_over_s) as scope:
             await _for_each(partial(self._ask_or_end, left, pauses=False), left)
-            await self._leases.until_told()
+            await self._leases.until_reported()
         if scope.cancelled_caught:
             raise busy(self._lacking(left))
         with self._env.clock.move_on_after(STUCK_S + self._limits.pause_s):
@@ -151,7 +151,7 @@ class Taking:
 
     def _ends_are_known(self) -> bool:
         """Whether the ends of dead clients' files are committed, except those that are stuck."""
-        return len(self._leases.keeper.stuck()) == self._leases.keeper.count
+        return len(self._leases.size_recovery.stuck()) == self._leases.size_recovery.count
 
     async def _ask_patiently(self, left: dict[int, None], session: int) -> None:
         """Ask until the client has handed over, or has no leases. This ends no session."""
@@ -195,7 +195,7 @@ class Taking:
             if scope.cancelled_caught:
                 self._slow.update(left)
                 return self._lacking(left)
-            self.unended = tuple(self._leases.keeper.stuck()[:UNENDED_MAX])
+            self.unended = tuple(self._leases.size_recovery.stuck()[:UNENDED_MAX])
             snapshot: Snapshot = await commit(self._leases, command)
             return snapshot
         finally:
@@ -278,7 +278,7 @@ class Taking:
         except Failure as failure:
             self._leases.check_leading()
             return f"a chunkserver has not synced its data: {failure.message}"
-        if not await self._resync.until_settled(doubtful, self._limits.settle_timeout_s):
+        if not await self._resync.until_resynced(doubtful, self._limits.settle_timeout_s):
             return "the replicas of a chunk differ, and are not settled yet"
         changed = self._restarted(servers)
         return f"chunkserver {changed[0]} has restarted" if changed else ""

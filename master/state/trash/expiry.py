@@ -83,12 +83,12 @@ def _note_emptied(transaction: Transaction, at: bytes, lost: Lost) -> None:
     tables, directory = transaction.tables, key_number(at)
     if lost.note or not level_at_least(tables, TREES_LEVEL):
         return
-    _forget_many(transaction, lost.inode)
+    _purge_many(transaction, lost.inode)
     if lost.how == How.REMOVED and records.leads_to(tables, directory):
         _add_to_many(transaction, at, lost)
 
 
-def _forget_many(transaction: Transaction, directory: int) -> None:
+def _purge_many(transaction: Transaction, directory: int) -> None:
     for id, _ in records.of_name(transaction.tables, directory, MANY, notes=True):
         forget(transaction, records.key_of(directory, MANY, id))
 
@@ -118,7 +118,7 @@ def evict_lost(transaction: Transaction, command: EvictLost) -> Done:
         trees.tidy(tables, key_number(at))
         if not lost.note:
             names += 1
-            _forget_many(transaction, lost.inode)
+            _purge_many(transaction, lost.inode)
     evictions.add(transaction, command.reason, names=names)
     return Done()
 

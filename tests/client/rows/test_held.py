@@ -48,10 +48,10 @@ class Always:
     def want_along(self, inode: int) -> None:
         """Nobody owns anything."""
 
-    def give(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
+    def grant(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
         return True, own
 
-    def give_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
+    def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         return True, own
 
 

@@ -94,7 +94,7 @@ class Planted(Driver):
         """As `dfs fsck --repair` does: check, mend, check again; what is left."""
         for _ in range(rounds):
             found = self.findings()
-            mends = [f.mend for f in found if f.mend is not None]
+            mends = [f.remedy for f in found if f.remedy is not None]
             if not mends:
                 return found
             for mend in mends:

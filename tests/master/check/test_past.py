@@ -13,7 +13,7 @@ from dfs.namespace import history
 from dfs.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
 from master.check import findings
-from master.check.collector import Ledger
+from master.check.collector import FindingCollector
 from master.check.past import starting_with
 from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.state import snapshots
@@ -41,13 +41,13 @@ class Kept(Planted, Snapshotting):
         self.extent = Old(names.EXTENTS, key2(self.gone, 0), self.second).encode()
 
     def told(self) -> list[tuple[str, bytes]]:
-        ledger = Ledger(100)
+        collector = FindingCollector(100)
         for found in self.findings():
-            ledger.add(found)
-        paths = SnapshotPaths(self.tables, ledger.unpublished)
+            collector.add(found)
+        paths = SnapshotPaths(self.tables, collector.unpublished)
         list(paths.search())
-        ledger.publish(None, paths)
-        return [(finding.kind, finding.path) for finding in ledger.findings]
+        collector.publish(None, paths)
+        return [(finding.kind, finding.path) for finding in collector.findings]
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ def index_without_row(k: Kept) -> None:
 
 def forgotten_sweep(k: Kept) -> None:
     k.drop(k.second)
-    k.tables.delete(SETTINGS, snapshots.GOING + key(k.second))
+    k.tables.delete(SETTINGS, snapshots.DELETING + key(k.second))
 
 
 def too_few_references(k: Kept) -> None:
@@ -157,7 +157,7 @@ def test_no_reference_is_taken_away_while_an_old_row_is_unreadable(kept: Kept) -
 def test_the_rows_of_a_snapshot_without_a_record_are_left_alone(kept: Kept) -> None:
     kept.tables.delete(SETTINGS, snapshots.BY_NUMBER + key(NUMBER_END - kept.second))
     assert [found.text for found in kept.mend()] == ["snapshot b'second' has lost its record"]
-    assert not list(snapshots.going(kept.tables))
+    assert not list(snapshots.deleting(kept.tables))
 
 
 def test_no_command_of_a_repair_changes_an_old_row(kept: Kept) -> None:

@@ -115,7 +115,7 @@ def test_zones_count_only_where_more_of_them_are_possible() -> None:
 
 def test_blocks_damaged_on_one_replica_can_be_mended() -> None:
     (one,) = compare(with_replica(2, **damaged(0, 9)), SERVERS)
-    assert one.mend == ResyncChunk(HANDLE, 5, 2)
+    assert one.remedy == ResyncChunk(HANDLE, 5, 2)
     assert severity_of(one.kind) is Severity.REDUNDANCY
 
 
@@ -128,7 +128,7 @@ def test_blocks_damaged_everywhere_are_lost_range_by_range() -> None:
         (30, CHUNK_BYTES + 2 * BLOCK_BYTES, 2 * BLOCK_BYTES),
         (30, CHUNK_BYTES + 9 * BLOCK_BYTES, BLOCK_BYTES),
     ]
-    assert [f.mend for f in lost] == [None, None]
+    assert [f.remedy for f in lost] == [None, None]
 
 
 @given(st.sets(st.integers(0, 9)))
@@ -157,16 +157,16 @@ def test_of_replicas_that_differ_those_are_mended_that_most_others_contradict() 
     for server, digest in ((1, "old"), (2, "aa"), (3, "aa")):
         verified = with_replica(server, verified, digest=digest)
     (old,) = compare(verified, SERVERS)
-    assert old.mend == ResyncChunk(HANDLE, 5, 1)
+    assert old.remedy == ResyncChunk(HANDLE, 5, 1)
     (undecided,) = compare(with_replica(2, verified, digest="bb"), SERVERS)
-    assert (undecided.kind, undecided.server, undecided.mend) == (Kind.DIFFERING_REPLICA, 0, None)
+    assert (undecided.kind, undecided.server, undecided.remedy) == (Kind.DIFFERING_REPLICA, 0, None)
 
 
 def test_surplus_is_left_to_the_server_s_grace() -> None:
     (surplus,) = compare(row(1, 2, 3, 4), SERVERS)
-    assert surplus.mend == Discard(HANDLE, 4)
+    assert surplus.remedy == Discard(HANDLE, 4)
     (foreign,) = compare(row(1, chunk=None, handle=100), SERVERS)
-    assert foreign.mend is None
+    assert foreign.remedy is None
 
 
 # -- two looks

@@ -278,7 +278,7 @@ def test_a_contradiction_is_found_and_mended(planted: Planted, plant: Plant, kin
     plant(planted)
     found = planted.findings()
     assert kind in [f.kind for f in found]
-    assert all(describe(f.mend) for f in found if f.kind is kind)
+    assert all(describe(f.remedy) for f in found if f.kind is kind)
     assert planted.mend() == []
 
 
@@ -374,7 +374,7 @@ def test_what_cannot_be_mended_is_told(planted: Planted, plant: Plant, kind: Kin
     plant(planted)
     found = [f for f in planted.findings() if f.kind is kind]
     assert found
-    assert [f.mend for f in found] == [None] * len(found)
+    assert [f.remedy for f in found] == [None] * len(found)
 
 
 def test_nothing_of_an_unreadable_inode_is_taken_for_a_stray(planted: Planted) -> None:
@@ -382,7 +382,7 @@ def test_nothing_of_an_unreadable_inode_is_taken_for_a_stray(planted: Planted) -
     kinds = dict.fromkeys(planted.kinds())
     assert Kind.STRAY_XATTR not in kinds
     assert Kind.STRAY_CHUNK not in kinds
-    assert all(f.mend is None for f in planted.findings() if f.kind is Kind.DANGLING_NAME)
+    assert all(f.remedy is None for f in planted.findings() if f.kind is Kind.DANGLING_NAME)
 
 
 @pytest.mark.parametrize("table", [t for t in names.STATE_TABLES if t != names.SETTINGS])
@@ -447,7 +447,7 @@ def test_a_dropped_record_is_saved_in_the_finding(planted: Planted) -> None:
 def test_mending_counts_is_right_after_the_state_has_moved_on(planted: Planted) -> None:
     link_count_of_a_file(planted)
     entry_count(planted)
-    mends = [f.mend for f in planted.findings()]
+    mends = [f.remedy for f in planted.findings()]
     planted.perform(MakeLink(planted.inode, planted.sub, b"third", ROOT))
     planted.file(b"new", planted.sub)
     for mend in mends:
@@ -457,7 +457,7 @@ def test_mending_counts_is_right_after_the_state_has_moved_on(planted: Planted) 
 
 def test_a_record_that_has_changed_since_is_left_alone(planted: Planted) -> None:
     dangling_name(planted)
-    (mend,) = [f.mend for f in planted.findings()]
+    (mend,) = [f.remedy for f in planted.findings()]
     remove_name(planted, planted.sub, b"nowhere")
     before = planted.namespace()
     planted.command(mend)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfs.config import MasterLimits
-from master.chunks.repair_throttle import Pace
+from master.chunks.repair_throttle import RepairThrottle
 
 MIB = 1 << 20
 LIMITS = MasterLimits(
@@ -17,8 +17,8 @@ LIMITS = MasterLimits(
 )
 
 
-def pace(client_rate: int = 0, limits: MasterLimits = LIMITS) -> Pace:
-    made = Pace(limits, now=0.0)
+def pace(client_rate: int = 0, limits: MasterLimits = LIMITS) -> RepairThrottle:
+    made = RepairThrottle(limits, now=0.0)
     for second in range(20):
         made.heard(1, float(second), second * client_rate // 2)
         made.heard(2, float(second), second * client_rate // 2)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from master.chunks.placement import Candidate, choose, room
+from master.chunks.placement import Candidate, capacity, choose
 
 GIB = 1 << 30
 
@@ -74,8 +74,8 @@ def test_room_is_what_can_be_written_not_what_is_free() -> None:
         ([9], 0),
         ([], 0),
     ):
-        assert room(spaces, copies=3, fewest=2) == found
-    assert room([2, 7], copies=1, fewest=1) == 9
+        assert capacity(spaces, copies=3, fewest=2) == found
+    assert capacity([2, 7], copies=1, fewest=1) == 9
 
 
 @given(st.lists(st.integers(0, 12), max_size=6), st.integers(1, 4), st.integers(1, 4))
@@ -87,4 +87,4 @@ def test_as_much_can_be_placed_as_there_is_room(spaces: list[int], copies: int, 
         for n in fullest[:copies]:
             left[n] = max(0, left[n] - 1)
         placed += 1
-    assert abs(room(spaces, copies, fewest) - placed) <= copies
+    assert abs(capacity(spaces, copies, fewest) - placed) <= copies

@@ -54,10 +54,10 @@ def test_all_rests_end_when_somebody_is_back_and_go_on_doubling_in_vain() -> Non
     assert resting.rests(1, USUAL, 1.0 + 7 * LIMITS.repair_retry_s)
 
 
-def test_a_rest_until_settled_ends_with_a_change_and_other_rests_do_not() -> None:
+def test_a_rest_until_resynced_ends_with_a_change_and_other_rests_do_not() -> None:
     resting = Resting(LIMITS)
-    resting.until_settled(1, USUAL, 0.0, 10.0)
-    resting.until_settled(2, USUAL, 0.0, 10.0)
+    resting.until_resynced(1, USUAL, 0.0, 10.0)
+    resting.until_resynced(2, USUAL, 0.0, 10.0)
     resting.pause(2, USUAL, 0.0, 10.0)
     for handle in (1, 2, 3):
         resting.changed(handle, 1.0)

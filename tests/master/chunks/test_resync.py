@@ -197,7 +197,7 @@ def test_a_version_that_is_on_its_way_is_settled_whatever_is_said_of_the_one_bef
         cluster.kill(1, 2, 3)
         for server in cluster.servers.values():
             server.replicas[chunk.handle].state = UNSETTLED
-        settling = cluster.leadership().settling
+        settling = cluster.leadership().resync
         propose = settling._raft.propose
 
         async def commit_slowly(command: object) -> object:

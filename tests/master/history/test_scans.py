@@ -43,7 +43,7 @@ def test_names_of_older_and_later_times_are_passed_over_in_steps(
     monkeypatch.setattr(leases, "STEP_S", 0.5)  # longer in all than a client waits in silence
     counts, steps = [0], list[int]()
 
-    def tell(original: Any, *arguments: Any) -> Any:
+    def reply(original: Any, *arguments: Any) -> Any:
         counts.append(0)
         try:
             return original(*arguments)
@@ -63,7 +63,7 @@ def test_names_of_older_and_later_times_are_passed_over_in_steps(
                 await (await create(client, b"later%d" % number)).close()
         with Taps() as taps:
             count_reads(taps, s.cluster.leading().tables, counts)
-            taps.around(row_replies, "tell", tell)
+            taps.around(row_replies, "reply_with_rows", reply)
             async with s.command("first") as client:
                 await client.lookup(root, b"h")
             async with s.command("second") as client:

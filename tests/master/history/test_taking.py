@@ -90,7 +90,7 @@ def test_a_file_whose_end_nobody_knows_is_named_and_stays_as_committed(
             size = (await operator.lookup(made.snapshot.root, b"log")).size_bytes
             assert FIRST <= size < log.synced
             s.restart(s.servers)
-            while s.cluster.leadership().leases.keeper.count:
+            while s.cluster.leadership().leases.size_recovery.count:
                 await s.clock.sleep(0.5)
             await log.check(operator)
             assert made.unended == ((await operator.lookup(operator.root_inode, b"log")).inode,)

@@ -13,19 +13,19 @@ from master.leases.table import LeaseTable
 
 
 def test_the_book_knows_who_holds_and_owns_how_much() -> None:
-    book = LeaseTable()
+    table = LeaseTable()
     for session, inode in ((7, 1), (8, 1), (9, 1), (7, 2), (8, 2), (7, 3)):
-        book.give(session, inode)
-    book.give(7, 3, own=True)
-    book.give(8, 4, own=True)
-    assert (book.sessions, book.count, book.owned) == (3, 7, 2)
-    assert book.owned_by_session() == {7: 1, 8: 1}
-    assert book.most_shared(10) == [1, 2]
-    assert book.most_shared(1) == [1]
-    book.take_back(9, [1])
-    book.end(8)
-    assert (book.sessions, book.count, book.owned) == (1, 3, 1)
-    assert book.most_shared(10) == []
+        table.grant(session, inode)
+    table.grant(7, 3, own=True)
+    table.grant(8, 4, own=True)
+    assert (table.sessions, table.count, table.owned) == (3, 7, 2)
+    assert table.owned_by_session() == {7: 1, 8: 1}
+    assert table.most_shared(10) == [1, 2]
+    assert table.most_shared(1) == [1]
+    table.take_back(9, [1])
+    table.end(8)
+    assert (table.sessions, table.count, table.owned) == (1, 3, 1)
+    assert table.most_shared(10) == []
 
 
 def test_an_inode_lost_twice_in_a_short_time_is_fought_over_for_a_while() -> None:
@@ -72,8 +72,8 @@ def test_a_debt_lasts_while_somebody_asks_again() -> None:
         OverdueRecall(7, 2, 20.0),
         OverdueRecall(8, 1, 3.0),
     ]
-    overdue.settle(7, [1])
-    overdue.settle(8, [1])
+    overdue.resolve(7, [1])
+    overdue.resolve(8, [1])
     assert overdue.oldest(26.0) == [OverdueRecall(7, 2, 26.0)]
     assert overdue.oldest(26.1) == []
 
@@ -81,7 +81,7 @@ def test_a_debt_lasts_while_somebody_asks_again() -> None:
 def test_a_debt_asked_for_after_it_was_settled_begins_anew() -> None:
     overdue = OverdueRecalls(forgotten_s=10.0)
     overdue.ask(7, [1], 0.0)
-    overdue.settle(7, [1])
+    overdue.resolve(7, [1])
     overdue.ask(7, [1], 5.0)
     assert overdue.oldest(6.0) == [OverdueRecall(7, 1, 1.0)]
 
@@ -89,20 +89,20 @@ def test_a_debt_asked_for_after_it_was_settled_begins_anew() -> None:
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 3), st.integers(1, 2))))
 def test_the_book_is_a_table_of_sessions_and_inodes(steps: list[tuple[int, int, int]]) -> None:
     """Whether an inode has no holder, one or more."""
-    book, pairs = LeaseTable(), set[tuple[int, int]]()
+    table, pairs = LeaseTable(), set[tuple[int, int]]()
     for step, session, inode in steps:
         match step:
             case 0 | 1:
-                book.give(session, inode)
+                table.grant(session, inode)
                 pairs.add((session, inode))
             case 2:
-                book.take_back(session, [inode])
+                table.take_back(session, [inode])
                 pairs.discard((session, inode))
             case 3:
-                book.end(session)
+                table.end(session)
                 pairs = {pair for pair in pairs if pair[0] != session}
         holders = {i: [s for s in (1, 2, 3) if (s, i) in pairs] for i in (1, 2)}
-        assert {i: sorted(book.holders(i)) for i in (1, 2)} == holders
-        assert book.count == len(pairs)
+        assert {i: sorted(table.holders(i)) for i in (1, 2)} == holders
+        assert table.count == len(pairs)
         shared = [i for i in (1, 2) if len(holders[i]) > 1]
-        assert sorted(book.most_shared(9)) == shared
+        assert sorted(table.most_shared(9)) == shared

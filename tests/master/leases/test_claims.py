@@ -65,11 +65,11 @@ def test_what_the_leader_decides_nobody_does_by_himself() -> None:
 
 
 def test_claims_have_to_agree_with_what_others_hold() -> None:
-    book = LeaseTable()
-    book.give(7, 1)
-    book.give(7, 2, own=True)
-    assert book.may_hold(8, 1, own=False)
-    assert not book.may_hold(8, 1, own=True)
-    assert not book.may_hold(8, 2, own=False)
-    assert book.may_hold(7, 1, own=True)
-    assert book.may_hold(7, 2, own=True)
+    table = LeaseTable()
+    table.grant(7, 1)
+    table.grant(7, 2, own=True)
+    assert table.may_hold(8, 1, own=False)
+    assert not table.may_hold(8, 1, own=True)
+    assert not table.may_hold(8, 2, own=False)
+    assert table.may_hold(7, 1, own=True)
+    assert table.may_hold(7, 2, own=True)

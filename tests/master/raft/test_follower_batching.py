@@ -50,7 +50,7 @@ def test_a_follower_that_stalls_delays_one_commit_briefly(inline_s: float) -> No
         leader, clock = await cluster.leader(), cluster.world.clock
         await additions(leader, range(1, 51))
         assert leader._core is not None
-        (spare,) = leader._core.turns.spare
+        (spare,) = leader._core.batching.spare
         (needed,) = (id for id in cluster.ids if id not in (leader.id, spare))
         cluster.world.pause(name_of(needed))
         taken_s = []

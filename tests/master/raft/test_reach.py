@@ -174,7 +174,7 @@ def test_one_voice_out_of_three_changes_nothing() -> None:
         term = leader.term
         cluster.nodes[1]._reach._problems[3] = "a test that failed by chance"
         cluster.nodes[1]._reach_changed()
-        await cluster.until(lambda: 3 in leader._reach._told.get(1, ()))
+        await cluster.until(lambda: 3 in leader._reach._reported.get(1, ()))
         assert not leader.out_of_reach(3)
         await write(cluster, 1)
         assert leader.term == term

@@ -60,7 +60,7 @@ class Snapshotting(Driver):
         del self.copies[number]
 
     def sweep(self) -> None:
-        while next(snapshots.going(self.tables), 0):
+        while next(snapshots.deleting(self.tables), 0):
             self.command(commands.SweepPast(1000))
 
     def store(self, inode: int, data: bytes) -> None:

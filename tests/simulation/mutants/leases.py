@@ -37,13 +37,13 @@ def answer_recalls_and_forget_nothing(taps: Taps) -> None:
 @mutant("namespace", LINEARIZABLE, EXCLUSIVE, seeds=2)
 def ask_nobody(taps: Taps) -> None:
     """Operations go into the log whoever believes the rows that they change."""
-    taps.replace(Gate, "_in_the_way", lambda self, sender, change: {})
+    taps.replace(Gate, "_conflicts", lambda self, sender, change: {})
 
 
 @mutant("namespace", LINEARIZABLE, EXCLUSIVE, "sessions.claims", seeds=4, faults=("kill_leader",))
 def wait_for_nobody_who_holds_leases(taps: Taps) -> None:
     """A new leader changes rows before it was told who believes them."""
-    taps.replace(LeaseHolders, "all_told", lambda self: True)
+    taps.replace(LeaseHolders, "all_reported", lambda self: True)
 
 
 @mutant("turns", "files hold what was written", seeds=6)
@@ -127,12 +127,12 @@ def give_numbers_twice(taps: Taps) -> None:
 def own_beside_readers(taps: Taps) -> None:
     """Who wants to change an inode gets it, and nobody is asked to forget its rows."""
 
-    def give(
+    def grant(
         original: Callable[..., Any], self: Any, inode: int, *, own: bool, directory: bool
     ) -> Any:
         if own and not self.owned_by_others(inode):
-            for other in list(self._leases.book.holders(inode)):
-                self._leases.book.take_back(other, (inode,))
+            for other in list(self._leases.table.holders(inode)):
+                self._leases.table.take_back(other, (inode,))
         return original(self, inode, own=own, directory=directory)
 
-    taps.around(LeaseGranter, "give", give)
+    taps.around(LeaseGranter, "grant", grant)
