@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder
+from operator import attrgetter
 from types import ModuleType
 from typing import Any
 
@@ -113,7 +114,7 @@ MODULES = {
     "dfs.s3.paths": "dfs.gateway.s3.store.paths",
     "dfs.s3.payload": "dfs.gateway.s3.api.payload",
     "dfs.s3.proxies": "dfs.http.proxies",
-    "dfs.s3.ready_answers": "dfs.gateway.s3.api.response_cache",
+    "dfs.s3.ready_answers": "dfs.retired",
     "dfs.s3.record": "dfs.gateway.s3.store.record",
     "dfs.s3.remarks": "dfs.gateway.s3.auth.policy_warnings",
     "dfs.s3.removal_calls": "dfs.gateway.s3.api.removal_calls",
@@ -255,8 +256,16 @@ NAMES = {
     "dfs.gateway.accounts.principal": "Visitor=Principal",
     "dfs.gateway.accounts.sessions": "Session=LoginSession",
     "dfs.gateway.common.ancestors": "Way=Ancestry Ways=AncestryFinder",
+    "dfs.gateway.s3.api.forms": "HEAD_MAX_BYTES=dfs.http.forms:",
+    "dfs.gateway.s3.auth.keys": (
+        "Keys.known=dfs.retired:not_cached Keys.known_identity=dfs.retired:not_cached"
+    ),
     "dfs.gateway.s3.auth.policy_warnings": "Remarks=PolicyWarnings",
-    "dfs.gateway.s3.store.objects": "Keeper=VersionArchive Objects.at_hand=cached",
+    "dfs.gateway.s3.gateway": (
+        "Again=dfs.retired:CacheEntry Gateway.answer_again=dfs.retired:not_cached"
+    ),
+    "dfs.gateway.s3.store.directories": "entries=dfs.gateway.s3.store.files:Files.entries",
+    "dfs.gateway.s3.store.objects": "Keeper=VersionArchive Objects.at_hand=cached New=NewFile",
     "dfs.gateway.web.api.content": "wish_of=save_options_of",
     "dfs.gateway.web.authentication": "visitor_of=principal_of",
     "dfs.gateway.web.call": "Call.visitor=principal",
@@ -271,12 +280,18 @@ NAMES = {
     ),
     "dfs.gateway.web.thumbnail_worker": "NOBODY=dfs.gateway.web.confinement:",
     "dfs.gateway.web.zip_format": "Entry=ZipEntry",
+    "dfs.http.connection": "Connection.answer_at_once=dfs.retired:",
+    "dfs.http.proxies": "Proxies.shown=dfs.retired:client_in_head",
     "dfs.local.down": "Tell=Report",
     "dfs.local.gateway": "Tell=Report",
     "dfs.local.up": "Wish=UpOptions Tell=Report",
     "dfs.namespace.acls": "Entry=AclEntry",
     "dfs.namespace.directories": "Entry=DirectoryEntry",
     "dfs.namespace.locks": "first_in_the_way=first_conflict",
+    "dfs.retired": (
+        "Form=CacheEntry Program=CacheEntry Known=CacheEntry form_of=not_cached "
+        "stamps=dfs.gateway.s3.gateway:"
+    ),
     "dfs.runtime.broadcast": "News=Broadcast Broadcast.tell=notify_all",
     "dfs.runtime.real.sd_notify": "tell=notify",
     "dfs.runtime.shielding": "see_through=run_shielded",
@@ -409,17 +424,22 @@ class _Importer:
 def _load_with_old_names(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
     execute(module)
     names = dict(pair.split("=") for pair in NAMES[module.__name__].split())
-    for old, new in names.items():
-        owner, _, method = old.partition(".")
-        if method:
-            setattr(vars(module)[owner], method, vars(vars(module)[owner])[new])
 
-    def find(name: str) -> object:
+    def find(name: str) -> Any:
         if name not in names:
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
         place, _, new = names[name].rpartition(":")
-        return getattr(importlib.import_module(place) if place else module, new or name)
+        source = importlib.import_module(place) if place else module
+        return attrgetter(new or name.split(".")[-1])(source)
 
+    def forward(name: str) -> Callable[..., object]:
+        return lambda *arguments, **keywords: find(name)(*arguments, **keywords)
+
+    for old, new in names.items():
+        owner, _, method = old.partition(".")
+        if method:
+            cls = vars(module)[owner]
+            setattr(cls, method, forward(old) if ":" in new else vars(cls)[new])
     vars(module)["__getattr__"] = find
 
 

@@ -92,7 +92,6 @@ class Request:
     operation: str = "-"
     is_secure: bool = False
     tls_version: str = ""
-    head: bytes = b""  # the received bytes, if the head was simple and nothing followed it
     still: Callable[[], Awaitable[None]] = nothing  # to be called often during long work
     client: str = ""  # the client's address, if a trusted proxy has sent it
     is_forwarded: bool = False  # whether a trusted proxy has forwarded it
@@ -103,11 +102,10 @@ class Request:
     def __post_init__(self) -> None:
         raw_path, _, raw_query = self.target.partition("?")
         self.path = unquote(raw_path, errors="surrogateescape")
-        pairs = (pair.partition("=") for pair in raw_query.split("&") if pair)
-        self.query = {
-            unquote_plus(name): unquote_plus(value, errors="surrogateescape")
-            for name, _, value in pairs
-        }
+        self.query = {}
+        for pair in filter(None, raw_query.split("&")):
+            name, _, value = pair.partition("=")
+            self.query[unquote_plus(name)] = unquote_plus(value, errors="surrogateescape")
 
     @property
     def address(self) -> str:
@@ -170,9 +168,7 @@ class Connection:
             method, target, headers, end = plain
             _claim_head(received[:end])
             self.pending = received[end:]
-            request = self._requested(method, target, headers, None)
-            request.head = b"" if self.pending else received
-            return request
+            return self._requested(method, target, headers, None)
         return await self._read_by_h11(received)
 
     async def heard(self) -> bytes:
@@ -196,11 +192,6 @@ class Connection:
                 got = self.stream.recv_nowait(self._heads)
             self.pending = bytes(self._heads[:got])
         return self.pending
-
-    async def answer_at_once(self, *buffers: Buffer) -> None:
-        """Answer the request that `heard` returned, if it has no body. Raises OSError."""
-        self.pending = b""
-        await self.send(*buffers)
 
     async def _read_by_h11(self, received: bytes) -> Request | None:
         reader = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_MAX_BYTES)
@@ -474,7 +465,8 @@ def chunk(data: bytes) -> bytes:
 def head_of(response: Response, length: int | None, *, keeps: bool) -> bytes:
     """The head of an answer. `length` is that of its body; None if it is not known."""
     lines = [f"HTTP/1.1 {response.status} {responses[response.status]}"]
-    lines += [f"{name}: {_clean(value)}" for name, value in response.headers.items()]
+    fields = map(": ".join, response.headers.items())
+    lines += fields if "".join(response.headers.values()).isprintable() else map(_clean, fields)
     if response.status not in (204, 304) and length is not None:
         lines.append(f"Content-Length: {length}")
     lines += ["Connection: keep-alive" if keeps else "Connection: close", "", ""]
@@ -487,10 +479,12 @@ def plain_head(received: bytes) -> tuple[str, str, dict[str, str], int] | None:
     found = _PLAIN.match(received)
     if found is None:
         return None
-    lines = found[3].decode().split("\r\n")[:-1]
-    headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
+    lines, headers = found[3].decode().split("\r\n")[:-1], {}
+    for line in lines:
+        name, _, value = line.partition(": ")
+        headers[name.lower()] = value
     length = headers.get("content-length", "0")
-    is_plain = "host" in headers and not headers.keys() & {"transfer-encoding", "upgrade"}
+    is_plain = "host" in headers and "transfer-encoding" not in headers and "upgrade" not in headers
     is_plain = is_plain and length.isdecimal() and len(length) <= LENGTH_DIGITS
     if not is_plain or len(headers) != len(lines):
         return None
@@ -522,6 +516,4 @@ def _bytes(line: str) -> bytes:
 
 def _clean(value: str) -> str:
     """The value without line ends, so that it cannot begin another header."""
-    if value.isprintable():
-        return value
     return value.replace("\r", " ").replace("\n", " ").replace("\0", " ")

@@ -16,7 +16,6 @@ ways:
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
@@ -37,7 +36,6 @@ SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 _LOCAL, _PROXIED = 0x20, 0x21
 _ADDRESS_BYTES = {1: 4, 2: 16}  # family -> size of an address: IPv4, IPv6
 _SSL, _SSL_VERSION, _BY_SSL = 0x20, 0x21, 1
-_IN_HEAD = re.compile(rb"\r\nx-forwarded-for:([^\r]*)", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,15 +116,6 @@ class Proxies:
         # If there are several schemes, this is the one from the proxy that the client has called.
         scheme = schemes[-min(max(steps, 1), len(schemes))] if schemes else ""
         return Arrival(address, address, scheme.lower() == "https", is_forwarded=True)
-
-    def shown(self, arrival: Arrival, head: bytes) -> str:
-        """The client's address for the access log, from the head of a request as it was
-        received."""
-        if not self.trusts(arrival.address):
-            return arrival.shown
-        told = b",".join(_IN_HEAD.findall(head)).decode("latin-1")
-        address, steps = self._follow(arrival.address, told)
-        return address if steps else arrival.shown
 
     def _follow(self, address: str, forwarded_for: str) -> tuple[str, int]:
         """The client's address, and the number of proxies that have forwarded the request."""

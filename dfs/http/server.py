@@ -166,7 +166,7 @@ class Server:
 
     async def _serve_request(self, connection: Connection, arrival: Arrival, claim: Claim) -> bool:
         """Returns False at the end of the connection."""
-        request = await self._next(connection, arrival)
+        request = await self._next(connection)
         if request is None:
             return False
         asked = self._proxies.requested(arrival, request.headers)
@@ -187,11 +187,10 @@ class Server:
     def _overloaded(self) -> Response:
         return self._refused(Refusal(OVERLOADED, OverloadedError().message))
 
-    async def _next(self, connection: Connection, arrival: Arrival) -> Request | None:
+    async def _next(self, connection: Connection) -> Request | None:
         number = next(self._numbers)
         self._idle[number] = connection.stream, self._env.clock.monotonic()
         try:
-            await self._answer_again(connection, arrival, number)
             return await connection.request()
         except Refusal as error:
             await connection.answer(self._refused(error))
@@ -208,9 +207,6 @@ class Server:
     def _refused(self, error: Refusal) -> Response:
         """Return the answer to a request that cannot be read."""
         raise NotImplementedError
-
-    async def _answer_again(self, connection: Connection, arrival: Arrival, number: int) -> None:
-        """Answer requests that need not be read wholly, up to the first other one."""
 
     def _about(self, request: Request) -> str:
         """Return what the access log says of a request."""

@@ -1,25 +1,20 @@
 """A webhook: sends one JSON document by HTTP POST to the user's URL.
 
 The URL is a secret, because everybody who knows it can write into the chat. So only its scheme,
-host and port are ever shown, also in errors. Python's library takes proxies from the environment
-and checks certificates. A redirect is an error, because following it would lose the document.
+host and port are ever shown, also in errors.
 """
 
 from __future__ import annotations
 
 import base64
-import http.client
 import json
-import ssl
-import urllib.error
 import urllib.parse
-import urllib.request
 from dataclasses import dataclass, field
-from http import HTTPStatus
 from typing import Any
 
 from dfs import __version__
 from dfs.errors import Code, Failure
+from dfs.http.webhook import WebhookSender
 
 
 @dataclass(frozen=True)
@@ -33,39 +28,8 @@ class Webhook:
     def post(self, document: dict[str, Any], timeout_s: float) -> None:
         """Send a document. Blocks. Raises Failure(UNAVAILABLE) unless the receiver confirms it."""
         body = json.dumps(document).encode()
-        request = urllib.request.Request(self._url, body, self._headers, method="POST")
-        opener = urllib.request.build_opener(_NoRedirects)
-        try:
-            with opener.open(request, timeout=timeout_s):
-                return
-        except urllib.error.HTTPError as error:
-            error.close()
-            problem = f"answers {error.code} {_phrase(error.code)}".rstrip()
-        except (OSError, http.client.HTTPException, UnicodeError) as error:
-            problem = _problem(error)
-        raise Failure(Code.UNAVAILABLE, f"{self.place}: {problem}")
-
-
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    def redirect_request(self, *_: object) -> None:
-        return None
-
-
-def _phrase(code: int) -> str:
-    return HTTPStatus(code).phrase if code in list(HTTPStatus) else ""
-
-
-def _problem(error: Exception) -> str:
-    """Return why sending failed, without texts of exceptions that may contain the URL."""
-    reason = error.reason if isinstance(error, urllib.error.URLError) else error
-    match reason:
-        case ssl.SSLCertVerificationError():
-            return f"its certificate is not accepted: {reason.verify_message}"
-        case TimeoutError():
-            return "no answer in time"
-        case OSError() if reason.strerror:
-            return reason.strerror
-    return f"no answer that makes sense ({type(reason).__name__})"
+        if problem := WebhookSender().post(self._url, body, self._headers, timeout_s):
+            raise Failure(Code.UNAVAILABLE, f"{self.place}: {problem}")
 
 
 def parse(url: str) -> Webhook:

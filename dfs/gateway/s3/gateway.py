@@ -7,7 +7,6 @@ serve a cluster, and each of them any request.
 from __future__ import annotations
 
 import logging
-from typing import NamedTuple
 
 from dfs.client import Client
 from dfs.daemon.memory_budget import OverloadedError
@@ -16,7 +15,6 @@ from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import cors, routing
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
-from dfs.gateway.s3.api.response_cache import ReadyAnswers, stamps
 from dfs.gateway.s3.auth import sigv2, sigv4
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Key, Keys
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
@@ -51,15 +49,6 @@ _IN_URLS = (
 _OF_WHAT_IS_THERE = ("GetObject", "HeadObject", "DeleteObject", "PutObject")
 
 
-class Again(NamedTuple):
-    """An earlier answer that can be repeated, with its text for the access log."""
-
-    data: bytes
-    body_bytes: int
-    about: str
-    id: str
-
-
 class Gateway:
     """One gateway with an open client. A host below one of the `domains` names a bucket."""
 
@@ -74,22 +63,8 @@ class Gateway:
         self.parts = Parts(
             env, keys, buckets, objects, uploads, versions, secrets, notices, remarks
         )
-        self.ready_answers = ReadyAnswers(self.parts, client)
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
-
-    def answer_again(self, head: bytes) -> Again | None:
-        """The earlier answer to the same request, if it is still right; None if `answer` has to
-        find out."""
-        began = self._env.clock.monotonic()
-        found = self.ready_answers.find(head)
-        if found is None:
-            return None
-        known, body = found
-        id_ = self._env.random.token(ID_BYTES).hex().upper()
-        begin = known.begin(id_, self._env.clock.wall_ns())
-        self.meter.answered(known.operation, 200, self._env.clock.monotonic() - began)
-        return Again(begin + body, len(body), known.about, id_)
 
     async def answer(self, request: Request) -> Response:
         """Answer a request. Errors become answers, too."""
@@ -102,16 +77,16 @@ class Gateway:
 
     async def _find_out(self, request: Request) -> tuple[str, Response]:
         """The operation and its answer."""
-        operation, call, key = "?", None, ""
+        operation = "?"
         try:
             bucket, key = routing.place_of(request, self._domains)
             if request.method == "OPTIONS":
                 response = await self._preflight(request, bucket)
             else:
-                request.for_pages = await self._for_pages(request, bucket)
+                if "origin" in request.headers:
+                    request.for_pages = await self._for_pages(request, bucket)
                 operation, handler = routing.operation_of(request, bucket, key)
-                call = await self._call(request, operation, bucket, key)
-                response = await handler(call)
+                response = await handler(await self._call(request, operation, bucket, key))
         except S3Error as error:
             response = _refusal(request, error)
         except Failure as failure:
@@ -124,8 +99,6 @@ class Gateway:
             log.exception("%s: answering %s %s", self._env.name, request.method, request.target)
             response = _refusal(request, S3Error("InternalError", "this program failed to answer"))
         response.headers = request.for_pages | response.headers
-        if call is not None and call.key == key:
-            self.ready_answers.meet(call)
         return operation, response
 
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
@@ -209,6 +182,11 @@ class Gateway:
             return {}  # no such bucket, or not yet; the operation itself finds out
         method = request.headers.get("access-control-request-method") or request.method
         return cors.allowed(bucket, request, method)
+
+
+def stamps(id_: str, date: str) -> dict[str, str]:
+    """The headers that end every response: the request's id, the time and the server."""
+    return {"x-amz-request-id": id_, "x-amz-id-2": id_, "Date": date, "Server": "dfs"}
 
 
 def _take_from_url(request: Request) -> None:

@@ -8,8 +8,8 @@ from dfs.gateway.s3 import http, xml
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.gateway import Gateway
 from dfs.http import server
-from dfs.http.connection import Connection, Refusal, Request, Response
-from dfs.http.proxies import Arrival, Proxies
+from dfs.http.connection import Refusal, Request, Response
+from dfs.http.proxies import Proxies
 from dfs.http.server import CONNECTIONS_MAX as CONNECTIONS_MAX
 from dfs.http.server import HANDSHAKE_S as HANDSHAKE_S
 from dfs.http.server import WATCH_S as WATCH_S
@@ -41,20 +41,6 @@ class Server(server.Server):
         document = {"Code": error.code, "Message": error.message}
         status = S3Error(error.code, error.message).status
         return Response(status, {}, xml.write("Error", document, namespace=False))
-
-    async def _answer_again(self, connection: Connection, arrival: Arrival, number: int) -> None:
-        """Answer requests that can be answered at once, up to the first other one."""
-        stream = connection.stream
-        while (again := self._gateway.answer_again(head := await connection.heard())) is not None:
-            self._idle.pop(number, None)
-            sent_bytes = 0
-            try:
-                await connection.answer_at_once(again.data)
-                sent_bytes = again.body_bytes
-            finally:
-                shown = self._proxies.shown(arrival, head)
-                self._note(f"{shown} {again.about}", sent_bytes, again.id)
-            self._idle[number] = stream, self._env.clock.monotonic()
 
     def _note(self, about: str, sent_bytes: int, id_: str) -> None:
         self._gateway.meter.sent_bytes += sent_bytes

@@ -15,11 +15,11 @@ import msgspec
 from dfs.errors import os_failure
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.errors import WebError
+from dfs.http.ranges import byte_range
 from dfs.messages.common import Attributes
 
 OnConflict = Literal["fail", "replace", "keep_both"]
 
-_RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})", re.IGNORECASE)
 _OF_FOLDER = re.compile(r'"([0-9a-f]{1,16})-([0-9a-f]{1,16})(?:-([0-9a-f]{1,16}))?"')
 
 
@@ -111,14 +111,10 @@ def range_of(headers: Mapping[str, str], file: Attributes) -> tuple[int, int] | 
 
     Several ranges, and malformed ones, are answered with the whole file.
     """
-    found, size = _RANGE.fullmatch(headers.get("range", "").strip()), file.size_bytes
-    if found is None or headers.get("if-range", etag_of(file)) != etag_of(file):
+    if headers.get("if-range", etag_of(file)) != etag_of(file):
         return None
-    first, last = found.groups()
-    if not (first or last) or (first and last and int(last) < int(first)):
-        return None
-    start = int(first) if first else max(0, size - int(last))
-    if start >= size:
+    found = byte_range(headers.get("range", ""), size := file.size_bytes)
+    if found is not None and found[0] >= size:
         told = {"Content-Range": f"bytes */{size}"}
         raise WebError(416, "range", f"The file has {size} bytes.", "Ask for less.", headers=told)
-    return start, min(size, int(last) + 1) if first and last else size
+    return found

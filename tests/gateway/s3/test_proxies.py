@@ -52,9 +52,6 @@ def test_the_client_is_whom_the_last_trusted_proxy_names(
     peer: str, forwarded_for: str, client: str
 ) -> None:
     assert come_from(peer, x_forwarded_for=forwarded_for).address == client
-    head = f"GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: {forwarded_for}\r\n\r\n"
-    shown = PROXIES.shown(Arrival(peer, peer), head.encode("latin-1", "replace"))
-    assert shown == client
 
 
 @pytest.mark.parametrize(

@@ -80,7 +80,6 @@ class Call:
     _bucket: Bucket | None = field(default=None)
     version: str | None = None  # the version of the object, if the URL does not tell it
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
-    found: Found | None = None  # the object that is read, once it is found
 
     @property
     def bucket(self) -> Bucket:

@@ -12,27 +12,19 @@ import hashlib
 import hmac
 import json
 import re
-from collections import deque
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import Any
 
-from python_multipart.exceptions import FormParserError
-from python_multipart.multipart import MultipartParser, parse_options_header
-
-from dfs.daemon import memory_budget
 from dfs.gateway.s3.api.payload import DECODED
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.times import seconds_of
+from dfs.http.forms import FormReader
 from dfs.runtime import Buffer
-
-if TYPE_CHECKING:
-    from python_multipart.multipart import MultipartCallbacks
 
 FIELDS_MAX_BYTES = 64 << 10  # limit for one field
 FORM_MAX_BYTES = 2 << 20  # limit for all that comes before the file
-HEAD_MAX_BYTES = 8 << 10  # of one part
 FILE = "file"
 _NOT_COVERED = ("awsaccesskeyid", "signature", "policy", "x-amz-signature", FILE)
 _NEVER_COVERED = "x-ignore-", "x-amz-checksum-"
@@ -44,12 +36,12 @@ class Form:
 
     fields: dict[str, str]
     filename: str
-    _rest: AsyncIterator[bytes]
+    _reader: FormReader
     size_bytes: int = 0
 
     async def data(self, least: int, most: int) -> AsyncIterator[Buffer]:
         """The file's bytes. Raises S3Error if there are too few or too many."""
-        async for piece in self._rest:
+        while piece := await self._reader.read():
             self.size_bytes += len(piece)
             if self.size_bytes > most:
                 raise S3Error("EntityTooLarge", f"the policy allows {most} bytes")
@@ -58,114 +50,27 @@ class Form:
             raise S3Error("EntityTooSmall", f"the policy wants {least} bytes at least")
 
 
-@dataclass(slots=True)
-class _Parts:
-    """Collects what the parser finds."""
+class _Reader(FormReader):
+    """The file is the part named `file`. What follows it is ignored."""
 
-    fields: dict[str, str] = field(default_factory=dict)
-    filename: str = ""
-    has_file: bool = False
-    ended: bool = False
-    pieces: deque[bytes] = field(default_factory=deque)
-    seen_bytes: int = 0  # bytes of the form that have been read
-    _header: bytes = b""
-    _value: bytes = b""
-    _headers: dict[str, bytes] = field(default_factory=dict)
-    _head_bytes: int = 0
-    _name: str = ""
-    _data: bytes = b""
+    field_max_bytes, form_max_bytes, memory_factor = FIELDS_MAX_BYTES, FORM_MAX_BYTES, DECODED
 
-    def callbacks(self) -> MultipartCallbacks:
-        """The functions that the parser calls."""
-        return {
-            "on_part_begin": self._begin,
-            "on_header_field": self._on_header,
-            "on_header_value": self._on_value,
-            "on_header_end": self._on_header_end,
-            "on_headers_finished": self._on_headers,
-            "on_part_data": self._on_data,
-            "on_part_end": self._end,
-        }
+    def _is_file(self, options: dict[bytes, bytes]) -> bool:
+        return options.get(b"name", b"").lower() == FILE.encode()
 
-    def _begin(self) -> None:
-        self._headers, self._name, self._data, self._head_bytes = {}, "", b"", 0
-
-    def _on_header(self, data: bytes, start: int, end: int) -> None:
-        self._header += data[start:end]
-        self._must_be_short(end - start)
-
-    def _on_value(self, data: bytes, start: int, end: int) -> None:
-        self._value += data[start:end]
-        self._must_be_short(end - start)
-
-    def _must_be_short(self, more_bytes: int) -> None:
-        """This also bounds parts behind the file, which no other limit concerns."""
-        self._head_bytes += more_bytes
-        if self._head_bytes > HEAD_MAX_BYTES:
-            raise S3Error("MalformedPOSTRequest", "the head of a part is too long")
-
-    def _on_header_end(self) -> None:
-        self._headers[self._header.decode("latin-1").lower()] = self._value
-        self._header = self._value = b""
-
-    def _on_headers(self) -> None:
-        _, options = parse_options_header(self._headers.get("content-disposition", b""))
-        self._name = options.get(b"name", b"").decode("utf-8", "replace").lower()
-        if self._name == FILE:
-            self.has_file = True
-            self.filename = options.get(b"filename", b"").decode("utf-8", "replace")
-
-    def _on_data(self, data: bytes, start: int, end: int) -> None:
-        if self._name == FILE and not self.ended:
-            self.pieces.append(data[start:end])
-        elif not self.has_file:
-            self._data += data[start:end]
-            if len(self._data) > FIELDS_MAX_BYTES:
-                raise S3Error("MalformedPOSTRequest", "a field is too long")
-
-    def _end(self) -> None:
-        if self._name == FILE:
-            self.ended = True  # what follows the file is ignored
-        elif not self.has_file:
-            self.fields[self._name] = self._data.decode("utf-8", "replace")
+    def _refusal(self, code: str, message: str) -> Exception:
+        return S3Error(code, message)
 
 
 async def read(content_type: str, body: AsyncIterator[Buffer]) -> Form:
     """Read the form up to the beginning of its file. Raises S3Error."""
-    kind, options = parse_options_header(content_type)
-    if kind != b"multipart/form-data" or not options.get(b"boundary"):
-        raise S3Error("MalformedPOSTRequest", "a form is sent as multipart/form-data")
-    parts = _Parts()
-    parser = MultipartParser(options[b"boundary"], parts.callbacks())
-
-    async def feed() -> bool:
-        piece = await anext(body, None)
-        if piece is None:
-            return False
-        parts.seen_bytes += len(piece)
-        if not parts.has_file:
-            memory_budget.keep("fields", DECODED * parts.seen_bytes)
-        try:
-            parser.write(bytes(piece))
-        except FormParserError as error:
-            raise S3Error("MalformedPOSTRequest", f"the form cannot be read: {error}") from None
-        return True
-
-    async def rest() -> AsyncIterator[bytes]:
-        while True:
-            while parts.pieces:
-                yield parts.pieces.popleft()
-            if not await feed():
-                break
-        if not parts.ended:
-            raise S3Error("IncompleteBody", "the form ends in the middle of its file")
-
-    while not parts.has_file:
-        if parts.seen_bytes > FORM_MAX_BYTES:
-            raise S3Error("MalformedPOSTRequest", "the fields before the file are too long")
-        if not await feed():
-            raise S3Error("InvalidArgument", "POST requires exactly one file upload per request")
-    return Form(parts.fields, parts.filename, rest())
+    reader = _Reader(lambda: anext(body, b""), content_type)
+    raw, filename = await reader.read_fields()
+    fields = {
+        k.decode(errors="replace").lower(): v.decode(errors="replace") for k, v in raw.items()
+    }
+    raw.clear()
+    return Form(fields, filename.decode(errors="replace"), reader)
 
 
 # -- policies

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from urllib.parse import parse_qsl
 
 from dfs.gateway.s3.api.call import Call
@@ -11,6 +10,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.record import Found, Record
 from dfs.gateway.s3.times import http_time, iso_time, seconds_of
+from dfs.http.ranges import byte_range
 
 KEPT = (
     "cache-control",
@@ -25,7 +25,7 @@ META = "x-amz-meta-"
 META_MAX_BYTES = 2048
 DEFAULT_TYPE = "binary/octet-stream"
 TAGS_MAX, TAG_KEY_MAX, TAG_VALUE_MAX = 10, 128, 256
-_RANGE = re.compile(r"\s*bytes\s*=\s*(\d{0,99})\s*-\s*(\d{0,99})\s*", re.ASCII)
+_CONDITIONS = "if-match", "if-none-match", "if-modified-since", "if-unmodified-since"
 
 
 def described(call: Call) -> Record:
@@ -108,6 +108,8 @@ def check_read(call: Call, found: Found, prefix: str = "") -> None:
     Raises S3Error NotModified or PreconditionFailed. With a `prefix` the headers concern the source
     of a copy.
     """
+    if not prefix and call.request.headers.keys().isdisjoint(_CONDITIONS):
+        return
     matches = call.header(f"{prefix}if-match")
     differs = call.header(f"{prefix}if-none-match")
     since = seconds_of(call.header(f"{prefix}if-modified-since"))
@@ -173,18 +175,9 @@ def range_of(header: str, size_bytes: int) -> tuple[int, int] | None:
 
     Raises S3Error InvalidRange.
     """
-    found = _RANGE.fullmatch(header)
-    if found is None or found.groups() == ("", ""):
-        return None
-    first, last = found.groups()
-    if not first:
-        start, stop = max(0, size_bytes - int(last)), size_bytes
-    else:
-        start, stop = int(first), min(int(last) + 1, size_bytes) if last else size_bytes
-        if last and int(last) < int(first):
-            return None
-    if start >= size_bytes or start >= stop:
+    found = byte_range(header, size_bytes)
+    if found is not None and found[0] >= size_bytes:
         text = f"the object has {size_bytes} bytes"
         headers = {"Content-Range": f"bytes */{size_bytes}"}
         raise S3Error("InvalidRange", text, headers)
-    return start, stop
+    return found

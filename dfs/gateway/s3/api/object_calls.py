@@ -34,17 +34,7 @@ Handler = Callable[[Call], Awaitable[Response]]
 
 DOCUMENT_MAX_BYTES = 4 << 20
 TAGS_MAX_BYTES = 64 << 10  # limit for the tags of an object in any encoding
-_RESPONSES = tuple(
-    f"response-{name}"
-    for name in (
-        "cache-control",
-        "content-disposition",
-        "content-encoding",
-        "content-language",
-        "content-type",
-        "expires",
-    )
-)
+_RESPONSES = tuple(f"response-{name}" for name in headers.KEPT if not name.startswith("x-amz-"))
 READ_ATTEMPTS = 10  # attempts to read an object that is being replaced
 # Not supported; ignoring them would be wrong.
 _MISSING = ("x-amz-write-offset-bytes", "x-amz-object-lock-event-hold")
@@ -89,7 +79,6 @@ async def get_object(call: Call) -> Response:
     for _ in range(READ_ATTEMPTS):
         found = call.must_object("s3:GetObject", "READ", await find(call))
         found, sealer = await to_read(call, found)
-        call.found = found
         response, start, stop = described(call, found)
         try:
             small = None if sealer else await call.parts.objects.cached(call.files, found)
@@ -140,8 +129,8 @@ async def _plain(call: Call, found: Found, sealer: Sealer | None, start: int, st
 async def head_object(call: Call) -> Response:
     """HeadObject."""
     found = call.must_object("s3:GetObject", "READ", await find(call))
-    call.found, _ = await to_read(call, found)
-    return described(call, call.found)[0]
+    found, _ = await to_read(call, found)
+    return described(call, found)[0]
 
 
 def described(call: Call, found: Found) -> tuple[Response, int, int]:

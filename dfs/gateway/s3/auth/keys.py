@@ -110,18 +110,6 @@ class Keys:
         key = await self.documents.read(access_key) if _KEY.fullmatch(access_key) else None
         return key if key is not None and key.enabled else None
 
-    def known(self, access_key: str) -> Key | None:
-        """Like `find`, if the answer is known without asking the masters, else None."""
-        key = self.documents.known(access_key)
-        return key if key is not None and key.enabled else None
-
-    def known_identity(self, access_key: str, key: Key) -> Identity | None:
-        """Like `identity`, if the answer is known without asking the masters, else None."""
-        user = self.users.known(str(key.uid))
-        if user is None:
-            return None
-        return _identity(access_key, key.uid, key.gid, key.groups, user.name)
-
     async def identity(self, access_key: str, key: Key) -> Identity:
         """The identity of the key's holder."""
         name = await self.name_of(key.uid)

@@ -138,18 +138,17 @@ def check(request: Request, claim: Claim, secret: str, now_s: float) -> None:
         text = f"the request was signed {age_s:.0f} s ago by this clock: set yours"
         raise S3Error("RequestTimeTooSkewed", text)
     signed = claim.signed_headers
-    unsigned = sorted(n for n in request.headers if n.startswith("x-amz-") and n not in signed)
+    unsigned = sorted([n for n in request.headers.keys() - signed if n.startswith("x-amz-")])
     if claim.expires_s is not None and "x-amz-content-sha256" in unsigned:
         unsigned.remove("x-amz-content-sha256")
     if "host" not in signed or unsigned:
         text = f"these headers have to be signed: {', '.join(['host', *unsigned])}"
         raise S3Error("AccessDenied", text)
-    if not any(
-        is_same(signature_of(request, claim, secret, fold), claim.signature)
-        for fold in (fold_blanks, fold_white_space)
-    ):
-        text = "the signature is not that of this request by this key: compare secret and URL"
-        raise S3Error("SignatureDoesNotMatch", text)
+    for fold in (fold_blanks, fold_white_space):
+        if is_same(signature_of(request, claim, secret, fold), claim.signature):
+            return
+    text = "the signature is not that of this request by this key: compare secret and URL"
+    raise S3Error("SignatureDoesNotMatch", text)
 
 
 def is_same(expected: str, given: str) -> bool:
@@ -159,7 +158,7 @@ def is_same(expected: str, given: str) -> bool:
 
 def fold_blanks(value: str) -> str:
     """A header's value as SDKs for Go, Java and others sign it: several blanks become one."""
-    return _BLANKS.sub(" ", value).strip(" ")
+    return (_BLANKS.sub(" ", value) if "  " in value else value).strip(" ")
 
 
 def fold_white_space(value: str) -> str:
@@ -206,23 +205,25 @@ def _key(secret: str, scope: str) -> bytes:
 
 def canonical(request: Request, claim: Claim, fold: Fold = fold_blanks) -> str:
     """The canonical form of the request, which is what is signed."""
-    pairs = (pair.partition("=") for pair in request.raw_query.split("&") if pair)
-    query = sorted(
-        (_encoded(name), _encoded(value)) for name, _, value in pairs if name != "X-Amz-Signature"
-    )
-    values = ((name, request.headers.get(name, "")) for name in claim.signed_headers)
-    headers = "".join(f"{name}:{fold(value)}\n" for name, value in values)
-    body = UNSIGNED if claim.expires_s is not None else request.headers.get("x-amz-content-sha256")
+    path, _, query = request.target.partition("?")
+    names, header = claim.signed_headers, request.headers.get
+    body = UNSIGNED if claim.expires_s is not None else header("x-amz-content-sha256")
     return "\n".join(
         (
             request.method,
-            canonical_path(request.raw_path),
-            "&".join(f"{name}={value}" for name, value in query),
-            headers,
-            ";".join(claim.signed_headers),
+            canonical_path(path),
+            query and _canonical_query(query),
+            "".join([f"{name}:{fold(header(name, ''))}\n" for name in names]),
+            ";".join(names),
             body or EMPTY_HASH,
         )
     )
+
+
+def _canonical_query(raw: str) -> str:
+    pairs = (pair.partition("=") for pair in raw.split("&") if pair)
+    query = [(_encoded(n), _encoded(value)) for n, _, value in pairs if n != "X-Amz-Signature"]
+    return "&".join(map("=".join, sorted(query)))
 
 
 def canonical_path(raw_path: str) -> str:

@@ -288,7 +288,7 @@ class Buckets:
         """Give directories that were made for objects the permissions that new ones would get."""
         packed = admitted.packed()
         await self._set_list(directory, acls.DEFAULT, packed if admitted.users else b"")
-        async for entry in directories.entries(self._files, directory):
+        async for entry in self._files.entries(directory):
             if stat.S_ISDIR(entry.attributes.mode) and records.decode(entry.xattr).implicit:
                 await self._set_list(entry.attributes.inode, acls.ACCESS, packed)
                 await self._open_below(entry.attributes.inode, admitted)

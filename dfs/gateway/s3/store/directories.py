@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator
 
 from dfs.errors import Failure, os_failure
 from dfs.gateway.s3.auth.mount_access import WRITES
@@ -19,7 +18,6 @@ from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import HIDDEN, Files, is_errno
 from dfs.gateway.s3.store.record import Record
 from dfs.messages.common import Attributes
-from dfs.namespace.queries import Listed
 
 
 async def above(files: Files, bucket: int, names: list[bytes]) -> int:
@@ -115,7 +113,7 @@ async def first_file(files: Files, directory: int) -> bytes | None:
 
     Files that gateways have begun to write do not count.
     """
-    async for entry in entries(files, directory):
+    async for entry in files.entries(directory):
         if entry.name.startswith(HIDDEN):
             continue
         is_directory = stat.S_ISDIR(entry.attributes.mode)
@@ -129,14 +127,9 @@ async def first_file(files: Files, directory: int) -> bytes | None:
 
 async def clear(files: Files, directory: int) -> None:
     """Remove the directories in it, and files that gateways have begun. Anything else stays."""
-    async for entry in entries(files, directory):
+    async for entry in files.entries(directory):
         if stat.S_ISDIR(entry.attributes.mode):
             await clear(files, entry.attributes.inode)
             await files.remove_directory(directory, entry.name)
         elif entry.name.startswith(HIDDEN):
             await files.unlink(directory, entry.name)
-
-
-def entries(files: Files, directory: int) -> AsyncIterator[Listed]:
-    """All entries of a directory, with their records."""
-    return files.entries(directory)

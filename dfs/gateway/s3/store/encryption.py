@@ -106,7 +106,12 @@ def etag_of(sealed: Sealed | None, md5: bytes) -> str:
 def _customer_key(call: Call, source: str = "") -> bytes | None:
     """The key that the client has sent; None for none. Raises S3Error."""
     prefix = f"x-amz-{source}server-side-encryption-customer-"
-    algorithm, key, md5 = (call.header(prefix + n) for n in ("algorithm", "key", "key-md5"))
+    get = call.request.headers.get
+    algorithm, key, md5 = (
+        get(f"{prefix}algorithm"),
+        get(f"{prefix}key", ""),
+        get(f"{prefix}key-md5", ""),
+    )
     if not algorithm and not key and not md5:
         return None
     if algorithm != "AES256":

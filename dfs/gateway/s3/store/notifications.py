@@ -16,12 +16,9 @@ from __future__ import annotations
 import hashlib
 import hmac
 import logging
-import urllib.error
-import urllib.request
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from http.client import HTTPException
 from typing import NoReturn
 
 import msgspec
@@ -36,6 +33,7 @@ from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.events import Event
 from dfs.gateway.s3.store.record import Found
+from dfs.http.webhook import WebhookSender
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -47,6 +45,7 @@ KEPT_S = 7 * 24 * 3600.0
 RETRY_S, RETRY_MAX_S = 1.0, 300.0
 ANSWER_S = 10.0
 SIGNATURE = "X-Dfs-Signature-256"
+_SENDER = WebhookSender()
 
 
 class Webhook(msgspec.Struct):
@@ -194,17 +193,6 @@ class Delivery:
         return False
 
 
-class _StaysHere(urllib.request.HTTPRedirectHandler):
-    """Does not follow redirects: they would turn the POST into a GET, and the event
-    would be lost."""
-
-    def redirect_request(self, *_: object) -> None:
-        """Follow no redirect, so the answer counts as an error."""
-
-
-_OPENER = urllib.request.build_opener(_StaysHere)
-
-
 def post(webhook: Webhook, body: bytes) -> str:
     """Send a notification. Returns the error; "" for none. Blocks.
 
@@ -212,13 +200,4 @@ def post(webhook: Webhook, body: bytes) -> str:
     """
     digest = hmac.new(webhook.secret.encode(), body, hashlib.sha256).hexdigest()
     headers = {"Content-Type": "application/json", SIGNATURE: f"sha256={digest}"}
-    request = urllib.request.Request(webhook.url, body, headers, method="POST")
-    try:
-        with _OPENER.open(request, timeout=ANSWER_S):
-            return ""
-    except (
-        OSError,
-        ValueError,
-        HTTPException,
-    ) as error:
-        return str(error) or type(error).__name__
+    return _SENDER.post(webhook.url, body, headers, ANSWER_S)

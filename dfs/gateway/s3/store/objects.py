@@ -41,7 +41,6 @@ from dfs.namespace.permissions import WRITE, may
 from dfs.runtime import Buffer, Env
 
 MODE = 0o644
-New = NewFile  # its former name
 ATTEMPTS = 50  # attempts to change a name that others change, too
 DIRECTORY_BODY_MAX_BYTES = 16 << 10  # limit for an object whose key ends with a /
 

@@ -1,4 +1,4 @@
-"""Short answers: the same as those that are found out at length, and only while they stand."""
+"""Reads that are repeated on one connection: each is checked anew, and sees every change."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.sigv4 import SKEW_S
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.s3.http import Request, head_of
+from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.server import Server
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed
-from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program, run, whole
+from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program, run
 from tests.simulation.cluster import Knobs
 
 ADDRESS = "a:9000"  # on the first program's node
@@ -39,19 +39,15 @@ class Asking:
 
     def __init__(self, program: Program, stream: Stream) -> None:
         self.program, self._stream, self._number = program, stream, 0
-        self.signs_number = True  # some do
         self.above = f"/{BUCKET}"  # all keys, where the host does not name the bucket
 
     def request(self, method: str, key: str, **more: str) -> Request:
         """As programs sign it now."""
         self._number = (self._number + 1) % 10
         told = {name.replace("_", "-"): value for name, value in more.items()}
-        number = {"amz-sdk-invocation-id": NUMBER.format(self._number)}
-        told |= number if self.signs_number else {}
+        told["amz-sdk-invocation-id"] = NUMBER.format(self._number)
         now_s = self.program.env.clock.wall_ns() / 1e9
-        request = signed(method, f"{self.above}/{key}", (KEY, SECRET), now_s, b"", told)
-        request.headers |= number
-        return request
+        return signed(method, f"{self.above}/{key}", (KEY, SECRET), now_s, b"", told)
 
     async def sent(self, head: bytes) -> bytes:
         """What comes back for it."""
@@ -65,27 +61,8 @@ class Asking:
         return received
 
     async def ask(self, method: str, key: str, **more: str) -> bytes:
-        """What it is told, which has to be what is found out without any memory."""
-        request = self.request(method, key, **more)
-        told = await self.sent(_head(request))
-        response = await self.program.gateway.answer(request)
-        length = len(response.body) if response.length_bytes is None else response.length_bytes
-        found = head_of(response, length, keeps=True) + await whole(response)
-        if response.status < 300:
-            assert _STAMP.sub(b"", told) == _STAMP.sub(b"", found)
-        assert told[9:12] == b"%d" % response.status
-        return told
-
-    def is_known(self, method: str, key: str, **more: str) -> bool:
-        """Whether nothing has to be found out for it."""
-        head = _head(self.request(method, key, **more))
-        return self.program.gateway.answer_again(head) is not None
-
-    async def learn(self, method: str, key: str, **more: str) -> None:
-        """Ask until it is."""
-        for _ in range(3):
-            await self.ask(method, key, **more)
-        assert self.is_known(method, key, **more)
+        """The whole response to a request."""
+        return await self.sent(_head(self.request(method, key, **more)))
 
 
 def _head(request: Request) -> bytes:
@@ -108,75 +85,14 @@ async def asking(program: Program) -> AsyncIterator[Asking]:
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_what_is_told_again_is_the_same_to_the_byte(tmp_path: Path, method: str) -> None:
-    about = {
-        "content_type": "text/plain",
-        "x_amz_meta_a": "100 %b %s",
-        "x_amz_tagging": "a=b",
-        "x_amz_checksum_algorithm": "sha256",
-    }
-
-    async def scenario(one: Program, two: Program) -> None:
-        await one.good("PUT", "?versioning", VERSIONED)
-        await one.good("PUT", "/a/b/k", b"data", **about)
-        await two.good("PUT", "/100%25/%C3%A4", b"of two")
-        await one.good("PUT", "/empty", b"")
-        async with asking(one) as program:
-            for key in ("a/b/k", "100%25/%C3%A4", "empty"):
-                await program.learn(method, key)
-                await program.learn(method, key, x_amz_checksum_mode="ENABLED")
-            assert program.is_known(method, "a/b/k")
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
-def test_what_is_not_plain_is_found_out(tmp_path: Path) -> None:
-    async def scenario(one: Program, _: Program) -> None:
-        await one.good("PUT", "/k", b"data")
-        await one.good("PUT", "/d/", b"data")
-        await one.good("PUT", "/sealed", b"data", x_amz_server_side_encryption="AES256")
-        async with asking(one) as program:
-            for key in ("k?response-expires=0", "d/", "sealed", "none"):
-                for _again in range(3):
-                    assert not program.is_known("GET", key)
-                    head = _head(program.request("GET", key))
-                    await program.sent(head)
-            for _again in range(3):
-                assert (await program.ask("GET", "k", range="bytes=1-2")).endswith(b"\r\n\r\nat")
-            assert not program.is_known("GET", "k", range="bytes=1-2")
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
-def test_who_is_known_is_told_of_other_objects_at_once(tmp_path: Path) -> None:
-    async def scenario(one: Program, _: Program) -> None:
-        await one.good("PUT", "/k", b"data")
-        await one.good("PUT", "/a/%C3%A4+b", b"of the other", content_type="text/plain")
-        await one.good("PUT", "/hidden", b"secret")
-        await one.good("PUT", "/sealed", b"data", x_amz_server_side_encryption="AES256")
-        hidden = (await one.client.lookup(await one.directory(), b"hidden")).inode
-        await one.client.perform(SetAttributes(hidden, ROOT, mode=0o600, uid=8))
-        await one.client.commit()
-        async with asking(one) as program:
-            await program.learn("GET", "k")
-            assert program.is_known("GET", "a/%C3%A4+b")
-            assert (await program.ask("GET", "a/%C3%A4+b")).endswith(b"\r\n\r\nof the other")
-            for key in ("hidden", "sealed", "none", "a", "a/", "a//k", "..", "k%", "a/%C3%A4+b/c"):
-                assert not program.is_known("GET", key), key
-            assert (await program.ask("GET", "hidden"))[9:12] == b"403"
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
 def test_a_condition_holds_for_each_object_by_itself(tmp_path: Path) -> None:
     async def scenario(one: Program, _: Program) -> None:
         told = (await one.ask("PUT", "/k", b"data"))[2]
         await one.good("PUT", "/other", b"other")
         async with asking(one) as program:
-            await program.learn("GET", "k", if_match=told["ETag"])
+            await program.ask("GET", "k", if_match=told["ETag"])
             assert (await program.ask("GET", "other", if_match=told["ETag"]))[9:12] == b"412"
-            await program.learn("GET", "k", if_none_match='"none"')
+            await program.ask("GET", "k", if_none_match='"none"')
             assert (await program.ask("GET", "k", if_none_match=told["ETag"]))[9:12] == b"304"
 
     run(tmp_path, scenario, Knobs(small_files=True))
@@ -200,17 +116,6 @@ def test_a_key_for_what_is_not_encrypted_is_refused_each_time(tmp_path: Path) ->
     run(tmp_path, scenario, Knobs(small_files=True))
 
 
-def test_what_looks_like_a_mark_of_ours_is_a_value_like_any_other(tmp_path: Path) -> None:
-    async def scenario(one: Program, _: Program) -> None:
-        await one.good("PUT", "/k", b"data")
-        async with asking(one) as program:
-            for _again in range(4):
-                told = await program.ask("GET", "k", user_agent="varying9")
-                assert told.endswith(b"\r\n\r\ndata")
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
 def test_a_bucket_may_be_the_host(tmp_path: Path) -> None:
     async def scenario(one: Program, _: Program) -> None:
         await one.good("PUT", "/k", b"data")
@@ -218,8 +123,7 @@ def test_a_bucket_may_be_the_host(tmp_path: Path) -> None:
         one.gateway = Gateway(one.env, one.client, ("s3.test",))
         async with asking(one) as program:
             program.above = ""
-            await program.learn("GET", "k", host=f"{BUCKET}.s3.test")
-            assert program.is_known("GET", "a/k", host=f"{BUCKET}.s3.test")
+            await program.ask("GET", "k", host=f"{BUCKET}.s3.test")
             told = await program.ask("GET", "a/k", host=f"{BUCKET}.s3.test")
             assert told.endswith(b"\r\n\r\nother")
             assert (await program.ask("GET", "k", host="none.s3.test"))[9:12] == b"404"
@@ -285,7 +189,7 @@ async def _account_disabled(program: Program) -> None:
         (_account_disabled, b"403"),
     ],
 )
-def test_an_answer_falls_with_what_it_rests_on(
+def test_the_next_read_sees_a_change(
     tmp_path: Path,
     change: Callable[[Program], Awaitable[None]],
     status: bytes,
@@ -297,7 +201,7 @@ def test_an_answer_falls_with_what_it_rests_on(
         await two.good("PUT", "/a/k", b"data")
         async with asking(one) as program:
             for method in ("GET", "HEAD"):
-                await program.learn(method, "a/k")
+                await program.ask(method, "a/k")
             before = await program.ask("GET", "a/k")
             await change(one if is_own else two)
             told = [await program.ask(method, "a/k") for method in ("GET", "HEAD")]
@@ -307,36 +211,11 @@ def test_an_answer_falls_with_what_it_rests_on(
     run(tmp_path, scenario, Knobs(small_files=True))
 
 
-def test_new_neighbours_change_nothing(tmp_path: Path) -> None:
-    async def scenario(one: Program, two: Program) -> None:
-        await one.good("PUT", "/a/k", b"data")
-        async with asking(one) as program:
-            await program.learn("GET", "a/k")
-            await one.good("PUT", "/a/other", b"")
-            assert program.is_known("GET", "a/k")
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
-def test_nothing_hides_in_what_varies(tmp_path: Path) -> None:
-    async def scenario(one: Program, _: Program) -> None:
-        await one.good("PUT", "/k", b"data")
-        async with asking(one) as program:
-            program.signs_number = False
-            await program.learn("GET", "k")
-            head = _head(program.request("GET", "k"))
-            hidden = re.sub(rb"\S{18}(?=\r\n\r\n)", b"\r\nRange: bytes=1-2", head)
-            assert len(hidden) == len(head)
-            assert (await program.sent(hidden)).endswith(b"\r\n\r\nat")
-
-    run(tmp_path, scenario, Knobs(small_files=True))
-
-
 def test_each_signature_is_checked(tmp_path: Path) -> None:
     async def scenario(one: Program, _: Program) -> None:
         await one.good("PUT", "/k", b"data")
         async with asking(one) as program:
-            await program.learn("GET", "k")
+            await program.ask("GET", "k")
             old = _head(program.request("GET", "k"))
             number = re.search(rb"invocation-id: (\S+)", old)
             assert number is not None
@@ -349,11 +228,11 @@ def test_each_signature_is_checked(tmp_path: Path) -> None:
             )
             for head in others:
                 assert head != old
-                assert one.gateway.answer_again(head) is None
                 assert (await program.sent(head))[9:12] == b"403"
             assert (await program.sent(old))[9:12] == b"200"
             await one.env.clock.sleep(SKEW_S + 1)
-            assert one.gateway.answer_again(old) is None
+            program = Asking(one, await one.env.network.connect(ADDRESS))  # the first was idle
+            assert (await program.sent(old))[9:12] == b"403"
 
     run(tmp_path, scenario, Knobs(small_files=True))
 
