@@ -40,7 +40,7 @@ def master() -> None:
 def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     """Run one master in the foreground until SIGTERM.
 
-    SIGHUP has it read its configuration again and open its log file anew.
+    SIGHUP makes it reload its configuration and reopen its log file.
     """
     from dfs.config import Master, load
     from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
@@ -180,12 +180,12 @@ def snapshot(target: Target) -> int:
 @click.option("--config", "config_path", required=True, help="This master's TOML file.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def recover(config_path: str, yes: bool) -> int:
-    """Make this stopped master a cluster of its own again: all others are gone for ever.
+    """Make this stopped master a cluster of its own, when all others are lost for ever.
 
-    Only when the masters that are left are no majority and the others' disks will not come back.
-    What a majority had without this master is LOST: changes that were acknowledged to users may be
-    among it. The masters of the old group are refused from then on. The old state is kept beside
-    the new one. With fewer losses to be feared: start the others instead.
+    Use this only if the remaining masters are no majority, and the others' disks will not come
+    back. What a majority committed without this master is LOST, which may include acknowledged
+    changes. The masters of the old group are refused from then on. The old state is kept beside the
+    new one. If you can, start the other masters instead.
     """
     import trio
 

@@ -1,22 +1,22 @@
-"""One leadership: the leader's own state and tasks, from its election to its end.
+"""Creates and runs the leader's own state and tasks, from its election to its end.
 
 Only the replicated state outlives a leader. A new leader learns everything else from clients and
 chunkservers, and keeps it in the parts of one `Leadership`. A master has one or none. The parts
 are:
 
     sessions      which clients are alive, and what they have open
-    leases        which rows they may cache, and must forget before these change
+    leases        which rows they may cache, and must invalidate before these change
     locks         which files their programs have locked
     reaper        ends sessions of dead clients, frees orphans that nobody has open
     chunkservers  which are alive, their free space, and which replicas need care
-    settling      makes the replicas of a chunk equal
+    resync        makes the replicas of a chunk equal
     repair        replaces missing replicas, and balances the use of the servers
-    census        asks for replicas that a server should have and has not reported
+    replica audit asks for replicas that a server should have and has not reported
     drain         has repair move all replicas off disks
     deletions     has servers delete replicas that no chunk needs
-    trash         brings lost names back, and forgets them in time
-    names         tells the names of an inode
-    feed          tells what has changed
+    trash         brings lost names back, and purges them in time
+    names         lists the names of an inode
+    feed          lists what has changed
     snapshots     takes and removes them, as asked or scheduled
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
@@ -43,8 +43,8 @@ session.
                                   notices of closed files are accepted anyway
     it ends meanwhile             the handler goes on, in the task of its connection, with the parts
                                   it began with, which nobody else sees any more. It waits for
-                                  nothing but Raft, which answers (OUTCOME_UNKNOWN); for settling,
-                                  which lets it go; or for half a second at the most
+                                  nothing but Raft, which answers (OUTCOME_UNKNOWN); for a resync,
+                                  which releases it; or for half a second at the most
 
 So the parts call `raft.may_read()` only to check the lease, which a leader may lose and get again.
 They never check whether this master leads.

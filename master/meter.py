@@ -14,7 +14,7 @@ class MasterMeter:
     def __init__(self) -> None:
         self.done = CountsByName()
         self.refused = CountsByName()
-        self.recalls = Timings()  # from the recall until the client has forgotten the rows
+        self.recalls = Timings()  # from the recall until the client has invalidated the rows
         self.schedule_problem = ""  # why a scheduled snapshot that is due has failed
 
     def answered(self, operation: Operation, answer: Answer) -> None:

@@ -1,4 +1,4 @@
-"""A master's metrics and its readiness, computed when they are requested.
+"""Computes a master's metrics and its readiness when they are requested.
 
 Every master reports its Raft state, its state file, and the counters of the replicated state. Only
 the leader reports what only it knows: the lag of followers, chunkservers, missing replicas, and the
@@ -118,7 +118,7 @@ class MasterMetrics:
         disk = self._disk
         yield gauge(
             "dfs_master_disk_free_bytes",
-            "Room on the disk of log and state; a master whose disk is full ends.",
+            "Free space on the disk of log and state; a master whose disk is full ends.",
             None if disk is None else disk.free_bytes,
         )
         yield gauge(
@@ -145,7 +145,7 @@ class MasterMetrics:
 
         yield histogram(
             "dfs_master_recall_duration_seconds",
-            "Until a client had let go of what others wanted, or these gave up to wait for now.",
+            "Time until a client answered a recall, or the waiting request was postponed.",
             self._meter.recalls,
         )
 
@@ -276,7 +276,7 @@ def reasons(raft: RaftNode) -> list[str]:
     if silence_s > raft.limits.election_timeout_max_s:
         return [f"no leader has been heard for {silence_s:.1f} s"]
     if core.installing:
-        return ["a copy of the state is on its way from the leader"]
+        return ["a copy of the state is being fetched from the leader"]
     behind = max(core.leader_commit, raft.commit_index) - raft.applied_index
     if behind > raft.limits.ready_lag_entries:
         return [f"{behind} committed entries are not applied here yet"]

@@ -264,7 +264,7 @@ class Maintenance:
         if queries.server_entry(self._tables, message.server) is None:
             raise Failure(Code.CONFIG, f"there is no chunkserver {message.server}")
         if message.mode not in tuple(ServerMode) or not 0 <= message.seconds < 1e9:
-            raise Failure(Code.CONFIG, f"mode {message.mode} for {message.seconds} s cannot be")
+            raise Failure(Code.CONFIG, f"mode {message.mode} for {message.seconds} s is impossible")
         if not message.disk:
             return
         if message.mode == ServerMode.MAINTENANCE:
@@ -291,7 +291,7 @@ class Maintenance:
             raise Failure(Code.CONFIG, text)
         await self._propose(StrikeServer(server))
         self._chunkservers.forget(server)
-        log.info("%s: chunkserver %d is struck from the registry", self._env.name, server)
+        log.info("%s: chunkserver %d is removed from the registry", self._env.name, server)
         return Done()
 
     async def _propose(self, command: object) -> None:

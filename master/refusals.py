@@ -1,7 +1,7 @@
-"""The servers that a master has refused recently, so that `dfs status` can name them.
+"""Remembers the servers that a master has refused recently, so that `dfs status` can name them.
 
 A refused server tries again, or is started again by its service manager. So one that is not refused
-for some time has been stopped or corrected, and is forgotten.
+for some time has been stopped or corrected, and is dropped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One master with all its parts: store, Raft, dumps, metrics, and the leadership if it leads.
+"""Runs one master: store, Raft, dumps, metrics, and the leadership if it leads.
 
 `run` works with any `Env`, real or simulated, until it is cancelled or `stop` is set. After `stop`
 it transfers leadership before it ends.

@@ -40,7 +40,7 @@ class Shared:
         return self.config.limits
 
     def retention_ns(self) -> int:
-        """The time by which kept things expire. A recent leap of the clocks does not count."""
+        """The time by which kept things expire. A recent clock jump does not count."""
         return clock_jumps.steady_ns(
             self.store, self.raft.clock.now_ns(), self.limits.clock_doubt_s
         )

@@ -5,7 +5,7 @@ file there are two layers of changes that are not on disk yet:
 
     active overlay   filled by `put` and `delete`
     sealed overlay   written by `flush`, in a worker thread when the disk is slow
-    KeyValue         the durable data, which has a log in front of its file (`ahead`)
+    KeyValue         the durable data, which has a log in front of its file (`write_ahead_log`)
 
 Reads look into the three in that order. A flush is one `KeyValue.write`: everything written before
 it (log, term, vote, applied index and state) becomes durable together or not at all. A flush may
@@ -204,7 +204,7 @@ class Store:
     def write_now(self, batch: WriteBatch) -> None:
         """Write a batch directly to the file. The overlays must be empty. Blocks."""
         assert not self._active, "there are writes that no flush has carried out"
-        assert not self._sealed, "no flush may be under way"
+        assert not self._sealed, "no flush may be in progress"
         self._key_value.write(batch)
 
     def get_durable(self, table: str, key: bytes) -> bytes | None:
@@ -224,7 +224,7 @@ class Store:
 
     async def replace_with(self, env: Env, path: str) -> None:
         """Replace the store by that file. Pending writes are dropped."""
-        assert not self._sealed, "no flush may be under way"
+        assert not self._sealed, "no flush may be in progress"
         async with self._copying:
             self._active, self._active_bytes = {}, 0
             await env.run_blocking(partial(self._key_value.replace_with, path), "raft")

@@ -1,8 +1,8 @@
-"""The leader's care for the state's time. `master.state.clock_jumps` has the rules.
+"""Keeps the state's time in step with the clocks. `master.state.clock_jumps` has the rules.
 
-An idle leader makes an entry now and then, so that idleness does not look like a leap, and so that
-the state's time follows clocks that have come back. Below level 3 the state notes no leaps, so
-this leader keeps the last one in mind until then: a new cluster reaches that level after a second.
+An idle leader makes an entry now and then, so that idleness does not look like a jump, and so that
+the state's time follows clocks that have come back. Below level 3 the state notes no jumps, so this
+leader keeps the last one in mind until then: a new cluster reaches that level after a second.
 """
 
 from __future__ import annotations

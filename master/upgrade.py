@@ -1,4 +1,4 @@
-"""The leader's part in an upgrade: it raises the state's level once all nodes know the next one.
+"""Raises the state's level during an upgrade, once all nodes know the next one.
 
 `dfs.upgrade.levels` has the rules. All members of the group of masters and all registered
 chunkservers must know the level. A node that is away prevents the rise, since it may return with

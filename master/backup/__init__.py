@@ -2,5 +2,5 @@
 
 `dumps` makes dumps while a master runs, and `format` defines their format. `opening` reports what
 is wrong with a state on disk. `refounding` founds a new group from a dump or from a `survivor`.
-`command` and `work` are `dfs meta`.
+`command` and `actions` implement `dfs meta`.
 """

@@ -1,4 +1,4 @@
-"""The work of `dfs meta`: fetches and reads dumps, and formats the reports.
+"""The implementation of `dfs meta`: fetches and reads dumps, and formats the reports.
 
 A dump is written to its file completely and verified, or not at all.
 """
@@ -41,7 +41,7 @@ RECOVERY_TIMEOUT_S = 600.0  # the leader reads every chunk record
 
 @dataclass(frozen=True)
 class Fetch:
-    """The dump to fetch. `tell` prints progress."""
+    """The dump to fetch. `progress` prints progress."""
 
     settings: Client
     timeout_s: float
@@ -314,7 +314,7 @@ def unreported(status: RecoveryStatus) -> list[int]:
 def recovery_report(status: RecoveryStatus) -> list[str]:
     """Return the report of `dfs meta recovered`."""
     if not status.under_way:
-        return ["no recovery is under way"]
+        return ["no recovery is in progress"]
     began = output.timestamp(status.since_ns)
     lines = [f"recovering since {began}, from {status.source}", ""]
     rows = [["chunkserver", "reported", "replicas", "unknown", "bytes of them", "behind"]]

@@ -156,7 +156,7 @@ meta.add_command(
 
 @meta.command()
 @click.option("-y", "--yes", is_flag=True, help="End the recovery without asking.")
-@click.option("--show", is_flag=True, help="Only show how far it is.")
+@click.option("--show", is_flag=True, help="Only show the progress.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 @cluster_options
 def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
@@ -205,7 +205,7 @@ def _confirm(yes: bool, question: str) -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        raise click.UsageError("nobody is there to be asked: add --yes.")
+        raise click.UsageError("there is no terminal to confirm on: add --yes.")
     click.confirm(question, abort=True, err=True)
 
 

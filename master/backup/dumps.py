@@ -1,6 +1,6 @@
-"""The dumps of a running master.
+"""Makes, verifies and sends the dumps of a running master.
 
-It makes them regularly and on request, verifies them, and sends them.
+They are made regularly and on request.
 
 Every master makes dumps of its own state, so that each surviving disk has some. First the state
 file is copied. LMDB can do this during reads and writes, and the copy has the state of one applied
@@ -69,7 +69,7 @@ class Dumps:
         self._directory = f"{config.data_dir}/{DIRECTORY}"
         self._turn = trio.Lock()  # only one dump is made at a time
         self._making: DumpFile | None = None
-        self._asked: DumpFile | None = None  # the requested dump that waits for its turn
+        self._asked: DumpFile | None = None  # the requested dump that is queued
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
         self._snapshot_taken = trio.Event()  # since the last dump that follows one began
         self._nursery: trio.Nursery | None = None
@@ -94,7 +94,7 @@ class Dumps:
             await trio.sleep_forever()
 
     def follow_snapshot(self) -> None:
-        """Make a dump soon, unless dumps are off. A snapshot survives all masters only in one."""
+        """Make a dump soon, unless dumps are off. Snapshots outlive the masters only in dumps."""
         self._snapshot_taken.set()
 
     async def _follow_snapshots(self) -> None:
@@ -202,7 +202,7 @@ class Dumps:
         return name
 
     async def _make_one(self, kind: str) -> bool:
-        """Wait for the turn and make a dump. Returns whether it succeeded."""
+        """Wait for the lock and make a dump. Returns whether it succeeded."""
         async with self._turn:
             asked = self._asked if kind == ASKED else None
             if asked is not None:

@@ -6,13 +6,13 @@ group. `dfs master add` then adds others. The new state is written to a separate
 leaves no files.
 
     load      the records of a verified dump, into an empty data directory
-    recover   a copy of this master's state, with all of its log applied: nobody can tell any more
+    recover   a copy of this master's state, with all of its log applied: nobody knows any more
               which entries at its end were committed, and each may have been acknowledged. The old
               file is kept beside it as `state.mdb.replaced-TIME`
 
 Other members of the old group may return. These values keep the new group apart from it:
 
-    lineage   a higher one (`master.raft.formats`). Masters tell each other theirs in the hello: one
+    lineage   a higher one (`master.raft.formats`). Masters exchange theirs in the hello: one
               of a lower lineage ends with a message. Chunkservers remember the highest they have
               registered with, and refuse the others
     nonce     a new one: a copy of the old disk is another disk
@@ -243,4 +243,4 @@ def _take_place(env: Env, config: Master) -> None:
             disk.unlink(name)
     disk.rename(f"{config.data_dir}/{WORK}", path)
     disk.sync_directory(config.data_dir)
-    log.info("%s: founded anew in %s", env.name, config.data_dir)
+    log.info("%s: refounded in %s", env.name, config.data_dir)

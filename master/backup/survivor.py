@@ -60,7 +60,7 @@ async def _answers(env: Env, config: Master, address: str) -> bool:
 def report(config_path: str, founded: Founded) -> str:
     """Return the text that reports the result and the next steps."""
     return (
-        f"founded anew with the state at {founded.applied} and {founded.entries} entries of the "
+        f"refounded with the state at {founded.applied} and {founded.entries} entries of the "
         f"log beyond it: {founded.inodes} inodes, {founded.chunks} chunks\n"
         f"the old state is kept as {founded.replaced}\n"
         "next:\n"

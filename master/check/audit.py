@@ -1,4 +1,4 @@
-"""One check of a live cluster, from its beginning to its findings.
+"""Runs one check of a live cluster, and collects its findings.
 
     copy of the state  ->  compare its tables with each other  (exact: a copy does not change)
                        ->  compare the chunk map with the servers' lists, merged by handle
@@ -76,10 +76,10 @@ class Audit:
         self.inodes = self.chunks = self.replicas = 0
         self.problem = ""
         self.finished = False
-        self.progress = trio.Event()  # set when there is news; then replaced
+        self.progress = trio.Event()  # set when there is progress; then replaced
 
     def notify(self) -> None:
-        """Wake the requests that wait for news."""
+        """Wake the requests that wait for progress."""
         self.progress.set()
         self.progress = trio.Event()
 
@@ -254,7 +254,7 @@ class Audit:
     # -- checking suspicious chunks again
 
     async def _look_again(self, least: int) -> None:
-        """Once there are at least `least` suspicious chunks, check them again in batches."""
+        """Once there are `least` suspicious chunks, check them again in batches."""
         while len(self._suspects) >= least and self._suspects:
             batch = self._suspects[: self._limits.check_batch]
             del self._suspects[: len(batch)]
@@ -316,7 +316,7 @@ class Audit:
         return 0 if stored is None else records.Counters.decode(stored).now_ns
 
     def recovering(self) -> bool:
-        """Whether a recovery is under way.
+        """Whether a recovery is in progress.
 
         The chunk map is then not reliable, and nothing may be changed.
         """

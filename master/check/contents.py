@@ -189,7 +189,7 @@ def _check_extent(inode: Inode, index: int, extent: Extent, chunk: Chunk | None)
     elif index >= extents.INDEX_END:
         problem = "lies beyond the largest file"
     elif extent.cut_bytes is not None and not 0 <= extent.cut_bytes <= CHUNK_BYTES:
-        problem = f"is to be cut to {extent.cut_bytes} bytes"
+        problem = f"is to be truncated to {extent.cut_bytes} bytes"
     if problem:
         yield _of_chunk(Kind.BAD_EXTENT, f"{about} {problem}", inode.number, index, extent.handle)
     if chunk is None:

@@ -228,7 +228,7 @@ def describe(remedy: Remedy | None) -> str:
         case AdjustCounts():
             return "correct the counters"
         case ResyncChunk():
-            return "have the chunk's replicas settled"
+            return "resync the chunk's replicas"
         case Discard():
             return f"have chunkserver {remedy.server} delete it after its grace period"
 

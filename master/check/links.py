@@ -154,7 +154,7 @@ def _check_directory(
 ) -> Iterator[Found]:
     number, other = inode.number, misplaced.get(inode.number)
     if links == 1 and other is not None:
-        text = f"directory {number} stands in {other.parent} and believes to be in {inode.parent}"
+        text = f"directory {number} stands in {other.parent} and names as its parent {inode.parent}"
         remedy = AdjustInode(number, parent=other.parent)
         yield Found(
             Kind.WRONG_PARENT, text, inode=number, name=(other.parent, other.name), remedy=remedy

@@ -1,4 +1,4 @@
-"""Checks directories: their entries, the index of these, and the way to the root.
+"""Checks directories: their entries, the index of these, and their ancestors up to the root.
 
 It reads one directory at a time, in the order of inode numbers. `links` counts the names of each
 inode in separate passes.

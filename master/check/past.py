@@ -6,8 +6,8 @@ other: that would walk all files for each snapshot.
 
 An entry of the index whose record is lost is the only trace of a changed snapshot. So it stays.
 
-No repair deletes an old row. One that has lost its place in the index is given to the sweep, which
-hands it to the snapshot that needs it (`master.state.past`).
+No repair deletes an old row. One that is missing in the index is given to the sweep, which hands it
+to the snapshot that needs it (`master.state.past`).
 """
 
 from __future__ import annotations
@@ -242,7 +242,7 @@ class Snapshots:
                 yield self._corrected(Kind.SNAPSHOT_INDEX, text, INDEX + at, b"")
 
     def _check_lost(self, entry: bytes) -> Iterator[Found]:
-        """Tell of an entry without a record. It is dropped only if no snapshot has needed one."""
+        """Report an entry without a record. It is dropped only if no snapshot has needed one."""
         with suppress(Unreadable):
             old = decoded(Old.decode, entry[8:])
             if decoded(lambda _: past.newest_with(self._tables, old), b""):

@@ -1,4 +1,4 @@
-"""Counts the use of quotas and the promised room again, and compares them with the records."""
+"""Recounts the use of quotas and their reservations, and compares both with the records."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class QuotaUse:
             text = (
                 f"{self.counts['files_used'][number]} files count against a quota that is not there"
             )
-            text += f": `dfs quota set` on inode {number}, and then `remove`, mends that"
+            text += f": `dfs quota set` on inode {number}, and then `remove`, repairs that"
             yield Found(Kind.NO_QUOTA, text, inode=number)
 
 

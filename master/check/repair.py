@@ -1,7 +1,7 @@
 """Repairs findings: metadata with commands in the log, replicas with the leader's own repair.
 
 No data is lost. A bad replica is reported to the leader again, as its server would do it, and the
-leader settles or copies it. An unwanted replica is checked once more and recorded for deletion. It
+leader resyncs or copies it. An unwanted replica is checked once more and recorded for deletion. It
 is deleted after the usual grace period.
 """
 
@@ -31,7 +31,7 @@ Dispatch = Callable[[object], Any]  # passes a message to one of this leader's o
 
 
 class FindingRepair:
-    """Repairs findings of one audit. `tell` calls the handlers of chunkservers' reports."""
+    """Repairs findings of one audit. `dispatch` calls the handlers of chunkservers' reports."""
 
     def __init__(self, leases: Leases, audit: Audit, dispatch: Dispatch) -> None:
         self._leases, self._audit, self._dispatch = leases, audit, dispatch
@@ -44,7 +44,7 @@ class FindingRepair:
             remedy = audit.collector.remedy_of(number)
             problem = "" if remedy is None else await self._repair(remedy)
             if problem:
-                text = f"finding {number} was not mended: {problem}"
+                text = f"finding {number} was not repaired: {problem}"
                 log.info("fsck: %s", text)
                 audit.collector.add(Found(Kind.NOT_REPAIRED, text))
                 audit.collector.publish()
@@ -90,7 +90,7 @@ class FindingRepair:
         replica = row.listed.get(remedy.server)
         report = ReplicaReport(remedy.handle, 0, 0)
         if replica is not None and (replica.digest or not row.verified):
-            # A differing replica counts as settled. It must not become the source for the others.
+            # A differing replica counts as in sync. It must not become the source for the others.
             differs = Kind.DIFFERING_REPLICA in why
             report = ReplicaReport(
                 remedy.handle,

@@ -183,8 +183,8 @@ def _runs(bitmap: int) -> Iterator[tuple[int, int]]:
 def _differences(chunk: Chunk, serving: Mapping[int, ListedReplica]) -> Iterator[Found]:
     """Report verified replicas of the same version with different contents.
 
-    None of them knows that it is wrong; an old copy of a disk can cause this. If more than half of
-    them agree, the others are wrong. Otherwise it is unknown which are right.
+    Their checksums all match; an old copy of a disk can cause this. If more than half of them
+    agree, the others are wrong. Otherwise it is unknown which are right.
     """
     whole = {s: r for s, r in serving.items() if r.digest and not r.damaged_blocks}
     contents = Counter(map(_content, whole.values()))

@@ -1,9 +1,9 @@
 """`dfs fsck` on the master: runs one check at a time, which its client follows.
 
 This module starts and ends checks (`check.audit`) and the repair of their findings
-(`check.mending`). They run while the leader does its other work, and end with its leadership. If
-the client stops following, the check ends. Until then a finished check is kept, because
-`MendFindings` refers to it.
+(`check.repair`). They run while the leader does its other work, and end with its leadership. If the
+client stops following, the check ends. Until then a finished check is kept, because `MendFindings`
+refers to it.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class Checking:
 
         repair = FindingRepair(self._leases, check.audit, dispatch)
         self._nursery.start_soon(self._run_repair, repair, message.numbers)
-        log.info("%s: fsck mends %d findings", self._env.name, len(message.numbers))
+        log.info("%s: fsck repairs %d findings", self._env.name, len(message.numbers))
         return Done()
 
     # -- inside
@@ -150,7 +150,7 @@ class Checking:
     def _find(self, number: int) -> _Check:
         check = self._check
         if check is None or check.number != number:
-            text = f"{self._env.name} knows of no such check; it may be begun anew"
+            text = f"{self._env.name} knows of no such check; start it again"
             raise Failure(Code.NO_SESSION, text)
         return check
 
@@ -174,7 +174,7 @@ class Checking:
 
     async def _run_repair(self, repair: FindingRepair, numbers: tuple[int, ...]) -> None:
         await repair.run(numbers)
-        log.info("%s: fsck has mended what it could", self._env.name)
+        log.info("%s: fsck has repaired what it could", self._env.name)
 
 
 def _page(findings: list[Finding]) -> tuple[Finding, ...]:

@@ -1,4 +1,4 @@
-"""Tells for findings about chunks and old rows which snapshot they concern, and where in it.
+"""Finds the snapshot, and the path in it, that a finding about a chunk or an old row concerns.
 
 A chunk's record names the file for which it was made. If only snapshots have the chunk, that file
 is sound or gone, so its present path would mislead.
@@ -27,7 +27,7 @@ SEARCHED_MAX = 8  # snapshots in which names are searched; each search reads all
 
 
 class SnapshotPaths:
-    """For some findings. Call `search` once, then `told` for each."""
+    """For some findings. Call `search` once, then `locate` for each."""
 
     def __init__(self, tables: Readable, found: Sequence[Found]) -> None:
         self._tables, self._found = tables, found

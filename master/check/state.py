@@ -51,7 +51,7 @@ def check_state(tables: Tables, window: int = WINDOW_INODES) -> Iterator[Event]:
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
     if stored is None:
         if any(next(tables.scan(table), None) for table in names.STATE_TABLES):
-            yield Found(Kind.COUNTER, "the state has no counters: it cannot be served or mended")
+            yield Found(Kind.COUNTER, "the state has no counters: it cannot be served or repaired")
         return  # otherwise the state was never used
     try:
         counters = decoded(Counters.decode, stored)
@@ -207,8 +207,8 @@ class _Pass:
             except Unreadable as why:
                 count = lack.get(set_key, 0)
                 after = records.encode_number(count) if count else b""
-                anew = findings.put(names.REPLICA_SETS, set_key, value, after)
-                yield findings.unreadable(names.REPLICA_SETS, set_key, why, change=anew)
+                reset = findings.put(names.REPLICA_SETS, set_key, value, after)
+                yield findings.unreadable(names.REPLICA_SETS, set_key, why, change=reset)
             lack[set_key] = lack.get(set_key, 0) - count
         for set_key, change in lack.items():
             if change:

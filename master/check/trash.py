@@ -1,7 +1,7 @@
 """Checks the records of the trash: lost names, their indexes and counts, and those of directories.
 
-The record of a lost name is the truth, and all others follow from it. A repair drops it only if it
-cannot be read or its inode is gone. An inode that was kept for such a record gets a name in
+The record of a lost name is authoritative, and all others follow from it. A repair drops it only if
+it cannot be read or its inode is gone. An inode that was kept for such a record gets a name in
 /lost+found with the next repairs, like any other that nothing leads to.
 """
 

@@ -5,15 +5,15 @@ for `deletion_grace_s`, and as long as its chunk lacks replicas: its server may 
 again, and then the replica only has to be updated. The grace period also gives a master that was
 cut off, and still relies on the replica, time to notice that it does not lead. Then a leader with a
 valid lease orders the server to delete replicas, in batches of `reap_batch`, and removes the notes.
-If a server is nearly full the grace is only `deletion_grace_full_s`, so that deleting files makes
-room soon.
+If a server is nearly full the grace is only `deletion_grace_full_s`, so that deleting files frees
+space soon.
 
 The times in the notes come from the wall clocks of leaders. These may be wrong, and may be set. If
 this leader's clock was set forward since it began to lead, the difference does not count. For a
 note with a time in the future, the grace begins when this leader first sees it.
 
 A cursor goes through the notes of each server, so a pass costs only what it looks at. After a
-complete walk without due notes, it rests until the oldest one is due.
+complete walk without due notes, it pauses until the oldest one is due.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 NS = 1_000_000_000
 KEPT_AGAIN_S = 30.0  # seconds until a server is asked again to delete a replica that it has kept
 ANY_VERSION = (1 << 63) - 1  # for a chunk that no longer exists
-AHEAD_MAX = 4096  # notes from the future that are remembered; others wait until there is room
+AHEAD_MAX = 4096  # notes from the future that are remembered; others wait until some expire
 
 
 @dataclass(slots=True)
@@ -84,7 +84,7 @@ class Deletions:
         try:
             return await self._carry_out()
         except Failure as error:
-            log.info("%s: deletions put off: %s", self._env.name, error)
+            log.info("%s: deletions postponed: %s", self._env.name, error)
             return False
 
     async def _carry_out(self) -> bool:
@@ -118,7 +118,7 @@ class Deletions:
         answer.
 
         Each is deleted only up to the present version of its chunk. Repair may let the server join
-        again while the order is on its way, and that raises the version.
+        again while the order is in flight, and that raises the version.
         """
         kept = await self._chunkservers.delete_replicas(
             server, tuple((handle, self._newest(handle)) for handle in due)
@@ -164,15 +164,12 @@ class Deletions:
         return now - self._ahead.get(place, inf) >= grace_s
 
     def _forget_taken_back(self, grace_s: float) -> None:
-        """Make room: notes long after their grace no longer exist."""
+        """Drop the remembered notes that are long past their grace period: they no longer exist."""
         since = self._env.clock.boottime() - 2 * grace_s
         self._ahead = {place: at for place, at in self._ahead.items() if at > since}
 
     def _now_ns(self) -> int:
-        """The wall clock, unless it was set forward since this leader began.
-
-        Then without the difference.
-        """
+        """The wall clock, minus any step forward that it has made since this leader began."""
         passed_ns = int(self._env.clock.boottime() * NS)
         return min(self._raft.clock.now_ns(), self._wall_of_boot_ns + passed_ns)
 

@@ -1,4 +1,4 @@
-"""What the masters conclude about the disks that a chunkserver has had, and does not present now.
+"""Assigns epochs to the disks that a chunkserver has had, and does not report now.
 
 The masters know each data directory by its identity, with its highest epoch (`chunkserver.epochs`).
 An absent directory gets a higher epoch, so that it counts as an old copy if it returns: its

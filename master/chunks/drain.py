@@ -1,12 +1,12 @@
 """Empties single disks that operators drain, if their servers cannot.
 
 A server moves the replicas of a drained disk to its other disks by itself. Only if these have no
-room (`Emptying.ELSEWHERE`), or if the server runs an older release, other servers take them.
+space (`Emptying.ELSEWHERE`), or if the server runs an older release, other servers take them.
 
 The master does not know on which disk of a server a replica is. So it asks the server, page by
-page, and has repair move these chunks to other servers (`Repair.move_away`). If repair has no room
-for more, the walk continues later where it stopped. It begins again as long as replicas are left on
-the disk.
+page, and has repair move these chunks to other servers (`Repair.move_away`). If the repair queue is
+full, the walk continues later where it stopped. It begins again as long as replicas are left on the
+disk.
 
 A replica on a failed disk does not count as a copy. Its server reports this (`reports`), and repair
 makes a new copy. Servers of older versions do not report it, so their failed disks are drained.
@@ -44,7 +44,7 @@ class DiskDrain:
             await self._env.clock.sleep(self._limits.repair_retry_s)
             to_empty = self._to_empty()
             for server in self._emptying:
-                if server not in to_empty:  # taken back, or the disk is gone
+                if server not in to_empty:  # the drain was cancelled, or the disk is gone
                     self._repair.let_stay(server)
             self._emptying = list(to_empty)
             for server, disks in to_empty.items():

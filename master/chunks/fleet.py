@@ -1,4 +1,4 @@
-"""The chunkservers from the point of view of repair and placement.
+"""Describes the chunkservers for repair and placement: liveness, modes, load and free space.
 
 This combines what the leader hears (`servers`), the modes that operators have set, copies in
 progress, and time. A dead server counts as lost only after `repair_grace_s`, or during MAINTENANCE
@@ -93,7 +93,7 @@ class FleetWatch:
     def views(
         self, copies: Mapping[int, int], coming_bytes: Mapping[int, int]
     ) -> dict[int, ServerView]:
-        """Every registered server, by id. The arguments tell what is being copied, by server."""
+        """Every registered server, by id. The arguments say what is being copied, by server."""
         modes = self._chunkservers.modes()
         spared = self._chunkservers.spared()
         leaving_bytes = self.outflows.by_server()

@@ -1,7 +1,7 @@
 """Counts the chunks that have fewer copies than their replica sets say.
 
 A replica set names the servers that should have a replica. If a member has none, or has it on a
-failed disk, only a note for that chunk tells this (`replica_notes`). To judge the whole cluster,
+failed disk, only a note for that chunk records this (`replica_notes`). To judge the whole cluster,
 the leader goes through the sets, which are few. So the notes are counted by set. Repair goes
 through them in rounds, some at a time, and each complete round replaces the last one.
 """

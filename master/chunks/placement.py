@@ -3,7 +3,7 @@
 This is one pure decision: which of the known chunkservers get the next chunk, in the order of the
 chain. Different zones come first, then servers that are not slow, then free space and recent load.
 The caller knows which servers are alive, and remembers what they were given. `repair_plan` chooses
-the place for a copy of an existing chunk. `room` says how much data can be placed at all.
+the place for a copy of an existing chunk. `capacity` computes how much data can be placed at all.
 """
 
 from __future__ import annotations
@@ -66,9 +66,9 @@ def _is_second_best(candidate: Candidate) -> bool:
 
 
 def capacity(spaces: Collection[int], copies: int, fewest: int) -> int:
-    """How many bytes of files fit into servers with so many bytes each.
+    """How many bytes of files fit into servers with these capacities.
 
-    No server takes two copies of a chunk. If too few have room for `copies`, chunks get fewer, but
+    No server takes two copies of a chunk. If too few have space for `copies`, chunks get fewer, but
     not less than `fewest`.
     """
     found, left = 0, list(spaces)
@@ -80,7 +80,9 @@ def capacity(spaces: Collection[int], copies: int, fewest: int) -> int:
 
 
 def _with_copies(spaces: Collection[int], copies: int) -> int:
-    """The same with exactly so many copies of each byte. The largest servers may have more room
-    than there is elsewhere for the other copies."""
+    """The same with exactly `copies` copies of each byte.
+
+    The largest servers may have more space than the others have for the remaining copies.
+    """
     largest = sorted(spaces, reverse=True)
     return min(sum(largest[full:]) // (copies - full) for full in range(copies))

@@ -1,13 +1,13 @@
-"""Whether chunkservers can be connected to at the addresses that they have registered.
+"""Tests whether chunkservers can be reached at their registered addresses.
 
 A chunkserver opens its connection to the leader itself, which says nothing of its own address:
 clients would find nobody there if it is a wildcard, an old one, or behind a firewall. So the leader
-connects to each, too. One that it does not find counts as dead: its heartbeats are refused, and it
-cannot register under that address again before the leader finds it there.
+connects to each, too. One that it cannot reach counts as dead: its heartbeats are refused, and it
+cannot register under that address again before the leader reaches it there.
 
 Owns the tests and the verdicts, which are kept with the servers (`LiveServer.problem`). A verdict
 needs several failures in a row, each with a heartbeat after it, so a server that restarts or is
-stalled is not concerned. If no other server is found either, the fault may be the leader's own:
+stalled is not affected. If no other server is reached either, the fault may be the leader's own:
 then the server stays alive, and `dfs status` names it (`LiveServer.unreached`).
 """
 
@@ -38,7 +38,7 @@ class ServerReach:
         self._beat_s, self._chunkservers = shared.limits.heartbeat_s, chunkservers
 
     async def run(self) -> None:
-        """Test all servers, each in its time, until cancelled."""
+        """Test all servers, each when it is due, until cancelled."""
         clock = self._env.clock
         while True:
             async with trio.open_nursery() as nursery:
@@ -77,7 +77,7 @@ class ServerReach:
             other.test_at = 0.0  # the next verdict must not count on an old test
 
     async def _problem(self, live: LiveServer) -> str:
-        """Connect to it once; what was wrong."""
+        """Connect to the server once. Returns the error, or ""."""
         try:
             found = await meet(self._endpoint, live.address)
         except Failure as failure:

@@ -1,4 +1,4 @@
-"""The leader's part of a recovery: the chunk map is updated from the chunkservers' replicas.
+"""Updates the chunk map from the chunkservers' replicas during a recovery.
 
 A state that was loaded from a dump, or from one surviving master, may be older than the data
 (`master.state.recovery` explains this). During a recovery:
@@ -8,7 +8,7 @@ A state that was loaded from a dump, or from one surviving master, may be older 
                            replicas. Before that, the map might lead to an outdated replica
     changes                wait (UNAVAILABLE, which clients repeat)
     other work             does not happen: the map is not reliable yet, so nothing is reaped,
-                           deleted, repaired or settled
+                           deleted, repaired or resynced
 
 Reports of chunkservers are not checked against the map. They go to `report`, which decides by the
 replica:
@@ -152,8 +152,7 @@ class Recovery:
                 raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
 
     def _awaited(self) -> list[int]:
-        """The servers whose replicas matter: not one that an operator had emptied, unless it has
-        reported some all the same."""
+        """The servers whose replicas matter. A drained one counts only if it has reported some."""
         modes, held = queries.modes(self._tables), queries.held(self._tables)
         known = [server for server, _, _ in queries.servers(self._tables)]
         drained = [

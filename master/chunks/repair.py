@@ -1,15 +1,14 @@
-"""The repair queue: keeps as many replicas of every chunk as it should have, where they should be.
+"""Repairs chunks, so that each has as many replicas as it should, on the right servers.
 
-Once an interval it judges all replica sets (`repair_queue`) and looks for the chunks concerned;
-those of which it is known that members have not what they should are looked at one by one. It works
-on them class by class: endangered, under-replicated, draining, misplaced, then surplus; and,
-when nothing waits, evening out the servers' use. Each piece of work is one step (`repair_plan`,
-`repair_steps`), after which the chunk is judged again. Chunks that are not settled are left to
-`settling` first.
+At each interval this classifies all replica sets (`repair_queue`) and looks for the affected
+chunks. Chunks with notes on their replicas are checked one by one. The order of work is:
+endangered, under-replicated, draining, misplaced, surplus, and rebalancing when nothing else waits.
+Each job is one step (`repair_plan`, `repair_steps`), after which the chunk is classified again.
+Chunks whose replicas may differ are left to `resync` first.
 
-Bounds: copies per server and in all, bytes per second (`pace`), chunks in the queue and in work; a
-chunk that fails rests for a time that doubles. Volatile: a new leader begins anew, from the
-replicated state alone.
+Limits: copies per server and in total, bytes per second (`repair_throttle`), and chunks that are
+queued or in progress. Failed chunks are retried with exponential backoff. All this is in memory: a
+new leader starts from the replicated state alone.
 """
 
 from __future__ import annotations
@@ -53,18 +52,18 @@ from master.state.records import Chunk
 log = logging.getLogger(__name__)
 
 NS = 1_000_000_000
-SLICES = 4  # of the walk between two looks at what else is to do
+SLICES = 4  # slices of the walk between two checks for other work
 BUSY_S = 0.02  # pause between them
 UNBOUNDED = 1 << 30
-FRUITLESS_MAX = 5  # doublings
+FRUITLESS_MAX = 5  # doublings of the pause after walks that found no work
 UNSEEN_AT_ONCE = 128
-UNSEEN_S = 0.25  # between two looks at such
-SETS_AT_ONCE = 512  # judged without letting other tasks run
+UNSEEN_S = 0.25  # seconds between two checks of chunks with notes
+SETS_AT_ONCE = 512  # replica sets classified before other tasks run
 
 
 @dataclass(slots=True)
 class Job:
-    """One step under way."""
+    """One step in progress."""
 
     kind: RepairClass
     step: Copy | Remove
@@ -88,18 +87,19 @@ class Repair:
         self._queue = RepairQueue(self._tables, self._limits.repair_queue)
         self._resting = Resting(self._limits)
         self._leaving = Departures(self._limits)
-        self._unseen: deque[int] = deque()  # chunks to be looked at that the walk sees nothing of
+        self._unseen: deque[int] = deque()  # chunks to check that the walk would not find
         self._sizes = (0, 0)  # chunks seen, their bytes
         self._assessed_at = 0.0
         self._walk_at = 0.0  # when to begin another walk, or go on with one
-        self._found, self._fruitless = False, 0  # work was begun; walks without any, in turn
+        # whether work was begun; walks in a row without any
+        self._found, self._fruitless = False, 0
         self._wake = trio.Event()
         resync.on_changed = self.look_at
 
-    # -- what the rest of the leader says and asks
+    # -- events and queries from the rest of the leader
 
     def wake(self) -> None:
-        """Something has changed that may make work: judge anew."""
+        """Classify the replica sets again, since a change may have made repairs necessary."""
         self._assessed_at = self._walk_at = 0.0
         self._fruitless = 0
         self._resting.end(self._now())
@@ -112,20 +112,20 @@ class Repair:
             self._enqueue(handle, self.views())
 
     def move_away(self, handle: int, servers: tuple[int, ...], *, hurried: bool = False) -> bool:
-        """The chunk should leave these servers; whether that is noted (there is a bound)."""
+        """Ask to move the chunk off these servers. Returns False if too many such requests wait."""
         noted = self._leaving.note(handle, servers, self._now(), hurried=hurried)
         if noted:
             self._enqueue(handle, self.views())
         return noted
 
     def let_stay(self, server: int) -> None:
-        """No disk of that server is to be emptied any more."""
+        """Cancel the moves off that server, whose disks are no longer drained."""
         self._leaving.let_stay(server)
 
     def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
-        """Whether a server that has no replica of the chunk could take the place of these.
+        """Whether a server without a replica of the chunk could replace these.
 
-        None from which it was taken a moment ago: that may have been full as well.
+        Servers that the chunk has just left do not count: they may have been full as well.
         """
         found, fleet = self._find(handle), self.views()
         if found is None:
@@ -136,24 +136,24 @@ class Repair:
         return choose_target(needs, (), fleet, UNBOUNDED) is not None
 
     def mean_size_bytes(self) -> int:
-        """Of the chunks that were looked at."""
+        """The mean size of the chunks seen so far."""
         chunks, total = self._sizes
         return total // chunks if chunks else CHUNK_BYTES
 
     def leaving(self) -> int:
-        """How many chunks are to be moved away from somewhere."""
+        """The number of chunks that have to leave a server."""
         return len(self._leaving)
 
     def stranded(self) -> int:
-        """How many of them cannot be, if none can."""
+        """The number of leaving chunks without a destination; 0 while others can move."""
         return self._leaving.stranded()
 
     def views(self, copies: Mapping[int, int] | None = None) -> Fleet:
-        """The servers, as they will be when what is under way is done."""
+        """The servers as they will be once the jobs in progress are done."""
         return self._fleet.views(copies or {}, self._coming_bytes())
 
     def copies(self) -> dict[int, int]:
-        """Copies under way, by server."""
+        """Copies in progress, by server."""
         counts: dict[int, int] = {}
         for job in self.running.values():
             if isinstance(job.step, Copy):
@@ -174,7 +174,7 @@ class Repair:
                 await self._env.clock.wait(self._wake, pause_s)
 
     async def _round(self, nursery: trio.Nursery) -> float:
-        """Judge, look for chunks, begin work; how long to pause."""
+        """Classify, look for chunks, and start jobs. Returns how long to pause."""
         now, interval_s = self._now(), self._limits.repair_interval_s
         if now - self._assessed_at >= interval_s:
             self._fleet.outflows.age(now)
@@ -213,10 +213,10 @@ class Repair:
             log.info("%s: chunks wait for more copies: %s", self._env.name, error.message)
 
     async def _walk(self) -> None:
-        """Look for chunks to work on, some slices at a time.
+        """Look for chunks to repair, a few slices at a time.
 
-        A whole walk during which nothing was begun is repeated after a pause that doubles: what
-        there is to be done rests, or waits for somebody.
+        A whole walk that started no job is repeated after a pause that doubles, since the remaining
+        chunks are in backoff or wait for a server.
         """
         for _ in range(SLICES):
             if self._queue.walk(self._limits.repair_scan_chunks, self._visit):
@@ -232,7 +232,7 @@ class Repair:
             self._queue.add(kind, chunk.handle)
 
     def _look_at_unseen(self) -> None:
-        """Go over the chunks of which more is known than their sets show, some at a time."""
+        """Check some of the chunks whose problems their replica sets do not show."""
         fleet = self.views()
         for _ in range(min(len(self._unseen), UNSEEN_AT_ONCE)):
             handle = self._unseen.popleft()
@@ -249,7 +249,7 @@ class Repair:
         return handle not in self.running and not rests
 
     def _enqueue(self, handle: int, fleet: Fleet) -> None:
-        """Queue a single chunk if something is to be done for it."""
+        """Queue a single chunk if it needs repair."""
         found = self._find(handle)
         kind = self._judge(found[0], self._needs(*found), fleet) if found is not None else None
         if kind is None:
@@ -258,7 +258,7 @@ class Repair:
             self._wake.set()
 
     def _judge(self, chunk: Chunk, needs: Needs, fleet: Fleet) -> RepairClass | None:
-        """The class of a single chunk. Once it has left whom it had to leave there is no hurry."""
+        """The class of a single chunk. It is not urgent once it has left the servers it had to."""
         kind = classify(needs, fleet)
         hurried = needs.leaving and self._leaving.is_hurried(chunk.handle, self._now())
         return RepairClass.ENDANGERED if kind is not None and hurried else kind
@@ -266,7 +266,7 @@ class Repair:
     # -- one chunk
 
     def _find(self, handle: int) -> tuple[Chunk, int] | None:
-        """The chunk and about how many bytes it has."""
+        """The chunk and its approximate size in bytes."""
         chunk = queries.readable_chunk(self._tables, handle)
         if chunk is None:
             return None
@@ -291,15 +291,15 @@ class Repair:
             missing=missing if not chunk.fresh else (),
             disk_failed=[server for server in missing if notes[server].disk_failed],
             behind=behind,
-            # Who has left may come back; `repair_rejoin_s` has it that this is not at once.
+            # A dropped server may rejoin, but only after `repair_rejoin_s`.
             leaving=[s for s in leaving if s in chunk.servers],
             avoid=self._resting.avoided(chunk.handle),
         )
 
     def _dropped(self, handle: int, fleet: Fleet) -> dict[int, float]:
-        """Servers that were replicas of the chunk and still have theirs: how many s ago.
+        """The dropped servers that still have their replica, with the seconds since the drop.
 
-        A time in the future, of a wall clock that was wrong, is taken for one of long ago.
+        A time in the future comes from a wrong wall clock, and counts as long ago.
         """
         now_ns = self._raft.clock.now_ns()
         noted = {s: queries.deletion_noted(self._tables, s, handle) for s in fleet}
@@ -307,17 +307,17 @@ class Repair:
         return {s: age_s if age_s >= 0 else inf for s, age_s in ages_s.items()}
 
     def _just_left(self, dropped: Mapping[int, float]) -> list[int]:
-        """Those of them that are not taken back yet: whoever dropped them knew why."""
+        """The dropped servers that may not rejoin yet: they were dropped for a reason."""
         return [s for s, age_s in dropped.items() if age_s < self._limits.repair_rejoin_s]
 
     def _plan(
         self, kind: RepairClass, needs: Needs, handle: int, fleet: Fleet
     ) -> Copy | Remove | Pause | None:
-        """The next step, minding servers that were dropped a moment ago.
+        """The next step, taking recently dropped servers into account.
 
-        For `repair_rejoin_s` one is not taken back. Then it is rather brought up to date than
-        another copy made, and waited for as a dead member would be. An endangered chunk waits for
-        nobody.
+        Such a server may not rejoin for `repair_rejoin_s`. After that, updating its replica is
+        preferred to a new copy, so it is waited for like a dead member. An endangered chunk waits
+        for nobody.
         """
         limits, dropped = self._limits, self._dropped(handle, fleet)
         recent = self._just_left(dropped)
@@ -334,11 +334,11 @@ class Repair:
         return step
 
     def _is_awaited(self, view: ServerView, age_s: float) -> bool:
-        """Whether a server whose replica was dropped that long ago should come back first."""
+        """Whether to wait for a server whose replica was dropped that long ago."""
         soon = not view.ready and age_s < self._limits.repair_grace_s
         return not view.lost and (view.excused or soon)
 
-    # -- beginning work
+    # -- starting jobs
 
     def _start_jobs(self, nursery: trio.Nursery) -> None:
         for kind in RepairClass:
@@ -353,7 +353,7 @@ class Repair:
             self._even_out(nursery)
 
     def _start(self, nursery: trio.Nursery, kind: RepairClass, handle: int) -> bool:
-        """Begin the chunk's next step, if it has one; False when it has to wait for its turn."""
+        """Start the chunk's next step, if it has one. Returns False if it has to wait."""
         found, now, limits = self._find(handle), self._now(), self._limits
         if found is None or not self._is_free(handle, kind):
             return True
@@ -363,7 +363,7 @@ class Repair:
             return True
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
         judged = self._judge(chunk, needs, fleet)
-        if judged is None:  # somebody else has seen to it, or nobody who has it is here
+        if judged is None:  # it is repaired already, or no live server has it
             self._resting.forget(handle)
             return True
         kind = judged
@@ -386,7 +386,7 @@ class Repair:
         return True
 
     def _may_stay(self, handle: int, needs: Needs, fleet: Fleet) -> bool:
-        """Whether the servers that failed a writer are back. If they still fail, it says so."""
+        """Whether the servers that failed a writer are back. If not, the writer will say so."""
         are_back = all(server in fleet and fleet[server].takes for server in needs.leaving)
         return are_back and self._leaving.is_hurried(handle, self._now())
 
@@ -419,7 +419,7 @@ class Repair:
         self._rest_after(job, chunk.handle, overtaken=overtaken)
 
     def _was_overtaken(self, chunk: Chunk, step: Copy | Remove) -> bool:
-        """Whether somebody else has changed the set: what was planned for the old one is moot."""
+        """Whether the replica set has changed meanwhile, so that the plan is obsolete."""
         now = queries.readable_chunk(self._tables, chunk.handle)
         if now is None:
             return True
@@ -453,7 +453,7 @@ class Repair:
         log.info("%s: chunk %x %s (%s)", self._env.name, chunk.handle, what, job.kind.label)
 
     def _rate_of_one(self, job: Job) -> int:
-        """What one copy may take, when as many run as may."""
+        """The rate of one copy, if the maximum number of copies is running."""
         allowed = self.throttle.allowed(endangered=job.kind == RepairClass.ENDANGERED)
         slots = self._limits.repair_copies_at_once
         ready = sum(v.ready for v in self.views().values())
@@ -464,12 +464,12 @@ class Repair:
             allowed = min(allowed, bound) if allowed else bound
         return max(BLOCK_BYTES, allowed // slots) if allowed else 0
 
-    # -- evening out
+    # -- rebalancing
 
     def _even_out(self, nursery: trio.Nursery) -> None:
-        """Move chunks from the fullest server to the emptiest, unless all are about as full.
+        """Move chunks from the fullest server to the emptiest, unless all are about equally full.
 
-        Not before what an earlier leader may have moved shows in the servers' figures.
+        This waits until the servers' figures include the moves of an earlier leader.
         """
         visible_s = self._limits.deletion_grace_s + self._limits.server_timeout_s
         if self._now() - self._began < visible_s:
@@ -481,7 +481,7 @@ class Repair:
                 return
 
     def _shift_one(self, nursery: trio.Nursery, shift: Shift, fleet: Fleet) -> bool:
-        """Find a chunk to be moved so, in the next slices of the walk; whether one was."""
+        """Look for a chunk to move in the next slices of the walk. Returns whether it found one."""
         found: list[int] = []
 
         def visit(chunk: Chunk) -> None:
@@ -502,7 +502,7 @@ class Repair:
         return True
 
     def _coming_bytes(self) -> dict[int, int]:
-        """What is being copied to each server."""
+        """The bytes that are being copied to each server."""
         coming: dict[int, int] = {}
         for job in self.running.values():
             if isinstance(job.step, Copy):

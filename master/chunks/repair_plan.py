@@ -1,12 +1,11 @@
-"""What a chunk's replica set lacks, and the one next step that mends it. Pure decisions.
+"""Decides what a chunk's replica set lacks, and the next step of its repair. Pure.
 
-A set is in the first of these classes that fits: ENDANGERED (one replica left alive while more are
-wanted: no grace), UNDER_REPLICATED, DRAINING, SURPLUS, MISPLACED (two in one zone while another
-zone has room). Whatever the class, the plan is a copy or a removal, and afterwards the set is
-looked at again: replacing a server is a copy and then a removal. So nothing is removed before what
-replaces it is a settled replica, and a plan that was interrupted needs no undoing. Nor is anything
-removed on trust: a young leader takes servers for alive that may be dead, and replicas for whole
-that may be half a copy, until they have reported.
+A set is in the first class that fits: ENDANGERED (one live replica while more are wanted; no grace
+period), UNDER_REPLICATED, DRAINING, SURPLUS, MISPLACED (two in one zone while another zone has
+space). Each step is a copy or a removal, after which the set is classified again. To replace a
+server takes a copy and then a removal. So no replica is removed before its replacement is in sync,
+and an interrupted plan needs no rollback. Removals also wait for the servers' reports: until then a
+new leader may take a dead server for alive, or half a copy for a whole replica.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from master.chunks.fleet import Fleet, ServerView
 
 
 class RepairClass(enum.IntEnum):
-    """In the order in which they are worked on."""
+    """The classes of repair, the most urgent first."""
 
     ENDANGERED = 1
     UNDER_REPLICATED = 2
@@ -36,15 +35,15 @@ class RepairClass(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """A chunk, or any chunk with that replica set."""
+    """The input of a plan: one chunk, or any chunk with that replica set."""
 
     redundancy: Redundancy
     servers: tuple[int, ...]  # in chain order
     size_bytes: int
     missing: Collection[int] = ()  # members that have no replica of it
     disk_failed: Collection[int] = ()  # those of them that had it on a disk which has failed
-    behind: Collection[int] = ()  # members whose replica could not be settled
-    leaving: Collection[int] = ()  # members that it is to be moved away from, beside draining ones
+    behind: Collection[int] = ()  # members whose replica could not be resynced
+    leaving: Collection[int] = ()  # members that it has to leave, besides draining ones
     stale: Collection[int] = ()  # servers that have an older replica of it, not deleted yet
     avoid: Collection[int] = ()  # servers that have just failed to take it
 
@@ -59,7 +58,7 @@ class Copy:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """Take these out of the set: enough others serve."""
+    """Remove these servers from the set: enough others have the chunk."""
 
     servers: tuple[int, ...]
 
@@ -67,19 +66,19 @@ class Remove:
 class Pause(enum.Enum):
     """Why a chunk's next step cannot begin now."""
 
-    BUSY = 1  # the servers have enough to do
-    LATER = 2  # somebody may come back, and then there is less to do
+    BUSY = 1  # the servers are at their limit of copies
+    LATER = 2  # a server may return, which would save work
 
 
 def is_taken(step: Copy | Remove, servers: Collection[int]) -> bool:
-    """Whether this set is one after the step."""
+    """Whether the step results in this replica set."""
     if isinstance(step, Copy):
         return step.target in servers
     return not any(server in servers for server in step.servers)
 
 
 class _Members:
-    """A chunk's members, sorted by what they are worth."""
+    """A chunk's members, grouped by the state of their replicas."""
 
     def __init__(self, needs: Needs, fleet: Fleet) -> None:
         known = [fleet[s] for s in needs.servers if s in fleet]
@@ -91,7 +90,7 @@ class _Members:
 
 
 def classify(needs: Needs, fleet: Fleet) -> RepairClass | None:
-    """Which class the set is in; None: nothing is to be done, or nothing can be."""
+    """The class of the set; None if no repair is needed or possible."""
     members, redundancy = _Members(needs, fleet), needs.redundancy
     if not members.alive:
         return None
@@ -109,12 +108,12 @@ def classify(needs: Needs, fleet: Fleet) -> RepairClass | None:
 
 
 def is_unreadable(needs: Needs, fleet: Fleet) -> bool:
-    """Whether nobody who is alive has a replica."""
+    """Whether no live server has a replica."""
     return not _Members(needs, fleet).alive
 
 
 def plan(needs: Needs, fleet: Fleet, copies_per_server: int) -> Copy | Remove | None:
-    """The next step; None: nothing is to be done, or nothing can be just now."""
+    """The next step; None if no repair is needed, or possible just now."""
     kind = classify(needs, fleet)
     if kind is None:
         return None
@@ -123,7 +122,7 @@ def plan(needs: Needs, fleet: Fleet, copies_per_server: int) -> Copy | Remove | 
         reported = sum(v.ready for v in members.serving)
         return None if needs.redundancy.lacks(reported) else Remove(_victims(needs, members))
     if kind == RepairClass.SURPLUS:
-        return None  # enough in number, but somebody has to come back first
+        return None  # there are enough members, but one has to return first
     target = _target(needs, members, fleet, copies_per_server, kind)
     sources = [v for v in members.alive if v.ready and v.copies < copies_per_server]
     if target is None or not sources:
@@ -138,7 +137,7 @@ def choose_target(
     fleet: Fleet,
     copies_per_server: int,
 ) -> ServerView | None:
-    """Who gets a copy: another zone first, then an older replica, then free space and load.
+    """The target of a copy: another zone first, then an older replica, then free space and load.
 
     Where a disk has failed, others may be about to: that server comes last in its zone.
     """
@@ -175,7 +174,7 @@ def _target(
 
 
 def _new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> list[str]:
-    """Zones with room that have none of the replicas, when another zone has two of them."""
+    """Zones with space that have none of the replicas, when another zone has two of them."""
     zones = [v.zone for v in kept]
     if len(frozenset(zones)) == len(zones):
         return []
@@ -183,7 +182,7 @@ def _new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> list[s
 
 
 def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
-    """Who goes: those that are not kept, and of the others as many as are too many."""
+    """The members to remove: those that must leave, and as many others as are surplus."""
     staying = list(members.kept)
     while needs.redundancy.exceeds(len(staying)):
         staying.remove(max(staying, key=lambda v: _dispensable(v, staying, needs)))
@@ -194,7 +193,7 @@ def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
 def _dispensable(
     view: ServerView, staying: Sequence[ServerView], needs: Needs
 ) -> tuple[object, ...]:
-    """Somebody who is away or behind, then one of two in a zone, then the fullest."""
+    """The member to remove first: absent or behind, then one of two in a zone, then the fullest."""
     serves = view.ready and view.id not in needs.behind
     twins = sum(v.zone == view.zone for v in staying)
     return not serves, twins > 1, used_fraction(view), view.id
@@ -204,7 +203,7 @@ def _dispensable(
 
 
 def used_fraction(view: ServerView) -> float:
-    """Of the server's space, when all that was begun is done."""
+    """The used fraction of the server's space, once the jobs in progress are done."""
     if view.total_bytes == 0:
         return 0.0
     return (view.total_bytes - view.free_bytes + view.moved_bytes) / view.total_bytes
@@ -219,9 +218,9 @@ class Shift:
 
 
 def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
-    """Between whom chunks should be moved; None while all are within the band.
+    """The servers between which chunks should move; None while all are within the band.
 
-    A move has to leave the fuller one the fuller one, so that nothing goes back and forth.
+    The source must stay fuller than the target, so that no chunk moves back and forth.
     """
     used = {v.id: used_fraction(v) for v in fleet.values()}
     givers = [v for v in fleet.values() if v.ready and v.total_bytes and not v.draining]
@@ -239,7 +238,7 @@ def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
 
 
 def may_shift(shift: Shift, needs: Needs, fleet: Fleet) -> bool:
-    """Whether this chunk can be moved so, without putting two into one zone."""
+    """Whether this chunk can make that move without having two replicas in one zone."""
     if shift.source not in needs.servers or classify(needs, fleet) is not None:
         return False
     if shift.target not in fleet or not _fits(fleet[shift.target], needs):

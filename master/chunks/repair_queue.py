@@ -1,10 +1,9 @@
-"""What waits to be repaired: how much there is of each class, and the chunks found so far.
+"""The repair queue: the number of chunks in each class, and the chunks found so far.
 
-The classes' sizes come from the replica sets that chunks have, of which there are few however many
-chunks there are. The chunks themselves are found by walking through all of them, some at a time,
-from a cursor; those of a set that something can be done for go into the bounded queue of their
-class. Nothing here has to be remembered: what is dropped is found again on the next round, by the
-walk, or, where it is what members have that is wrong, by going over the notes (`repair`).
+The numbers come from the replica sets, which are few however many chunks there are. The chunks are
+found by a walk through all of them, some at a time, from a cursor. Those that can be repaired enter
+the bounded queue of their class. Dropping an entry is harmless: the next walk finds the chunk
+again, or the pass over the replica notes does (`repair`).
 """
 
 from __future__ import annotations
@@ -28,19 +27,19 @@ SetKey = tuple[Redundancy, tuple[int, ...]]  # with sorted servers
 
 @dataclass(slots=True)
 class Assessment:
-    """All replica sets, judged at one moment."""
+    """All replica sets, classified at one moment."""
 
     counts: dict[RepairClass, int] = field(default_factory=dict)
     actionable: dict[SetKey, RepairClass] = field(default_factory=dict)
-    possible: int = 0  # chunks for which something can be done
+    possible: int = 0  # chunks that can be repaired now
     unreadable: int = 0
     sourceless: int = 0  # chunks that can be read from failed disks alone
 
 
 def judge(assessment: Assessment, holders: Holders, chunks: int, fleet: Fleet) -> None:
-    """Add so many chunks with that replica set. `fleet` is without copies under way.
+    """Add that many chunks with this replica set. `fleet` excludes copies in progress.
 
-    Those with absent members are not looked for by their set, but by their notes.
+    Chunks with absent members are found by their notes, not by their set.
     """
     redundancy, servers = holders.redundancy, holders.servers
     needs = Needs(redundancy, servers, CHUNK_BYTES, missing=holders.absent)
@@ -66,14 +65,15 @@ class RepairQueue:
     def __init__(self, tables: Tables, limit: int) -> None:
         self._tables, self._limit = tables, limit
         self._waiting: dict[RepairClass, deque[int]] = {kind: deque() for kind in RepairClass}
-        self._queued: dict[int, RepairClass] = {}  # what it waits as; elsewhere it is out of date
+        # its present class; its entries in other classes are outdated
+        self._queued: dict[int, RepairClass] = {}
         self._cursor = 0
 
     def __len__(self) -> int:
         return len(self._queued)
 
     def add(self, kind: RepairClass, handle: int) -> bool:
-        """Whether the chunk waits anew; not when it does as that already, or when too many do."""
+        """Queue the chunk. Returns False if it is queued in that class, or the queue is full."""
         waiting = self._waiting[kind]
         if self._queued.get(handle, kind + 1) <= kind or len(waiting) >= self._limit:
             return False
@@ -82,7 +82,7 @@ class RepairQueue:
         return True
 
     def pop(self, kind: RepairClass) -> int | None:
-        """The chunk of that class that waits longest."""
+        """Take the chunk of that class that has waited longest."""
         waiting = self._waiting[kind]
         while waiting:
             handle = waiting.popleft()
@@ -92,13 +92,13 @@ class RepairQueue:
         return None
 
     def put_back(self, kind: RepairClass, handle: int) -> None:
-        """It could not be worked on now."""
+        """Return a chunk that cannot be repaired just now to the queue."""
         if handle not in self._queued:
             self._waiting[kind].appendleft(handle)
             self._queued[handle] = kind
 
     def walk(self, limit: int, visit: Callable[[Chunk], None]) -> bool:
-        """Visit the next `limit` chunks; whether the walk has come to its end and begins anew."""
+        """Visit the next `limit` chunks. Returns whether the walk has ended and starts over."""
         page = queries.chunks_after(self._tables, self._cursor, limit)
         for chunk in page:
             visit(chunk)
@@ -114,14 +114,14 @@ def set_key(chunk: Chunk) -> SetKey:
 @dataclass(slots=True)
 class Rest:
     until: float  # boottime
-    kind: RepairClass  # what it rests as; for more urgent work it does not
+    kind: RepairClass  # the backoff does not hold for more urgent classes
     failures: int = 0
-    avoid: tuple[int, ...] = ()  # who failed to take it
-    awaits_resync: bool = False  # that is why
+    avoid: tuple[int, ...] = ()  # servers that failed to take it
+    awaits_resync: bool = False  # it waits for a resync
 
 
 class Resting:
-    """Chunks that are left alone for a while."""
+    """The chunks that are in backoff: repair skips them for a while."""
 
     def __init__(self, limits: MasterLimits) -> None:
         self._limits = limits
@@ -137,22 +137,22 @@ class Resting:
         return () if rest is None else rest.avoid
 
     def pause(self, handle: int, kind: RepairClass, now: float, for_s: float) -> None:
-        """Look at the chunk again then; nothing went wrong."""
+        """Skip the chunk until then, without counting a failure."""
         self._rest(handle, kind, now).until = now + for_s
 
     def until_resynced(self, handle: int, kind: RepairClass, now: float, for_s: float) -> None:
-        """Look at the chunk again when its replicas have changed, and then at the latest."""
+        """Skip the chunk until its replicas change, or until that time at the latest."""
         rest = self._rest(handle, kind, now)
         rest.until, rest.awaits_resync = now + for_s, True
 
     def changed(self, handle: int, now: float) -> None:
-        """End a rest `until_settled`."""
+        """End a pause begun by `until_resynced`."""
         rest = self._rests.get(handle)
         if rest is not None and rest.awaits_resync:
             rest.until = now
 
     def failed(self, handle: int, kind: RepairClass, now: float, avoid: int | None = None) -> None:
-        """Leave it alone for a time that doubles; `avoid`: who failed to take it."""
+        """Skip the chunk for a time that doubles. `avoid`: the servers that failed to take it."""
         limits, rest = self._limits, self._rest(handle, kind, now)
         hurried = kind == RepairClass.ENDANGERED
         first_s = limits.repair_interval_s if hurried else limits.repair_retry_s
@@ -163,12 +163,12 @@ class Resting:
             rest.avoid = (*rest.avoid[-2:], avoid)
 
     def end(self, now: float) -> None:
-        """Somebody is back: try all of them again, and go on doubling if that is in vain."""
+        """Retry all chunks, since a server is back. The backoff goes on doubling if they fail."""
         for rest in self._rests.values():
             rest.until = min(rest.until, now)
 
     def forget(self, handle: int) -> None:
-        """All is well with it."""
+        """Remove a chunk that needs no repair any more."""
         self._rests.pop(handle, None)
 
     def _rest(self, handle: int, kind: RepairClass, now: float) -> Rest:
@@ -185,13 +185,13 @@ class Departure:
     servers: tuple[int, ...]
     until: float  # boottime
     hurried: bool
-    stranded: bool = False  # nobody can take it just now
+    stranded: bool = False  # no server can take it just now
 
 
 class Departures:
-    """Chunks that are to leave servers although nothing is said of these as a whole.
+    """Single chunks that have to leave servers which are not drained as a whole.
 
-    Forgotten after a while: whoever said it says it again, if it still holds.
+    An entry expires after a while. Its caller repeats it if it still holds.
     """
 
     def __init__(self, limits: MasterLimits) -> None:
@@ -202,7 +202,7 @@ class Departures:
         return len(self._noted)
 
     def note(self, handle: int, servers: tuple[int, ...], now: float, *, hurried: bool) -> bool:
-        """Whether that is noted; there is a bound."""
+        """Add a chunk. Returns False if there are too many."""
         if len(self._noted) >= self._limits.repair_queue and handle not in self._noted:
             self._noted = {h: d for h, d in self._noted.items() if d.until > now}
             if len(self._noted) >= self._limits.repair_queue:
@@ -213,34 +213,34 @@ class Departures:
         return True
 
     def let_stay(self, server: int) -> None:
-        """Chunks need not leave that server any more, but for those that have to at once."""
+        """Cancel the moves off that server, except for urgent ones."""
         kept = {h: d for h, d in self._noted.items() if d.hurried or d.servers != (server,)}
         self._noted = kept
 
     def strand(self, handle: int, *, stranded: bool) -> None:
-        """Whether somebody could take the chunk when it was tried."""
+        """Record whether the last attempt found a server for the chunk."""
         if handle in self._noted:
             self._noted[handle].stranded = stranded
 
     def stranded(self) -> int:
-        """How many nobody can take; 0 as long as others can go."""
+        """The number of chunks that no server can take; 0 while others can move."""
         stranded = sum(departure.stranded for departure in self._noted.values())
         return stranded if stranded == len(self._noted) else 0
 
     def chunks(self) -> list[int]:
-        """Those that are noted."""
+        """The chunks that have to move."""
         return list(self._noted)
 
     def of(self, handle: int, now: float) -> tuple[int, ...]:
-        """The servers that it is to leave."""
+        """The servers that the chunk has to leave."""
         noted = self._noted.get(handle)
         return noted.servers if noted is not None and noted.until > now else ()
 
     def is_hurried(self, handle: int, now: float) -> bool:
-        """Whether it is to leave them at once."""
+        """Whether the chunk has to leave them at once."""
         noted = self._noted.get(handle)
         return noted is not None and noted.until > now and noted.hurried
 
     def forget(self, handle: int) -> None:
-        """It has left them, or is gone."""
+        """Remove a chunk that has moved, or is deleted."""
         self._noted.pop(handle, None)

@@ -1,12 +1,12 @@
-"""Carrying out one step of a repair: a copy that joins its chunk, or a removal.
+"""Carries out one step of a repair: a copy that joins its chunk, or a removal.
 
-A copy: the target fetches the chunk into a replica that does not count yet; then it is committed
-as a member and settled with the others, which brings what was written meanwhile. A removal is
-committed and the rest settled. Both end well only when the chunk's new version serves. Whatever is
-interrupted leaves a state that the next plan starts from.
+For a copy, the target fetches the chunk into a replica that does not count yet. Then it is
+committed as a member and resynced, which brings what was written meanwhile. A removal is committed,
+and the other members are resynced. Both succeed only once the chunk's new version is served. An
+interrupted step leaves a state from which the next plan can start.
 
-A fresh chunk that nobody has written to has nothing to be copied: the target becomes a member that
-has no replica, as the others are, and whoever writes first makes all of them.
+A fresh chunk has no data to copy. The target becomes a member without a replica, like the others,
+and the first writer creates all replicas.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class RepairSteps:
         self._resync = resync
 
     async def copy(self, chunk: Chunk, step: Copy, size_bytes: int, bytes_per_s: int) -> bool:
-        """Whether the target has a settled replica now. Raises Failure."""
+        """Copy the chunk. Returns whether the target's replica is in sync. Raises Failure."""
         self._notes.begin_copy(step.target, chunk.handle)
         try:
             has_copy = await self._fetched(chunk, step, size_bytes, bytes_per_s)
@@ -53,7 +53,7 @@ class RepairSteps:
             self._notes.end_copy(step.target, chunk.handle)
 
     async def _fetched(self, chunk: Chunk, step: Copy, size_bytes: int, bytes_per_s: int) -> bool:
-        """Have the target fetch it; False when nobody has anything yet. Raises Failure."""
+        """Have the target fetch the chunk. Returns False if it has no data yet. Raises Failure."""
         sources = tuple(map(self._address, step.sources))
         message = FetchReplica(chunk.handle, chunk.version, sources, bytes_per_s)
         paced_s = 2 * size_bytes / bytes_per_s if bytes_per_s else 0.0
@@ -67,9 +67,9 @@ class RepairSteps:
         return True
 
     async def raise_copies(self) -> None:
-        """Demand as many copies of every chunk as a new one gets. Raises Failure.
+        """Require as many copies of every chunk as a new one gets. Raises Failure.
 
-        What was made while fewer were wanted would keep to that for good.
+        Otherwise chunks from a time with a lower setting would keep their number for ever.
         """
         after, copies = 0, self._limits.chunk_replicas
         while page := queries.chunks_after(self._tables, after, RAISED_AT_ONCE):
@@ -80,7 +80,7 @@ class RepairSteps:
             await trio.lowlevel.checkpoint()
 
     async def remove(self, chunk: Chunk, step: Remove) -> bool:
-        """Whether these are out and the others serve. Raises Failure."""
+        """Remove these members. Returns whether the others serve the chunk. Raises Failure."""
         staying = tuple(s for s in chunk.servers if s not in step.servers)
         changed = await self._commit(chunk, staying)
         return changed is not None and await self._resynced(changed)
@@ -89,8 +89,8 @@ class RepairSteps:
         for _ in range(JOIN_ATTEMPTS):
             chunk = queries.chunk_by_handle(self._tables, handle)
             if chunk is None:
-                return True  # deleted meanwhile; what was copied is nobody's now
-            # Before it is a member: it must never be taken for a complete one.
+                return True  # deleted meanwhile; the copy belongs to no chunk
+            # Noted before it becomes a member, so that it never counts as a complete replica.
             joining = Note(chunk.version, ReplicaState.JOINING)
             self._notes.put(handle, target, joining if has_copy else MISSING)
             servers = chunk.servers if target in chunk.servers else (*chunk.servers, target)
@@ -101,7 +101,7 @@ class RepairSteps:
         raise Failure(Code.UNAVAILABLE, f"chunk {handle:x}: its replica set kept changing")
 
     async def _commit(self, chunk: Chunk, servers: tuple[int, ...]) -> Chunk | None:
-        """The chunk with its new set; None when it was changed by somebody else first."""
+        """Commit the new set and return the chunk; None if another change came first."""
         change = ReplicaChange(chunk.handle, chunk.version, servers)
         answer = await self._raft.propose(ChangeReplicas((change,)))
         if isinstance(answer, Refused):
@@ -116,7 +116,7 @@ class RepairSteps:
     async def _resynced(self, chunk: Chunk) -> bool:
         timeout_s = 2 * self._limits.settle_timeout_s
         if not await self._resync.until_resynced((chunk.handle,), timeout_s):
-            text = f"chunk {chunk.handle:x}: version {chunk.version} is not settled in time"
+            text = f"chunk {chunk.handle:x}: version {chunk.version} was not resynced in time"
             raise Failure(Code.TIMEOUT, text)
         return True
 

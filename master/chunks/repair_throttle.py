@@ -1,9 +1,9 @@
-"""How fast repair may copy, and how fast it does.
+"""Limits and measures the rate at which repair copies data.
 
-The limit for the whole cluster is `repair_bytes_per_s`. The counters in the heartbeats tell whether
+The limit for the whole cluster is `repair_bytes_per_s`. The counters in the heartbeats show whether
 clients are busy. If they are, repair gets the share `repair_share` of all traffic, but at least
 `repair_floor_bytes_per_s`. Chunks with a single replica left always get half of the limit. The
-allowed rate is divided among the copies that may run at a time, so each copy paces itself.
+allowed rate is divided among the copies that may run at a time, so each copy throttles itself.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _SMOOTHING = 0.3  # weight of the latest interval between two heartbeats
 
 
 class RepairThrottle:
-    """All times are in seconds of boottime. `now` is when repair began."""
+    """The rate limit of repair. Times are seconds of boottime; `now` is when repair began."""
 
     def __init__(self, limits: MasterLimits, now: float) -> None:
         self._limits = limits

@@ -5,7 +5,7 @@ valid header after a power loss. Reports do not contain any of that. So the lead
 number of replicas in a report with the replica sets. If there are fewer, it goes through all
 chunks, some at a time. It asks the server again about each that was not reported, since it may have
 been made later, and then notes it as missing. A server that does not answer is asked again after a
-time that doubles. Settling and repair deal with missing replicas.
+time that doubles. Resync and repair deal with missing replicas.
 
 A fresh chunk may have no replicas: no write to it was committed.
 """

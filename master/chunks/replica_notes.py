@@ -1,7 +1,7 @@
-"""The leader's notes on single replicas, beyond the replicated state.
+"""Tracks the replicas that are stale, damaged or missing, in one note each.
 
-A replica without a note counts as good: settled, and at its chunk's version. The notes are about
-the others, as servers have reported them or settling has found them. This module also tracks which
+A replica without a note counts as good: in sync, and at its chunk's version. The notes are about
+the others, as servers have reported them or resync has found them. This module also tracks which
 servers are getting a copy. All this is in the leader's memory. A new leader learns it from full
 reports. There are as many notes as bad replicas.
 """

@@ -1,8 +1,8 @@
 """Compares the chunkservers' reports with the replicated state.
 
 After registering, a server sends a full report, page by page. Later it reports new replicas and
-suspicions. A replica that is not in order gets a note, and its chunk is settled. If no chunk needs
-a replica, the server is told to delete it (it asks again after a grace period before it does).
+suspicions. A replica that is not in order gets a note, and its chunk is resynced. If no chunk needs
+a replica, the server is ordered to delete it (it asks again after a grace period before it does).
 There are two exceptions: a copy is being made there, or the state already has a note to delete the
 replica, which has its own grace period (`master.chunks.deletions`).
 
@@ -100,7 +100,7 @@ class Reports:
             return noted is not None or self._notes.is_copying(server, replica.handle)
         if not live.reported:
             live.seen.append(replica.handle)
-        if replica.disk != DiskState.WORKS:  # there is nothing to settle: repair makes another copy
+        if replica.disk != DiskState.WORKS:  # there is nothing to resync: repair makes another copy
             readable = replica.disk == DiskState.READ_ONLY and _in_order(replica, chunk)
             note = Note(0, disk_failed=True, readable=readable)
             self._notes.put(replica.handle, server, note)
@@ -136,7 +136,7 @@ class Reports:
 
     def _weigh(self, server: int, suspicion: Suspicion) -> None:
         """Deal with a suspicion. One about an older version is outdated, since that change was
-        settled.
+        resynced.
 
         Version 0 stands for a replica that cannot be read at all.
         """
@@ -177,5 +177,5 @@ def _is_ahead(replica: ReplicaReport, chunk: Chunk) -> bool:
 
 
 def _in_order(replica: ReplicaReport, chunk: Chunk) -> bool:
-    settled = replica.state == ReplicaState.SETTLED and not replica.damaged
-    return settled and replica.version == chunk.version
+    in_sync = replica.state == ReplicaState.SETTLED and not replica.damaged
+    return in_sync and replica.version == chunk.version

@@ -1,7 +1,7 @@
-"""Has chunks settled: after each change of a set, after crashes, and after damage.
+"""Resyncs chunks: makes their replicas equal after a change of the set, a crash, or damage.
 
 There is one entry for each chunk that needs it. An attempt looks at the replicated state and at the
-notes on replicas (`replica_notes`), decides what to do (`settle_plan`), commits the next version if
+notes on replicas (`replica_notes`), decides what to do (`resync_plan`), commits the next version if
 necessary, and orders the source to make the others equal to itself. The entries are in memory. A
 new leader learns from full reports what is left to do.
 
@@ -10,7 +10,7 @@ replica serves that version yet. It may be repeated only with the same source, w
 server of that version's set. Otherwise two sources could make replicas with different contents
 serve the same version. In all other cases the chunk first gets the next version by
 `ChangeReplicas`. That command applies only to the version for which it was decided. So a client's
-`DropReplicas` and a settling cannot both succeed. A chunk that nobody has written to keeps its
+`DropReplicas` and a resync cannot both succeed. A chunk that nobody has written to keeps its
 version: its first writer has that, and would make replicas that are old at once.
 
 Limits: `settles_at_once` orders at a time, and `settles_per_server` for each source. Chunks that a
@@ -62,20 +62,20 @@ _MEMBER_FAILED = (
 
 @dataclass(slots=True, eq=False)
 class PendingResync:
-    """One chunk that has to be settled."""
+    """One chunk that has to be resynced."""
 
     handle: int
     since: float  # boottime since when
-    # The version that no replica serves until it is settled; 0: replicas may serve.
+    # The version that no replica serves until it is resynced; 0: replicas may serve.
     unserved: int = 0
     suspected: int = 0  # the version whose replicas may differ, although each of them is good
-    served: int = 0  # the version that was settled last
+    served: int = 0  # the version that was resynced last
     source: int | None = None  # the source of the present order
     lost: bool = False  # whether the loss is already counted
     failures: dict[int, int] = field(default_factory=dict)  # server -> failures in a row
     full: dict[int, None] = field(
         default_factory=dict
-    )  # servers without room for the source's data
+    )  # servers without space for the source's data
     attempts: int = 0  # failed attempts in a row
     rounds: int = 0  # attempts in a row that left a member out
     urgent: bool = False  # a client waits for it
@@ -87,7 +87,7 @@ class PendingResync:
 
 
 class Resync:
-    """All chunks that have to be settled."""
+    """The queue of all chunks that have to be resynced."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
@@ -105,23 +105,23 @@ class Resync:
         self.copied_bytes = 0
         # Called with a chunk whose replicas have changed.
         self.on_changed: Callable[[int], None] = _ignore
-        # Called with a chunk, the version under which it was settled, and the source's answer.
+        # Called with a chunk, the version under which it was resynced, and the source's answer.
         self.on_resynced: Callable[[int, int, Settled], None] = lambda _, __, ___: None
 
     # -- events and questions from the rest of the leader
 
     def counts(self) -> tuple[int, int]:
-        """The number of chunks to be settled, and of those that are being settled now."""
+        """The number of chunks to be resynced, and of those that are being resynced now."""
         return len(self._entries), len(self._running)
 
     def need(self, handle: int) -> None:
-        """Settle the chunk, because notes say that replicas of it are not in order."""
+        """Resync the chunk, because notes say that replicas of it are not in order."""
         self._schedule(self._enter(handle), 0.0)
 
     def suspect(self, handle: int, version: int) -> None:
         """Replicas of that version may differ.
 
-        Settle it later, unless the version is raised soon.
+        Resync it later, unless the version is raised soon.
         """
         entry = self._enter(handle)
         if entry.unserved or entry.suspected >= version:
@@ -130,7 +130,7 @@ class Resync:
         self._schedule(entry, self._limits.settle_wait_s)
 
     def doubt(self, handle: int, version: int) -> None:
-        """Like `suspect`, but settle the chunk at once, since a client waits for it."""
+        """Like `suspect`, but resync the chunk at once, since a client waits for it."""
         entry = self._enter(handle)
         if entry.unserved:
             return
@@ -140,7 +140,7 @@ class Resync:
         self._schedule(entry, 0.0)
 
     def changed(self, handle: int, version: int, *, urgent: bool = False) -> None:
-        """A new replica set is committed. No replica serves its version until it is settled."""
+        """A new replica set is committed. No replica serves its version until it is resynced."""
         entry = self._enter(handle)
         if version <= max(entry.unserved, entry.served):
             return
@@ -219,7 +219,7 @@ class Resync:
         self._wake.set()
 
     async def run(self, pool: Pool) -> None:
-        """Settle chunks until cancelled. Then nobody waits for a chunk any longer."""
+        """Resync chunks until cancelled. Then nobody waits for a chunk any longer."""
         self._pool = pool
         try:
             async with trio.open_nursery() as nursery:
@@ -265,7 +265,7 @@ class Resync:
             with trio.CancelScope() as entry.scope:
                 await self._attempt(entry)
         except Failure as error:
-            log.info("%s: settling chunk %x: %s", self._env.name, entry.handle, error.message)
+            log.info("%s: resync of chunk %x: %s", self._env.name, entry.handle, error.message)
             self._try_later(entry)
         finally:
             entry.scope = None
@@ -359,7 +359,7 @@ class Resync:
 
     def _wait(self, entry: PendingResync, chunk: Chunk, decision: Wait) -> None:
         log.info(
-            "%s: chunk %x (version %d on chunkservers %s) is not settled yet: %s",
+            "%s: chunk %x (version %d on chunkservers %s) is not resynced yet: %s",
             self._env.name,
             chunk.handle,
             chunk.version,
@@ -403,7 +403,7 @@ class Resync:
             self._failed(entry, order, version, error)
         else:
             for server, registration in taking_part.items():
-                # If it has registered since, its report may be the newer news.
+                # If it has registered since, its report may be more recent.
                 if self._chunkservers.registration(server) is registration:
                     self._notes.drop(entry.handle, server)
             self._succeeded(entry, order, version, answer)
@@ -425,7 +425,8 @@ class Resync:
 
     async def _raise(self, entry: PendingResync, change: ReplicaChange) -> bool:
         """Commit the set with the next version. Returns whether it was applied. Raises Failure."""
-        # Not cancelled from here on: the version may be committed anyway, and must then be settled.
+        # Not cancelled from here on: the version may be committed anyway, and must then be
+        # resynced.
         scope, entry.scope = entry.scope, None
         try:
             answer = await self._raft.propose(ChangeReplicas((change,)))
@@ -458,7 +459,7 @@ class Resync:
 
     def _succeeded(self, entry: PendingResync, order: Order, version: int, answer: Settled) -> None:
         log.info(
-            "%s: chunk %x settled at version %d from chunkserver %d, %d bytes copied",
+            "%s: chunk %x resynced at version %d from chunkserver %d, %d bytes copied",
             self._env.name,
             entry.handle,
             version,
@@ -517,13 +518,13 @@ class Resync:
 
     def _failed(self, entry: PendingResync, order: Order, version: int, error: Failure) -> None:
         blamed = self._blamed(order, error)
-        text = "%s: chunk %x not settled at version %d from chunkserver %d: %s"
+        text = "%s: chunk %x not resynced at version %d from chunkserver %d: %s"
         log.warning(text, self._env.name, entry.handle, version, order.source, error.message)
         if error.code is Code.NO_REPLICA and blamed not in order.joining:
             self._miss(entry, blamed)
             return
         if blamed == order.source and self._chunkservers.connected(blamed) is None:
-            # It is gone; the next attempt tells whether the others can be reached.
+            # It is gone; the next attempt shows whether the others can be reached.
             entry.again = True
             return
         if error.errno == errno.ENOSPC and blamed in order.chain and blamed not in order.joining:

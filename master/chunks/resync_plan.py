@@ -1,4 +1,4 @@
-"""Decides how to settle a chunk: from which replica, with which others, and whether to wait.
+"""Decides how to resync a chunk: from which replica, with which others, and whether to wait.
 
 These are pure decisions. Which replica is a good source? Every acknowledged write has reached every
 member of the set at the version of that time. So a member that was away has everything that was
@@ -11,8 +11,8 @@ acknowledged data:
 - JOINING replicas, and missing ones. They are never a source.
 
 The others are compared in this order: an undamaged one first; then the higher version, which
-readers have seen; then one that had no room for data which another source has (that data was not
-acknowledged); then the more settled one; then the order of the chain.
+readers have seen; then one that had no space for data which another source has (that data was not
+acknowledged); then the one in the better state; then the order of the chain.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ class Member:
     version: int  # the version of its replica; 0: it has none
     state: int = ReplicaState.SETTLED
     damaged: bool = False
-    failures: int = 0  # how often settling this chunk has failed because of it, in a row
+    failures: int = 0  # how often resyncing this chunk has failed because of it, in a row
     ahead: bool = False  # its version is higher than the chunk's
     length_bytes: int = 0  # for a LOST replica: how much it still has
-    # It had no room for data that another source has, and that was not acknowledged.
+    # It had no space for data that another source has, and that was not acknowledged.
     full: bool = False
     old: bool = False  # LOST, on an old copy of its disk
     given_up: bool = False  # it is dead, and an operator wants it replaced
@@ -61,10 +61,10 @@ class Patience:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """An order to settle. `servers` is the new replica set, the source first.
+    """An order to resync. `servers` is the new replica set, the source first.
 
     `chain` has the other members that take part. `joining` are those of them without a complete
-    replica. `left_out` are members that are settled later. `lost`: acknowledged data may be lost.
+    replica. `left_out` are members that are resynced later. `lost`: acknowledged data may be lost.
     `suffices`: afterwards there will be enough replicas, so members that were left out may leave
     the set.
     """

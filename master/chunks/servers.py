@@ -1,4 +1,4 @@
-"""The leader's view of the chunkservers: which are alive, how much space they have.
+"""Tracks which chunkservers are alive, and how much space they have.
 
 This answers their registrations and heartbeats, and sends them orders over the connection that they
 keep to the leader. Liveness, space and the notes on replicas are in the leader's memory. The
@@ -65,7 +65,7 @@ EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themsel
 UNGROUPED_MAX = 64
 GROUP_MIN = 8
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
-TWIN_S = 0.5  # for a server to show that it still runs, when another registers in its place
+TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ class LiveServer:
     def must_be_relieved(self, disk: DiskReport) -> bool:
         """Whether other servers have to take the replicas of this drained disk.
 
-        Since release 0.3.0 a server moves them to its other disks if these have room.
+        Since release 0.3.0 a server moves them to its other disks if these have space.
         """
         return self.release.level < EMPTIES_DISKS or disk.emptying == Emptying.ELSEWHERE
 
@@ -163,7 +163,7 @@ class Chunkservers:
         return sorted(live, key=lambda s: s.id)
 
     def heard(self) -> list[LiveServer]:
-        """All that are connected to this leader, or would be if it could find them."""
+        """The servers that send heartbeats, including those that this leader cannot reach."""
         known = (live for _, live in sorted(self._live.items()))
         return [live for live in known if live.problem or not live.connection.closed.is_set()]
 
@@ -232,7 +232,7 @@ class Chunkservers:
         return live if live is not None and self._is_alive(live, self._now()) else None
 
     def registration(self, server: int) -> LiveServer | None:
-        """The server's last registration with this leader: another object after each."""
+        """The server's last registration with this leader: a new object each time."""
         return self._live.get(server)
 
     def connected(self, server: int) -> LiveServer | None:
@@ -341,7 +341,7 @@ class Chunkservers:
         if absent := disks.raised(known, message):
             await self._raft.propose(NoteEpochs(message.server, absent))
         if new := tuple((d, epoch) for d, epoch in message.epochs if d not in known):
-            with suppress(Failure):  # their records may be damaged; the server tells them again
+            with suppress(Failure):  # their records may be damaged; the server reports them again
                 await self._raft.propose(NoteEpochs(message.server, new))
         old = self._live.get(message.server)
         if old is not None and old.connection is not request.connection:
@@ -478,7 +478,7 @@ class Chunkservers:
         return chosen
 
     def _group(self, alive: list[LiveServer]) -> list[LiveServer]:
-        """One of the groups, by chance. A server keeps its group until the cluster doubles."""
+        """A random group. A server keeps its group until the cluster doubles."""
         groups = 1 << (len(alive) // GROUP_MIN).bit_length() - 1
         chosen = alive[self._env.random.randrange(len(alive))].id % groups
         return [server for server in alive if server.id % groups == chosen]
@@ -499,7 +499,7 @@ class Chunkservers:
         if len(chosen) < self._limits.min_replicas:
             failure = _too_few(len(alive), len(with_space), len(chosen), self._limits.min_replicas)
             if failure.errno == errno.ENOSPC and self.frees_space():
-                raise Failure(Code.OVERLOADED, f"{failure.message}; the trash makes room")
+                raise Failure(Code.OVERLOADED, f"{failure.message}; the trash frees space")
             raise failure
         return chosen
 
@@ -536,7 +536,7 @@ async def _answers(connection: Connection) -> bool:
 
 
 def _refuse_hidden(live: LiveServer, address: str) -> None:
-    """Raise Failure(CONFIG) if this leader does not find the server at that address."""
+    """Raise Failure(CONFIG) if this leader cannot reach the server at that address."""
     if live.problem and live.address == address:
         text = f"chunkserver {live.id} cannot be reached at {address}, where it registers"
         text += f": {live.problem}; see to its firewall, or set `advertise` in its configuration"
@@ -566,8 +566,10 @@ def _too_few(alive: int, with_space: int, chosen: int, needed: int) -> Failure:
 def statuses(
     tables: Tables, alive: Iterable[LiveServer], problems: Mapping[int, str]
 ) -> tuple[ServerStatus, ...]:
-    """The status of every registered server. Those that are not in `alive` are dead, of some of
-    them `problems` tells why."""
+    """The status of every registered server.
+
+    Those that are not in `alive` are dead. `problems` has the reason for some of them.
+    """
     known = {server.id: server for server in alive}
     return tuple(
         _status(server, address, zone, known.get(server), problems.get(server, ""))

@@ -1,11 +1,11 @@
-"""How much room the leader's disk has, and what is refused when it runs out.
+"""Watches the free space on the leader's disk, and decides what is refused when it runs out.
 
 A master that cannot write its log exits. All masters store the same, so names that fill one disk
-fill all. To prevent that, the bytes of small files go to chunkservers when room gets short. Later,
+fill all. To prevent that, the bytes of small files go to chunkservers when space runs low. Later,
 operations that make the state larger are refused (ENOSPC). The reserve that is left then serves for
-operations that free room.
+operations that free space.
 
-Room of deleted rows counts as free, although the state's file does not become shorter.
+The space of deleted rows counts as free, although the state's file does not become shorter.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from master.state import queries
 
 
 class DiskSpace:
-    """The room on the leader's disk, as of now."""
+    """The space on the leader's disk, as of now."""
 
     def __init__(self, shared: Shared) -> None:
         self._disk, self._data_dir = shared.env.disk, shared.config.data_dir
@@ -31,7 +31,7 @@ class DiskSpace:
         return self._has(self._limits.contents_reserve_bytes)
 
     def has_for_names(self) -> bool:
-        """Whether there is room for more names and attributes."""
+        """Whether there is space for more names and attributes."""
         return self._has(self._limits.names_reserve_bytes)
 
     def _has(self, reserve_bytes: int) -> bool:

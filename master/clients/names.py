@@ -1,4 +1,4 @@
-"""Tells clients the names of an inode, and has the index of names made when it is first needed."""
+"""Lists the names of an inode, and builds the index of names when it is first needed."""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ class Operations:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
         self._disk_space = DiskSpace(shared)
-        self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get any soon
+        self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get space soon
 
     def handlers(self) -> Handlers:
         return {
@@ -104,7 +104,7 @@ class Operations:
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         taken = await self._raft.propose(TakeNumbers(message.count))
         if not isinstance(taken, NumbersTaken):
-            raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be had")
+            raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be reserved")
         self._leases.note_taken(message.session, taken.first, message.count)
         return InodesTaken(taken.first, message.count)
 
@@ -127,9 +127,9 @@ class Operations:
             has_space = self._chunkservers.can_place_without(message.servers)
         if not has_space:
             await self._until_reported(message.servers)
-            text = f"no other chunkserver has room for chunk {message.handle:x}"
+            text = f"no other chunkserver has space for chunk {message.handle:x}"
             if self._chunkservers.frees_space():
-                raise Failure(Code.OVERLOADED, f"{text}; the trash makes room")
+                raise Failure(Code.OVERLOADED, f"{text}; the trash frees space")
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)
         if message.handle:
             self._repair.move_away(message.handle, message.servers, hurried=True)
@@ -163,13 +163,13 @@ class Operations:
     def _check_space(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
 
-        While the trash makes room, that is OVERLOADED. A repeated operation passes, since it has
+        While the trash frees space, that is OVERLOADED. A repeated operation passes, since it has
         been carried out already.
         """
         lacks = isinstance(numbered.operation, GROWING) and not self._disk_space.has_for_names()
         if lacks and not self._gate.is_repeated(session, numbered.sequence):
             if self.frees_space():
-                raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash makes room")
+                raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash frees space")
             raise os_failure(errno.ENOSPC, "the masters' disks are full")
 
     async def _commit(self, sender: Sender, operations: list[Numbered]) -> dict[int, Answer]:
@@ -197,7 +197,7 @@ class Operations:
         return Numbered(numbered.sequence, filled, numbered.forgotten)
 
     def _follow_up(self, session: int, numbered: Numbered, answer: Answer) -> list[int]:
-        """Do what follows from a committed change. Returns the chunks that have to be settled."""
+        """Do what follows from a committed change. Returns the chunks that have to be resynced."""
         operation = numbered.operation
         if isinstance(operation, Create) and isinstance(answer, Attributes):
             self._sessions.open(session, answer.inode)
@@ -206,7 +206,7 @@ class Operations:
         return []
 
     def _resync_changed(self, operation: Operation) -> None:
-        """Settle a chunk whose set has changed, even if its client has died meanwhile.
+        """Resync a chunk whose set has changed, even if its client has died meanwhile.
 
         Otherwise its replicas would keep the old version, and serve nobody.
         """
@@ -217,7 +217,7 @@ class Operations:
                 self._resync.changed(chunk.handle, after, urgent=True)
 
     def _dropped(self, operation: DropReplicas, answer: ChunkMap) -> list[int]:
-        """Settle the chunk.
+        """Resync the chunk.
 
         If too few replicas would have been left, replace the failed ones instead.
         """
@@ -226,7 +226,7 @@ class Operations:
             if chunk.handle != operation.handle:
                 continue
             if chunk.version == next_version(self._tables, operation.version):
-                changed.append(chunk.handle)  # `_settle_changed` has begun it
+                changed.append(chunk.handle)  # `_resync_changed` has begun it
             elif chunk.version == operation.version and not operation.failed:
                 self._resync.doubt(chunk.handle, chunk.version)
                 changed.append(chunk.handle)

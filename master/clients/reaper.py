@@ -1,9 +1,9 @@
 """Ends expired sessions, and frees files that have no name and are not open.
 
 An orphan is removed only if every session has reported its open files, none has it open, and this
-has been so for `reap_interval_s`. The answer to a create may still be on its way for that long.
-Once the removal has begun nobody may open the file any more. `master.chunks.deletions` then deletes
-the replicas of its chunks.
+has been so for `reap_interval_s`. The answer to a create may still be in flight for that long. Once
+the removal has begun nobody may open the file any more. `master.chunks.deletions` then deletes the
+replicas of its chunks.
 
 Each pass does a bounded amount of work (`reap_batch`). The next one follows at once if there is
 more.
@@ -31,7 +31,8 @@ log = logging.getLogger(__name__)
 # Batches of orphans that are watched at a time; as many can be removed in one interval.
 RIPENING = 8
 
-# Seconds until an unreadable orphan is tried again; the state may be mended (`dfs fsck --repair`).
+# Seconds until an unreadable orphan is tried again; the state may be repaired (`dfs fsck
+# --repair`).
 UNREADABLE_RETRY_S = 600.0
 
 
@@ -76,7 +77,7 @@ class Reaper:
             self._leases.note_silent()
             return recovering(self._tables) is None and await self._reap()
         except Failure as error:
-            log.info("%s: housekeeping put off: %s", self._env.name, error)
+            log.info("%s: housekeeping postponed: %s", self._env.name, error)
             return False
 
     def _expire_sessions(self) -> None:

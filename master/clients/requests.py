@@ -106,7 +106,7 @@ class Clients:
         return Done()
 
     async def _register_opens(self, request: Request) -> Registered:
-        """Take a sign of life. The first one on a connection reports the session's leases."""
+        """Take a heartbeat. The first one on a connection reports the session's leases."""
         message: RegisterOpens = request.message
         session, connection = message.session, request.connection
         self._sessions.connected(session, connection.closed)
@@ -136,7 +136,7 @@ class Clients:
         if self._reaper.is_reaping(message.inode) or trash.is_kept(self._tables, message.inode):
             raise os_failure(errno.ENOENT, f"inode {message.inode}")
         if self._leases.size_recovery.is_stuck(message.inode):
-            text = f"inode {message.inode} has no end yet: the chunkservers that know it are away"
+            text = f"inode {message.inode} has no size yet: the chunkservers that know it are away"
             raise Failure(Code.OVERLOADED, text)
         attributes = namespace.attributes(showing(self._tables, message.inode), message.inode)
         self._sessions.open(message.session, message.inode)

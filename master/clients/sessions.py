@@ -1,4 +1,4 @@
-"""When each session was last heard, and which inodes it has open.
+"""Tracks when each session was last heard, and which inodes it has open.
 
 Only the leader has this, in memory. For a new leader all sessions count as just heard, and their
 open inodes are unknown. No orphan may be removed until each session has reported what it has open
@@ -6,7 +6,7 @@ open inodes are unknown. No orphan may be removed until each session has reporte
 
 The notice of a close may be lost with its connection. So an inode that is missing from two reports
 in a row counts as closed. It may be missing from one report only because the answer to its open was
-on its way.
+in flight.
 
 The `reaper` ends expired sessions through a replicated command, which also closes their files. A
 session that an operator drops is refused from then on, and expires sooner.
@@ -45,7 +45,7 @@ class LiveSession:
 class LiveSessions:
     """The sessions as the leader sees them.
 
-    Sessions that are `known` from the replicated state get a whole time to live. Every method takes
+    Sessions that are `known` from the replicated state get a full time to live. Every method takes
     `now`, in seconds of boottime.
     """
 
@@ -61,7 +61,7 @@ class LiveSessions:
         self._live.pop(session, None)
 
     def drop(self, session: int, ttl_s: float) -> None:
-        """Refuse the session from now on. It expires `ttl_s` after its last sign of life."""
+        """Refuse the session from now on. It expires `ttl_s` after its last heartbeat."""
         if session in self._live:
             live = self._live[session]
             live.dropped, live.ttl_s = True, ttl_s
@@ -71,7 +71,7 @@ class LiveSessions:
         return self._live.get(session)
 
     def touch(self, session: int, now: float) -> LiveSession:
-        """Note a sign of life. Raises Failure(NO_SESSION)."""
+        """Note a heartbeat. Raises Failure(NO_SESSION)."""
         live = self._live.get(session)
         if live is None or live.dropped:
             raise Failure(Code.NO_SESSION, f"session {session:#x} is not known or has expired")

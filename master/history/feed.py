@@ -1,7 +1,7 @@
-"""The leader's part of the feed of changes: it answers readers, and prunes the feed.
+"""Answers readers of the feed of changes, and prunes the feed.
 
-What is gone stays in the feed for a week. The oldest of it goes earlier if there is more than
-`GONE_MAX`. While the masters lack room, only that of the last minute stays.
+Entries of deleted names and inodes stay for a week. The oldest go earlier if there are more than
+`GONE_MAX`. While the masters lack space, only those of the last minute stay.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class FeedReader:
         return Changed(message.feed, last, tuple(map(self._described, found)), last < now.last)
 
     def _name(self, now: feed.Feed) -> int:
-        """Masters that were founded anew have another feed: theirs may lack changes."""
+        """The feed's identity. A recovery changes it, since the state may lack changes."""
         return now.begun_ns + self._raft.lineage
 
     def _described(self, change: Change) -> ChangedName:

@@ -59,7 +59,7 @@ class Choice(NamedTuple):
 def choose(
     scope: Scope, versions: list[Found], is_taken: bool, born_ns: Callable[[int], int]
 ) -> Choice | None:
-    """Return what comes back under a name, if anything. `born_ns` tells an inode's birth time."""
+    """Return what comes back under a name, if anything. `born_ns` returns an inode's birth time."""
     found = _candidates(scope, versions)
     if not found:
         return None
@@ -87,7 +87,7 @@ def _candidates(scope: Scope, versions: list[Found]) -> list[Found]:
 
 
 def _covers(scope: Scope, note_id: int, note: Lost, id: int, lost: Lost) -> bool:
-    """A restore to a time after the version that a note tells of chooses anew."""
+    """A restore to a time after the version that a note refers to chooses again."""
     applies = scope.is_since(note) or not scope.is_since(lost)
     return applies and id < note_id and lost.lost_ns >= note.since_ns
 

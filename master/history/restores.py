@@ -1,10 +1,10 @@
-"""The leader brings names back from the trash: one name, or one page of a directory's names.
+"""Restores names from the trash: one name, or one page of a directory's names.
 
 A tree comes back from the top down, in steps (`RestoreStep`). The client asks for each step, so it
 can show progress and name all that is missing. A step may be repeated at any time. For older
 clients, and for those that ask for a whole tree at once, the leader takes the steps itself.
 
-First all clients forget the rows that will change, as for a repair by `dfs fsck`.
+First all clients invalidate the rows that will change, as for a repair by `dfs fsck`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Restores:
         if (lost := dict(versions).get(asked.id)) is not None:
             await self._restore_one(asked, lost)
             asked = replace(asked, inode=lost.inode, lost_ns=lost.lost_ns)
-        elif not self._is_back(asked):  # a leader may have begun this, and then lost its office
+        elif not self._is_back(asked):  # a leader may have begun this, and then lost its leadership
             raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
         return BroughtBack(1) if asked.only_top else await self._restore_below(request, asked)
 
@@ -131,7 +131,7 @@ class Restores:
         await self._leases.until_reported()
         try:
             await self._clear(changing, busy)
-            # Only now is it certain what is there.
+            # Only now can no client have uncommitted changes.
             replaced = [self._replaced_by(command) for _, command in wanted]
             await self._clear(set(replaced) - changing - {0}, busy)
             waiters = [
@@ -147,7 +147,7 @@ class Restores:
         return inode_at(self._tables, *at) if command.replaces else 0
 
     async def _clear(self, inodes: set[int], busy: list[int]) -> None:
-        """Have all clients forget these inodes, and add them to those that stay busy."""
+        """Have all clients invalidate these inodes, and add them to those that stay busy."""
         self._leases.occupy(inodes)
         busy += sorted(inodes)
         await self._leases.clear(inodes)

@@ -1,7 +1,7 @@
-"""The leader's answers about the trash: it lists lost names, and forgets them if asked.
+"""Answers requests about the trash: lists lost names, and purges them on request.
 
 `master.state.trash` has the records and says how long they are kept. `restores` brings them back,
-and `trash_limits` forgets them when their time is over, or earlier.
+and `trash_limits` purges them when their time is over, or earlier.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.trash import Found, Lost, Note, records, trees
 
 PAGE = 500  # names in an answer
-AT_ONCE = 256  # names that are forgotten together
+AT_ONCE = 256  # names that are purged together
 HOUR_NS = trees.PART_NS
 
 
@@ -109,7 +109,7 @@ class Trash:
         return LostNames(tuple(found), len(page) < PAGE, page[-1][0] if page else b"")
 
     def _showing(self, asked: ListLost) -> Callable[[bytes, list[Found]], Iterable[LostName]]:
-        """Return what picks those of a name's records that are asked for, and may be seen."""
+        """Return a filter for the records of a name that were requested, and may be seen."""
         extension, since_ns = trees.extension(self._tables, asked.directory), asked.since_ns
         if asked.below:
             since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.place, asked.below))
@@ -149,7 +149,7 @@ class Trash:
         return LossesOf(directories, page[-1][0] if len(page) == 8 * PAGE else b"")
 
     def _is_below(self, number: int, known: dict[int, bool]) -> bool:
-        """Climb to a directory for which the answer is known, and note it for those on the way."""
+        """Climb to a directory for which the answer is known, and note it for those passed."""
         ancestors = list[int]()
         while number not in known:
             inode = self._inode(number)
@@ -233,7 +233,7 @@ class Trash:
         return BroughtBack(forgotten)
 
     async def _empty_below(self, request: Request) -> int:
-        """Forget what a directory and its files have lost, and what removed directories had."""
+        """Purge what a directory and its files have lost, and what removed directories had."""
         top, caller = request.message.directory, request.message.caller
         directories, forgotten = [top], 0
         for directory in directories:  # it grows meanwhile
@@ -250,7 +250,7 @@ class Trash:
         return forgotten
 
     def _to_purge(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
-        """Return the records of a page that the caller may forget, after those of their files."""
+        """Return the records of a page that the caller may purge, after those of their files."""
         names = {
             key(directory) + name + b"\0" + key(id): lost.inode
             for name, versions in page
@@ -261,7 +261,7 @@ class Trash:
         return [*self._contents_of(files), *names]
 
     def _is_given_up(self, file: int, purged: Container[bytes], caller: Credentials) -> bool:
-        """Whether the caller may write the file, or only the records in `going` lead to it."""
+        """Whether the caller may write the file, or only the records in `purged` lead to it."""
         inode = self._inode(file)
         if inode is None or _may_write(inode, caller):
             return True
@@ -283,7 +283,7 @@ class Trash:
         return not trash.holds_names(self._tables, victim.number)
 
     async def _purge(self, request: Request, keys: Sequence[bytes]) -> int:
-        """Forget records. Returns how many of them were names that are kept."""
+        """Purge records. Returns how many of them were names that are kept."""
         found = (trash.find(self._tables, at) for at in keys)
         names = sum(lost is not None and not lost.note for lost in found)
         if names:

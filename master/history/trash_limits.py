@@ -1,4 +1,4 @@
-"""Forgets lost names when their time is over, and earlier if the trash is too large or in the way.
+"""Purges lost names when they expire, and earlier if the trash is too large or space runs out.
 
     too many names                   any names go
     too many bytes of small files    small files go
@@ -6,9 +6,9 @@
     the chunkservers are nearly full files go whose chunks nothing else refers to
 
 Each time those go first that would have ended next, of the user who has most. Every such eviction
-is logged, and recorded for `dfs status`. If the trash has too little to give, old scheduled
-snapshots go (`master.history.snapshots.retention`). While either can free space, a full cluster is
-only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC.
+is logged, and recorded for `dfs status`. If the trash cannot free enough, old scheduled snapshots
+go (`master.history.snapshots.retention`). While either can free space, a full cluster is only busy:
+clients are asked to wait (OVERLOADED) and get no ENOSPC.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ log = logging.getLogger(__name__)
 
 NAMES_MAX = 1_000_000
 CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
-FREE_LEAST = 0.1  # share of the cluster's room; below it the trash gives way
+FREE_LEAST = 0.1  # share of the cluster's capacity; with less free space the trash is evicted
 FREED_LEAST = 0.01  # share of it that is freed at least for a writer who waits
-AT_ONCE = 256  # names that are forgotten together
+AT_ONCE = 256  # names that are purged together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
-SHORT_S = 60.0  # room has to be short for so long, unless a writer waits
-DELETED_S = 15.0  # until deleted replicas show as free room, after their grace
+SHORT_S = 60.0  # seconds for which space has to be low, unless a writer waits
+DELETED_S = 15.0  # until deleted replicas show as free space, after their grace
 
 
 class Measure(NamedTuple):
@@ -83,16 +83,16 @@ class TrashLimits:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._disk_space = shared.limits, DiskSpace(shared)
         self._leases, self._chunkservers = leases, chunkservers
-        self._retention_ns = shared.retention_ns  # so a leap of the clock empties nothing
+        self._retention_ns = shared.retention_ns  # so a clock jump empties nothing
         self._short_since = math.inf  # the chunkservers have been nearly full since then
-        self._asked_at = -math.inf  # when a writer has last found no room on them
+        self._asked_at = -math.inf  # when a writer has last found no space on them
         self._space_until = self._names_until = -math.inf  # when all that was freed shows
         self._freed: deque[tuple[float, int]] = deque()  # bytes, and when they show; one a look
-        self._names_wanted = 0  # at the last look, to make room on the masters
+        self._names_wanted = 0  # at the last look, to free space on the masters
         self._rests_until = -math.inf  # a search for chunks has found too few
-        self.spent_at = -math.inf  # when the trash last had less to give than was needed
+        self.spent_at = -math.inf  # when the trash last could not free enough
         self._is_spent = False  # whether that still holds
-        self._useless_bytes = -1  # the bytes in the trash when it last had no chunks to give at all
+        self._useless_bytes = -1  # the bytes in the trash when it last could free no chunks at all
         self.snapshots_can_free_space: Callable[[Eviction], bool] = lambda _: False
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
 
@@ -104,9 +104,10 @@ class TrashLimits:
         return not self._disk_space.has_for_names() or free < FREE_LEAST * total
 
     def frees_space(self) -> bool:
-        """Whether full chunkservers get room soon. It is asked for a writer who has found none.
+        """Whether full chunkservers get space soon. It is asked for a writer who has found none.
 
-        Nothing goes for a few full disks in a cluster with room: the trash may be on other disks.
+        Nothing goes for a few full disks in a cluster with free space: the trash may be on other
+        disks.
         """
         if not self.lacks_space():
             return self._now() < self._space_until
@@ -117,13 +118,13 @@ class TrashLimits:
         return has_chunks or self._now() < self._space_until
 
     def frees_space_for_names(self) -> bool:
-        """Whether full masters get room soon."""
+        """Whether full masters get space soon."""
         if trash.count(self._tables) or self.snapshots_can_free_space(Eviction.MASTERS_FULL):
             self._names_until = self._now() + 2 * LOOK_S
         return self._now() < self._names_until
 
     def shortage(self) -> Eviction | None:
-        """Return which space writers lack that the trash cannot give, if any."""
+        """Return which space writers lack that the trash cannot free, if any."""
         if self._is_spent and not self._disk_space.has_for_names():
             return Eviction.MASTERS_FULL
         return Eviction.CHUNKSERVERS_FULL if self._is_spent and self._is_asked() else None
@@ -132,7 +133,7 @@ class TrashLimits:
         return self._env.clock.monotonic()
 
     def _shown_at(self) -> float:
-        """When chunks that are dropped now show as free room."""
+        """When chunks that are dropped now show as free space."""
         graces = (grace_s_of(self._limits, one) for one in self._chunkservers.alive())
         return self._now() + min(graces, default=self._limits.deletion_grace_s) + DELETED_S
 
@@ -198,7 +199,7 @@ class TrashLimits:
             await self._take(measure, excess)
 
     async def _relieve_masters(self) -> None:
-        """Forget more names at each look, since nobody knows how much room a name takes."""
+        """Purge more names at each look, since nobody knows how much space a name takes."""
         if self._disk_space.has_for_names():
             self._names_wanted = 0
             return
@@ -241,7 +242,7 @@ class TrashLimits:
         is_coming = self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL)
         return self._is_asked() and not is_coming and self._now() >= self._space_until
 
-    # -- how much room the chunkservers need
+    # -- how much space the chunkservers need
 
     def _missing_bytes(self) -> float:
         """How much has to be freed now, beyond what is being deleted already."""
@@ -260,7 +261,7 @@ class TrashLimits:
         return self._now() < self._asked_at + 2 * LOOK_S
 
     def _awaits_servers(self) -> bool:
-        """Whether a server is away that is expected back. It may have the missing room."""
+        """Whether a server is away that is expected back. It may have the missing space."""
         servers, modes = self._chunkservers, self._chunkservers.modes()
         away = [id for id, _, _ in queries.servers(self._tables) if servers.find(id) is None]
         tended = [id for (id, _), one in modes.items() if one.mode == ServerMode.MAINTENANCE]
@@ -311,7 +312,7 @@ class TrashLimits:
         return amounts
 
     async def _take(self, measure: Measure, need: float) -> int:
-        """Forget records of whoever has most until the need is met. Returns their gain."""
+        """Purge records of whoever has most until the need is met. Returns their gain."""
         if need <= 0:
             return 0
         users = sorted((-amount, uid, b"") for uid, amount in self._amounts(measure.load).items())

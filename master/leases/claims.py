@@ -1,8 +1,8 @@
 """Checks that a session owns every inode that it says it has changed.
 
 Clients and masters run the same rules, so the resulting rows are sound in any case. But other
-clients may cache these rows, and only the lease book knows which. A faulty or lying client must not
-change rows that others have leases on. Pure, over tables.
+clients may cache these rows, and only the lease table knows which. A faulty or lying client must
+not change rows that others have leases on. Pure, over tables.
 """
 
 from __future__ import annotations

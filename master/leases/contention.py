@@ -1,7 +1,7 @@
-"""How contended inodes are: how often each is recalled, and how often it changes its owner.
+"""Measures contention: how often each inode is recalled, and how often it changes its owner.
 
 Every method takes `now`, in seconds of boottime. The memory is bounded: inodes that have not been
-wanted for the longest time are forgotten first.
+wanted for the longest time are dropped first.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Contention:
         _bound(self._lost)
 
     def note_recall(self, inode: int, now: float) -> None:
-        """A client was asked to forget the inode, or a part of it."""
+        """A client was asked to invalidate the inode, or a part of it."""
         recalls = self.recalls(inode, now) + 1
         self._recalled.pop(inode, None)
         self._recalled[inode] = (recalls, now)

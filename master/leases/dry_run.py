@@ -70,8 +70,9 @@ class _Scratch:
 def dry_run(tables: Tables, command: object, now_ns: int) -> None:
     """Raise Failure(DISK) if a master with these tables could not apply the command.
 
-    Operations that change only rows of the namespace have been tried already, by `Forecast.run` or
-    by their client. For these only the other tables of the masters are read.
+    Operations that change only rows of the namespace have been tried already, by
+    `SpeculativeState.run` or by their client. For these only the other tables of the masters are
+    read.
     """
     try:
         if not (isinstance(command, ApplyOperations) and _is_plain(tables, command, now_ns)):

@@ -1,8 +1,8 @@
 """The gate: changes of the namespace pass once no client caches the rows that they change.
 
-The leader runs an operation on a forecast of the state. It recalls the rows that would change from
+The leader runs an operation on the speculative state. It recalls the rows that would change from
 all clients with a lease on them. Then it runs the operation again, since other changes may have
-been made meanwhile. If nobody is in the way now, the operation enters the log in the same step.
+been made meanwhile. If no lease conflicts now, the operation enters the log in the same step.
 
 From the first run on the operation's inodes are busy: nobody gets a lease on them until the change
 is applied. A waiting operation does not delay others. One that waits for too long is refused for
@@ -58,7 +58,7 @@ class Sender:
 
 @dataclass(slots=True, eq=False)
 class _Change:
-    """One operation on its way to the log."""
+    """One operation that waits to enter the log."""
 
     numbered: Numbered
     number: int = 0  # the inode number, if the operation creates one
@@ -66,7 +66,7 @@ class _Change:
     touched: Touched = field(default_factory=dict)
     looked_at: Collection[int] = ()
     busy: set[int] = field(default_factory=set)
-    # session -> inode -> names that it has forgotten
+    # session -> inode -> names that it has invalidated
     forgotten: dict[int, dict[int, frozenset[bytes]]] = field(default_factory=dict)
     refused: Refused | None = None  # the final answer, if the operation is refused
 
@@ -104,7 +104,8 @@ class Gate:
         waiting = list(asked)
         sent: list[tuple[list[_Change], Waiter]] = []
         asking: Asking | None = None
-        # If there are several, those that have to wait are put off soon, so the others get answers.
+        # If there are several, those that have to wait are postponed soon, so the others get
+        # answers.
         wait_s = self._limits.recall_wait_s if len(waiting) == 1 else TOGETHER_S
         request = object()
         try:
@@ -138,11 +139,11 @@ class Gate:
         return answers
 
     def _let_go(self, session: int, inodes: Collection[int]) -> None:
-        """Put off the session's waiting operations that change names in these directories.
+        """Postpone the session's waiting operations that change names in these directories.
 
-        The session has been asked to forget names there. Its kernel may hold the lock of these
-        names until the operation is answered. Once it is refused, the client forgets the names, and
-        then begins the operation again.
+        The session has been asked to invalidate names there. Its kernel may hold the lock of these
+        names until the operation is answered. Once it is refused, the client invalidates the names,
+        and then begins the operation again.
         """
         for sender, waiting, scope in self._waiting.values():
             if sender == session and any(
@@ -201,7 +202,7 @@ class Gate:
     def _send_free(
         self, sender: Sender, waiting: list[_Change], sent: list[tuple[list[_Change], Waiter]]
     ) -> None:
-        """Put the operations into the log that no lease is in the way of.
+        """Put the operations into the log that conflict with no lease.
 
         The others stay in `waiting`.
         """
@@ -258,7 +259,7 @@ class Gate:
             change.changes, change.touched, change.looked_at = {}, {}, ()
             return
         if is_from_snapshot(operation) and any(self._leases.closed_slots.values()):
-            # The forecast does not know whether the snapshot will be there.
+            # The speculative state does not know whether the snapshot will be there.
             self._refuse(change, _postponed(change))
             return
         if change.creates and not change.number:
@@ -276,7 +277,7 @@ class Gate:
         new = change.touched.keys() - change.busy
         self._leases.occupy(new)
         change.busy |= new
-        # The inode was not busy, so its rows may have been told again.
+        # The inode was not busy, so its rows may have been sent again.
         for forgotten in change.forgotten.values():
             for inode in new & forgotten.keys():
                 del forgotten[inode]
@@ -298,12 +299,12 @@ class Gate:
         log.error("%s: refused, for the state cannot be read: %s", self._env.name, failure.message)
         return as_answer(os_failure(errno.EIO, "the masters' state is damaged"))
 
-    # -- those in the way
+    # -- conflicting leases
 
     def _conflicts(self, sender: Sender, change: _Change) -> Wants:
         """The recalls that the operation needs before it may enter the log.
 
-        Sessions have to forget the rows that will change, and to commit their changes of inodes
+        Sessions have to invalidate the rows that will change, and to commit their changes of inodes
         that the operation reads.
         """
         table, own = self._leases.table, self._invalidated_by_sender(sender, change)
@@ -315,8 +316,8 @@ class Gate:
                 found[UNTOLD] = {inode: Changing(inode) for inode in doubtful}
         for inode in change.looked_at:
             owner = table.owner(inode)
-            # Owners may have uncommitted changes, which the forecast does not contain; the sender,
-            # too.
+            # Owners may have uncommitted changes, which the speculative state does not contain; the
+            # sender, too.
             if owner and (owner != sender.session or inode not in own):
                 found.setdefault(owner, {})[inode] = Changing(inode, read=True)
         for inode, names in change.touched.items():
@@ -329,7 +330,7 @@ class Gate:
         return found
 
     def _invalidated_by_sender(self, sender: Sender, change: _Change) -> Container[int]:
-        """The inodes whose rows the sender has already forgotten.
+        """The inodes whose rows the sender has already invalidated.
 
         Its word counts only on the connection on which it has reported its leases.
         """
@@ -338,7 +339,7 @@ class Gate:
         return (*named(change.numbered.operation), *change.numbered.forgotten)
 
     def _begin_asking(self, sender: Sender, change: _Change) -> Asking:
-        """An operation that was put off returns with another number, so it is recognized by its
+        """An operation that was postponed returns with another number, so it is recognized by its
         content."""
         return self._leases.begin_asking(
             sender.session, (sender.session, change.numbered.operation)

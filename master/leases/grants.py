@@ -1,4 +1,4 @@
-"""Gives leases to a session that asks for rows, or finds the sessions that are in the way."""
+"""Grants leases to a session that asks for rows, or finds the sessions whose leases conflict."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfs.rpc import Connection
 from master.leases.size_recovery import SizeRecovery
 from master.leases.table import LeaseTable
 
-# session -> inode -> what that session has to forget or commit
+# session -> inode -> what that session has to invalidate or commit
 Wants = dict[int, dict[int, Changing]]
 UNTOLD = 0  # stands for all sessions that have not reported their leases yet
 
@@ -33,10 +33,10 @@ class LeaseSource(Protocol):
 
 
 class LeaseGranter:
-    """Gives the leases for one answer.
+    """Grants the leases for one answer.
 
-    `in_the_way` tells what other sessions own of it. If there is anything, the answer cannot be
-    sent yet.
+    `conflicts` has what other sessions own of it. If there is anything, the answer cannot be sent
+    yet.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class LeaseGranter:
     def want_along(self, inode: int) -> None:
         """The session would like to own the inode.
 
-        Others have to forget it if they are asked for anything else.
+        Others have to invalidate it if they are asked for anything else.
         """
         for holder in self._leases.table.holders(inode):
             if holder != self._session:
@@ -91,7 +91,7 @@ class LeaseGranter:
         return self.conflicts
 
     def grant(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
-        """Give a lease if possible.
+        """Grant a lease if possible.
 
         Returns whether the session has one now, and whether it owns the inode.
         """
@@ -117,7 +117,7 @@ class LeaseGranter:
         return True, own
 
     def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
-        """Like `give`, but no other session is asked to give anything up."""
+        """Like `grant`, but no other session is asked to give anything up."""
         own = own and not is_history(inode)
         if not self._leases.table.holders(inode):
             if (

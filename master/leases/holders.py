@@ -1,9 +1,9 @@
-"""Which sessions may hold leases, when they were last heard, and what they have reported.
+"""Tracks which sessions may hold leases, when they were last heard, and what they have reported.
 
 A leadership begins with all sessions that the replicated state does not call silent. Each of them
-may hold leases that an earlier leader gave, until it has reported them, or has been silent for the
-time to live. Every method takes `now`, in seconds of boottime. Pure: `leases` decides what follows
-from a session's silence.
+may hold leases that an earlier leader granted, until it has reported them, or has been silent for
+the time to live. Every method takes `now`, in seconds of boottime. Pure: `leases` decides what
+follows from a session's silence.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class LeaseHolders:
 
     def __init__(self, ttl_s: float, known: Iterable[int], now: float) -> None:
         self.ttl_s = ttl_s
-        self._heard = dict.fromkeys(known, now)  # session -> last sign of life
+        self._heard = dict.fromkeys(known, now)  # session -> last heartbeat
         # The connection on which a session has reported its leases. None: it gets no recalls.
         self._reported_on: dict[int, Connection | None] = {}
         self._numbers: dict[int, int] = {}  # session -> number of its newest report
@@ -30,14 +30,16 @@ class LeaseHolders:
         Raises Failure(BAD_MESSAGE) if a newer report has already arrived.
         """
         if number <= self._numbers.get(session, 0):
-            raise Failure(Code.BAD_MESSAGE, f"session {session:#x} has introduced itself anew")
+            raise Failure(
+                Code.BAD_MESSAGE, f"session {session:#x} has sent a newer report of its leases"
+            )
         self._numbers[session] = number
         holds = session in self._heard
         self._heard[session], self._reported_on[session] = now, connection
         return holds
 
     def hear(self, session: int, connection: Connection, now: float) -> bool:
-        """Take a sign of life.
+        """Take a heartbeat.
 
         Returns whether the session has reported its leases on this connection.
         """
@@ -51,7 +53,7 @@ class LeaseHolders:
         return self._reported_on.get(session)
 
     def disregard(self, session: int) -> None:
-        """Take no more signs of life and answers from the session.
+        """Take no more heartbeats and answers from the session.
 
         Its leases end when its time is over.
         """

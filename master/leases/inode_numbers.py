@@ -1,4 +1,4 @@
-"""Inode numbers for operations that create something.
+"""Allocates inode numbers for operations that create something.
 
 They are reserved through the log, many at once.
 """

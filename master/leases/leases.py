@@ -1,7 +1,7 @@
-"""The leases of one leadership: who holds them, and how the leader takes them back.
+"""Grants and recalls the leases of one leadership, and ends those of silent sessions.
 
-The leader gives leases together with rows, and recalls them before the rows change. This module
-owns `book`, `holders` and the set of busy inodes. A lease ends in three ways: the client gives it
+The leader grants leases together with rows, and recalls them before the rows change. This module
+owns `table`, `holders` and the set of busy inodes. A lease ends in three ways: the client gives it
 back (`Recalled`, `ReturnLeases`), its session ends, or the session has been silent for the time to
 live. A silent client has stopped answering from its leases by then. The leader notes the silence in
 the replicated state, so that the next leader does not wait for that session. A silent session that
@@ -56,7 +56,8 @@ log = logging.getLogger(__name__)
 AGAIN_S = 0.05  # seconds until the leader asks again a client that it could not ask
 STEP_S = 0.002  # seconds between two steps of a long scan, in which others are served
 SLOWER = 3  # a recall may take so many times as long as the last one of the same inode
-HELD_UP_S = 0.02  # seconds for a client to forget names, before its own operations are put off
+# seconds for a client to invalidate names, before its own operations are postponed
+HELD_UP_S = 0.02
 ENOUGH = 0.9  # share of `max_leases` in use, from which on each session may keep only its share
 CLEARED_AT_ONCE = 4096  # inodes in one recall; a client may hold a million of a snapshot
 RANGES_REMEMBERED = 4096  # ranges of inode numbers that sessions have reserved
@@ -66,7 +67,7 @@ Ask = Callable[[Connection, float], Awaitable[bool]]
 
 
 class Leases:
-    """Gives leases to sessions, recalls them, and ends those of silent sessions."""
+    """Grants leases to sessions, recalls them, and ends those of silent sessions."""
 
     def __init__(self, shared: Shared, sessions: LiveSessions, chunkservers: Chunkservers) -> None:
         self._chunkservers = chunkservers
@@ -83,7 +84,7 @@ class Leases:
         self.table = LeaseTable()
         self.size_recovery = SizeRecovery(shared, self.table)
         self._taken: deque[tuple[int, int, int]] = deque(maxlen=RANGES_REMEMBERED)
-        self._busy: dict[int, int] = {}  # inode -> number of changes on their way; no new leases
+        self._busy: dict[int, int] = {}  # inode -> number of changes in flight; no new leases
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
@@ -99,14 +100,14 @@ class Leases:
         self.has_locks: Callable[[int], bool] = lambda _: False
         self.on_introduced: Callable[[int, tuple[FileLocks, ...]], None] = lambda _, __: None
         self.on_ended: Callable[[int], None] = lambda _: None
-        # Called with a session that takes long to forget these inodes. It may wait at the gate
+        # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = lambda _, __: None
 
     def handlers(self) -> Handlers:
         return {GetRows: self._get_rows, ReturnLeases: self._return_leases}
 
-    # -- giving
+    # -- granting
 
     def _get_rows(self, request: Request) -> Any:
         scans = Scans()
@@ -168,12 +169,12 @@ class Leases:
             await self.recall_busy(granter.wants(), asking)
 
     def may_grant(self, session: int, connection: Connection) -> bool:
-        """Whether the session may be given leases on that connection now."""
+        """Whether the session may be granted leases on that connection now."""
         holders = self.holders
         return holders.connection(session) is connection and holders.all_reported()
 
     def has_space(self) -> bool:
-        """Whether more read leases may be given. Leases for writers are not limited."""
+        """Whether more read leases may be granted. Leases for writers are not limited."""
         return self.table.count < self._limits.max_leases
 
     def share(self) -> int:
@@ -196,7 +197,7 @@ class Leases:
     def is_busy(self, inode: int, session: int) -> bool:
         """Whether the session gets no lease on the inode now.
 
-        That is so while a change of the inode is on its way, and while the inode is reserved for
+        That is so while a change of the inode is in flight, and while the inode is reserved for
         another session.
         """
         if history.is_history(inode):
@@ -205,11 +206,11 @@ class Leases:
 
     @property
     def busy_count(self) -> int:
-        """The number of inodes with changes on their way."""
+        """The number of inodes with changes in flight."""
         return len(self._busy)
 
     def occupy(self, inodes: Iterable[int]) -> None:
-        """Mark inodes as busy: changes of them are on their way, so there are no new leases on
+        """Mark inodes as busy: changes of them are in flight, so there are no new leases on
         them."""
         for inode in inodes:
             self._busy[inode] = self._busy.get(inode, 0) + 1
@@ -236,7 +237,7 @@ class Leases:
     def taker(self, inode: int) -> int:
         """The session that may have created the inode without having committed it; 0 for none.
 
-        A new leader has no such notes. Instead each session tells it what it owns.
+        A new leader has no such notes. Instead each session reports what it owns.
         """
         place = bisect_right(self._taken, inode, key=lambda taken: taken[0]) - 1
         if place < 0 or inode >= self._taken[place][1]:
@@ -323,7 +324,7 @@ class Leases:
         raise Failure(Code.NO_SESSION, f"session {session:#x} is in error: {why}")
 
     def hear(self, session: int, connection: Connection) -> bool:
-        """Take a sign of life. Returns False if the session has to report its leases first.
+        """Take a heartbeat. Returns False if the session has to report its leases first.
 
         It also has to if its silence is noted in the replicated state, or is just being noted. The
         note has to be removed before the session may use leases, or the next leader would not wait
@@ -334,7 +335,7 @@ class Leases:
         return self.holders.hear(session, connection, self._now())
 
     def is_in_standing(self, session: int, connection: Connection) -> bool:
-        """Whether the session may get what it would have to be ended for if it fell silent."""
+        """Whether the session may get ownership or locks, for which its silence would end it."""
         if session in self._noted_silent or session in self._endings:
             return False
         known = self.holders.connection(session) is connection
@@ -346,7 +347,7 @@ class Leases:
             self._lapse(session)
 
     def end(self, session: int) -> None:
-        """Forget everything about a session that is over."""
+        """Remove all traces of a session that is over."""
         open_ended = self.size_recovery.owned_by(session)
         self.table.end(session)
         self.size_recovery.take(open_ended)
@@ -358,14 +359,14 @@ class Leases:
     def drop(self, session: int) -> None:
         """End a session whose client may be alive.
 
-        From now on the leader confirms no sign of life of it. Its client and the client's kernel
-        may use their leases until the time to live after the last confirmed one. For so long the
-        leases stay in the book, and the session in the replicated state: otherwise a new leader
-        would not wait for it. Then the reaper ends it like any expired session.
+        From now on the leader confirms no heartbeat of it. Its client and the client's kernel may
+        use their leases until the time to live after the last confirmed one. For so long the leases
+        stay in the table, and the session in the replicated state: otherwise a new leader would not
+        wait for it. Then the reaper ends it like any expired session.
 
         The client gets no recalls meanwhile. A client that has been refused answers that it has
-        forgotten all, and may not have waited for its kernel. If the leadership ends earlier, the
-        session lives on.
+        invalidated everything, and may not have waited for its kernel. If the leadership ends
+        earlier, the session lives on.
         """
         self._sessions.drop(session, self._limits.lease_ttl_s)
         self.holders.disregard(session)
@@ -427,7 +428,7 @@ class Leases:
         if ending:
             text = "session %#x is silent, and may have uncommitted changes: it is ended"
             log.warning(text, session, extra=extra)
-            # Before the log: a new leader would not know that servers must be told.
+            # Before the log: a new leader would not know that servers must be notified.
             await self._chunkservers.fence(session)
             await self.propose(EndSession(session))
             self._sessions.end(session)
@@ -441,7 +442,7 @@ class Leases:
         await self.propose(NoteSilence(session, True))
         if self._noted_silent.get(session) is note:  # otherwise the session has returned meanwhile
             log.info("session %#x is silent: its leases have ended", session, extra=extra)
-            # The client may have opened it without telling the leader.
+            # The client may have opened it without notifying the leader.
             for inode in self.table.held_by(session):
                 self._sessions.open(session, inode)
             self.table.end(session)
@@ -496,7 +497,7 @@ class Leases:
         self._changed.set()
         self._changed = trio.Event()
 
-    # -- taking back
+    # -- recalling
 
     def lost_and_found(self) -> int:
         """The inode of /lost+found; 0 while there is none."""
@@ -523,7 +524,7 @@ class Leases:
             await self.recall_all(wants)
 
     def begin_asking(self, session: int, request: Hashable) -> Asking:
-        """Begin the recalls for a request. If it was put off before, it continues where it was."""
+        """Begin the recalls for a request. A postponed one continues where it stopped."""
         return self._postponed.begin(session, request, self._now())
 
     async def recall_busy(
@@ -563,7 +564,7 @@ class Leases:
         still_awaited: Callable[[Collection[int]], None] = lambda _: None,
         moment_s: float = math.inf,
     ) -> None:
-        """Return when all sessions have forgotten what `wants` names.
+        """Return when all sessions have invalidated what `wants` names.
 
         After `moment_s`, and whenever one more session has answered after that, `still_awaited` is
         called with the inodes that are missing. Raises Failure when the leadership is over.
@@ -595,7 +596,7 @@ class Leases:
         raise failure
 
     def _postpone_askers(self, awaited: Wants) -> None:
-        """Put off the operations of sessions that are slow to forget names.
+        """Postpone the operations of sessions that are slow to invalidate names.
 
         Such a session may itself wait at the gate, while its kernel holds the lock of the same
         names.
@@ -655,7 +656,7 @@ class Leases:
     ) -> bool:
         """Send a recall.
 
-        Returns whether the client has forgotten the rows and owns none of them.
+        Returns whether the client has invalidated the rows and owns none of them.
         """
         try:
             message = Recall(changing, session)

@@ -1,7 +1,7 @@
-"""Recalls that clients have not answered yet, and since when.
+"""Tracks the recalls that clients have not answered yet, and since when.
 
 A client that waits for an inode gives up after `recall_wait_s` and asks again. So the age of one
-recall does not tell for how long the holder has delayed others. An overdue recall belongs to a
+recall does not show for how long the holder has delayed others. An overdue recall belongs to a
 session and an inode. It begins with the first recall. It ends with the holder's answer, or when no
 client has asked for a while. Every method takes `now`, seconds of boottime.
 """
@@ -22,7 +22,7 @@ class OverdueRecall:
 
 
 class OverdueRecalls:
-    """One leadership's overdue recalls. One that nobody repeats for `forgotten_s` is forgotten."""
+    """One leadership's overdue recalls. One that nobody repeats for `forgotten_s` is dropped."""
 
     def __init__(self, forgotten_s: float) -> None:
         self._forgotten_s = forgotten_s

@@ -1,4 +1,4 @@
-"""Requests that were put off. They return in a moment, and go on where they were.
+"""Remembers postponed requests, which return in a moment and continue where they stopped.
 
 A request that waits for several clients gives up after `recall_wait_s`, and comes again. The inodes
 that others have released for it stay busy until then. Otherwise their former owners would take them
@@ -27,7 +27,7 @@ class Asking:
 
 
 class Postponed:
-    """The requests that one leadership has put off, and the inodes reserved for them."""
+    """The requests that one leadership has postponed, and the inodes reserved for them."""
 
     def __init__(self) -> None:
         # request -> when the memory of it ends, and the inodes that it has asked for
@@ -36,12 +36,12 @@ class Postponed:
         self._busy: dict[int, tuple[float, int]] = {}
 
     def begin(self, session: int, request: Hashable, now: float) -> Asking:
-        """Begin the session's request, or continue it if it was put off."""
+        """Begin the session's request, or continue it if it was postponed."""
         until, asked = self._asked.pop(request, (now, set[int]()))
         return Asking(session, request, asked if until > now else set())
 
     def note(self, asking: Asking, busy: Collection[int], now: float) -> None:
-        """Put the request off. The inodes in `busy` stay reserved for it for a moment."""
+        """Postpone the request. The inodes in `busy` stay reserved for it for a moment."""
         for request in [r for r, (until, _) in self._asked.items() if until <= now]:
             del self._asked[request]
         for inode in [i for i, (until, _) in self._busy.items() if until <= now]:

@@ -1,4 +1,4 @@
-"""Puts together the rows that a client asks for, and some neighbours. Pure, over tables.
+"""Collects the rows that a client asks for, and some neighbours. Pure, over tables.
 
 Neighbours are the other names of a small directory, or the next names of a large one, each with the
 row of its inode. A program that looks at one of them will mostly look at others next. They are sent
@@ -38,9 +38,9 @@ ANSWER_BYTES = 3_500_000
 
 
 class Granter(Protocol):
-    """Gives leases for an answer.
+    """Grants leases for an answer.
 
-    The results of `give` tell whether there is a lease, and ownership.
+    The results of `grant` say whether there is a lease, and ownership.
     """
 
     def owned_by_others(self, inode: int) -> bool:
@@ -48,7 +48,7 @@ class Granter(Protocol):
         ...
 
     def miss(self, inode: int) -> None:
-        """Note that a wanted inode is not committed. Its creator may not have told of it yet."""
+        """Note that a wanted inode is not committed. Its creator may not have reported it yet."""
         ...
 
     def pass_over(self, inode: int) -> None:
@@ -60,11 +60,11 @@ class Granter(Protocol):
         ...
 
     def grant(self, inode: int, *, own: bool, directory: bool) -> tuple[bool, bool]:
-        """Give a lease on an inode that the client has asked for."""
+        """Grant a lease on an inode that the client has asked for."""
         ...
 
     def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
-        """Give a lease on an inode that the client has not asked for.
+        """Grant a lease on an inode that the client has not asked for.
 
         No other client loses one for it.
         """
@@ -82,7 +82,7 @@ def reply_with_rows(
 
 
 class _ReplyBuilder:
-    """Puts one answer together. An inode that several names lead to is contained once."""
+    """Builds one reply. An inode that several names lead to is contained once."""
 
     def __init__(self, tables: Readable, limits: MasterLimits, granter: Granter) -> None:
         self._tables, self._limits, self._granter = tables, limits, granter

@@ -1,18 +1,17 @@
-"""Keeps the files of dead clients whose ends only chunkservers know, until they are committed here.
+"""Recovers the deferred sizes of dead clients' files from the chunkservers, and commits them.
 
-A client may tell the end of an open-ended file to a chunk instead of committing it
+A client may store a file's size in its last chunk instead of committing it
 (`master.state.deferred_sizes`). When such a client's session ends, its other inodes are free at
-once. These files get another owner: the keeper, which is no session. So everybody who wants one of
-them waits, as for any owner. Meanwhile the keeper has the chunk settled under its next version.
-Then all replicas agree about the end, and the dead client can change it no more. `CloseEnd` commits
-it.
+once. These files get a placeholder as their owner, `RECOVERY_SESSION`. So everybody who wants one
+of them waits, as for any owner. Meanwhile the chunk is resynced under its next version. Then all
+replicas agree about the size, and the dead client can no longer change it. `CloseEnd` commits it.
 
-A new leader begins as the owner of all open-ended files. A session that reports a lease on one of
-them gets it back. The keeper looks after the others once all sessions have reported.
+A new leader begins as the owner of all files with a deferred size. A session that reports a lease
+on one of them gets it back. The others are recovered once all sessions have reported.
 
-While no replica of the chunk can be settled, the file stays here, and requests for it are put off.
-After a while its row is told as it is committed, without a lease, so that directories can be
-listed. Nobody opens or changes the file before its end is known.
+While the chunk cannot be resynced, the file is kept here, and requests for it are postponed. After
+a while its committed row is returned without a lease, so that directories can be listed. Nobody
+opens or changes the file before its size is known.
 """
 
 from __future__ import annotations
@@ -38,14 +37,14 @@ from master.state.commands import CloseEnd
 
 log = logging.getLogger(__name__)
 
-RECOVERY_SESSION = -1  # stands for the keeper where others name a session
-AT_ONCE = 32  # files that are looked after at a time
+RECOVERY_SESSION = -1  # the owner of kept files, in place of a session
+AT_ONCE = 32  # files that are recovered at a time
 AGAIN_S = 0.5  # until a file is tried again
-STUCK_S = 10.0  # from then on the rows of a kept file are told as they are
+STUCK_S = 10.0  # from then on the rows of a kept file are returned as committed
 
 
 class Resyncer(Protocol):
-    """The part of `master.chunks.resync.Settling` that a `SizeRecovery` needs."""
+    """The part of `master.chunks.resync.Resync` that a `SizeRecovery` needs."""
 
     async def until_resynced(self, handles: Iterable[int], timeout_s: float) -> bool: ...
 
@@ -56,26 +55,26 @@ class Resyncer(Protocol):
 class _Kept:
     """What is known of a kept file.
 
-    Once `handle` is not 0, its chunk is being settled anew, under a version above `after`. The
+    Once `handle` is not 0, its chunk is being resynced again, under a version above `after`. The
     answer counts however late it comes.
     """
 
-    since: float = math.inf  # boottime since when it is looked after; sessions may own it before
+    since: float = math.inf  # boottime since when it is being recovered; sessions may own it before
     handle: int = 0
     after: int = 0
     answer: Settled | None = None
 
 
 class SizeRecovery:
-    """The open-ended files that no session owns."""
+    """The files with a deferred size that no session owns."""
 
     def __init__(self, shared: Shared, table: LeaseTable) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._table = table
         self._kept: dict[int, _Kept] = {}
-        self._waiting: list[int] = []  # those that nobody looks after yet
+        self._waiting: list[int] = []  # those whose recovery has not begun
         self._begun = trio.Event()
-        self._changed = Broadcast()  # told whenever a file is free, and whenever a chunk is settled
+        self._changed = Broadcast()  # a file is free, or a chunk is resynced
         for inode in deferred_sizes.noted(self._tables):
             self._keep(inode)
 
@@ -88,18 +87,18 @@ class SizeRecovery:
         return len(self._kept)
 
     def stuck(self) -> list[int]:
-        """Return the files whose ends nobody can tell for now."""
+        """Return the files whose size cannot be recovered for now."""
         return list(filter(self.is_stuck, self._kept))
 
     def is_stuck(self, inode: int) -> bool:
-        """Whether nobody can tell the file's end for now."""
+        """Whether the file's size cannot be recovered for now."""
         kept = self._kept.get(inode)
         return kept is not None and self._env.clock.boottime() - kept.since > STUCK_S
 
     # -- getting and losing files
 
     def owned_by(self, session: int) -> list[int]:
-        """Return the open-ended files that the session owns."""
+        """Return the session's files that have a deferred size."""
         return [i for i in deferred_sizes.noted(self._tables) if self._table.owner(i) == session]
 
     def take(self, inodes: Iterable[int]) -> None:
@@ -114,7 +113,7 @@ class SizeRecovery:
         self._begun.set()
 
     def give_back(self, inode: int) -> None:
-        """The file is no longer kept: its end is committed, or a session has it after all."""
+        """The file is no longer kept: its size is committed, or a session has it after all."""
         if inode in self._kept:
             del self._kept[inode]
             self._table.take_back(RECOVERY_SESSION, (inode,))
@@ -127,10 +126,10 @@ class SizeRecovery:
                 check()
                 await self._env.clock.wait(self._changed.next(), AGAIN_S)
 
-    # -- looking after them
+    # -- recovering
 
     async def run(self, resyncer: Resyncer, until_reported: Callable[[], Awaitable[None]]) -> None:
-        """Have the ends committed, until cancelled. Begins when all sessions have reported."""
+        """Recover and commit sizes, until cancelled. Begins when all sessions have reported."""
         try:
             await until_reported()
         except Failure:
@@ -154,7 +153,7 @@ class SizeRecovery:
                     await self._raft.propose(await self._closing(inode, kept, resyncer))
                 self.give_back(inode)
             except Failure as failure:
-                text = "%s: the end of inode %d is not known yet: %s"
+                text = "%s: the size of inode %d is not known yet: %s"
                 log.info(text, self._env.name, inode, failure.message)
                 await self._env.clock.sleep(AGAIN_S)
 
@@ -170,11 +169,11 @@ class SizeRecovery:
         return CloseEnd(inode, note)
 
     async def _ask(self, handle: int, kept: _Kept, resyncer: Resyncer) -> Settled:
-        """Have the chunk settled under its next version. Raises UNAVAILABLE if that takes long."""
+        """Have the chunk resynced under its next version. Raises UNAVAILABLE if that takes long."""
         may_ask = kept.handle != handle and await resyncer.until_resynced((handle,), AGAIN_S)
         chunk = chunkmap.find_chunk(self._tables, handle)
         if chunk is None or chunk.fresh:
-            return Settled(0, 0, 0)  # nothing was ever told to it
+            return Settled(0, 0, 0)  # no size was ever stored in it
         if may_ask:
             kept.handle, kept.after, kept.answer = handle, chunk.version, None
             resyncer.doubt(handle, chunk.version)
@@ -182,11 +181,11 @@ class SizeRecovery:
             while kept.answer is None:
                 await self._changed.wait()
         if kept.answer is None:
-            raise Failure(Code.UNAVAILABLE, f"chunk {handle:x} is not settled yet")
+            raise Failure(Code.UNAVAILABLE, f"chunk {handle:x} is not resynced yet")
         return kept.answer
 
     def note_resynced(self, handle: int, version: int, answer: Settled) -> None:
-        """A chunk is settled. Its end counts here if that began after the file was kept."""
+        """A chunk is resynced. Its size counts here if that began after the file was kept."""
         for kept in self._kept.values():
             if kept.handle == handle and kept.after < version:
                 kept.answer = answer

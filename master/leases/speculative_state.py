@@ -1,8 +1,8 @@
-"""The namespace as it will be once all changes on their way into the log are applied.
+"""The namespace as it will be once all changes in flight are applied.
 
-The leader runs an operation on this forecast before it proposes it. So the leader knows which rows
-the operation will change, whatever else is on its way. Operations are applied in the order in which
-they were expected here. Once one is applied, the tables below contain its rows.
+The leader runs an operation on this state before it proposes it. So the leader knows which rows the
+operation will change, whatever else is in flight. Operations are applied in the order in which they
+were expected here. Once one is applied, the tables below contain its rows.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class SpeculativeState:
         return rows.changes(), looked.at
 
     def expect(self, changes: Changes) -> int:
-        """Add changes that are on their way. Returns a number for `over`."""
+        """Add changes that are in flight. Returns a number for `over`."""
         self._last += 1
         for table, rows in changes.items():
             expected = self._expected.setdefault(table, {})

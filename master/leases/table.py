@@ -1,4 +1,4 @@
-"""The lease book: which sessions hold a lease on which inode, and which session owns it.
+"""Records which sessions hold a lease on which inode, and which session owns it.
 
 An owner holds the only lease on the inode, and may change it. This is pure bookkeeping. It uses
 sets of numbers only, whose order is the same in every run.
@@ -14,7 +14,7 @@ from dfs.namespace import history
 
 
 class LeaseTable:
-    """The leases that one leadership has given, or that clients have reported to it."""
+    """The leases that one leadership has granted, or that clients have reported to it."""
 
     def __init__(self) -> None:
         # inode -> sessions, or the only one: a set for each of a million inodes is 200 MiB.

@@ -1,8 +1,8 @@
 """Answers clients that want file locks, or release them.
 
-Owns the book of one leadership. No lock is in the replicated state. The clients report their locks
-to a new leader (`FileLocks`), and it gives none before all have done so. Invariants:
-- A lock is given in a step in which this master may still read, the session is valid, and no other
+Owns one leadership's lock table. No lock is replicated. The clients report their locks
+to a new leader (`FileLocks`), and it grants none before all have done so. Invariants:
+- A lock is granted in a step in which this master may read, the session is valid, and no other
   session decides on the file's locks.
 - A session that holds a lock, or keeps a file's locks, is ended by `leases` before another session
   gets them.
@@ -108,8 +108,9 @@ class LockService:
     def _to_be_asked(self, message: ChangeLocks, file: LockedFile, asked: Collection[int]) -> int:
         """The session that has to report its locks first; 0 for none.
 
-        That is the session that keeps the file's locks. Also, before a lock is refused, the session
-        in the way is asked once: it may have closed the file without having reported that yet.
+        That is the session that keeps the file's locks. Also, before a lock is refused, the
+        conflicting session is asked once: it may have closed the file without having reported that
+        yet.
         """
         if file.delegate not in (0, message.session):
             return file.delegate
@@ -131,7 +132,7 @@ class LockService:
         if not self._raft.may_read():
             raise self._raft.no_lease()
         if not self._leases.is_in_standing(message.session, request.connection):
-            text = f"session {message.session:#x} has to tell first what it holds"
+            text = f"session {message.session:#x} must first report its leases"
             raise Failure(Code.UNAVAILABLE, text)
         if message.number < file.newest.get(message.session, 0):
             raise Failure(Code.BAD_MESSAGE, "a newer message about these locks has overtaken this")
@@ -162,7 +163,7 @@ class LockService:
         return not others and not self._fights.is_fought_over(message.inode, self._now())
 
     def _notify_next(self, inode: int, file: LockedFile) -> None:
-        """Tell those sessions to ask again that would get a lock now."""
+        """Notify the sessions that would get a lock now, so that they ask again."""
         if not file.line:
             return
         for session in file.promise_next(self._now() + PROMISE_S):

@@ -1,8 +1,8 @@
-"""The file locks that sessions hold, wait for, and keep.
+"""Records the file locks that sessions hold, wait for, and keep.
 
-A session that keeps a file's locks decides on them by itself. This is pure bookkeeping of one
-leadership. A session always reports all that it holds and wants of a file. A waiting program keeps
-its place in the line as long as its session reports that it waits.
+A session that keeps a file's locks (the *delegate*) decides on them by itself. This is pure
+bookkeeping of one leadership. A session always reports all that it holds and wants of a file. A
+waiting program keeps its place in the line as long as its session reports that it waits.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class LockedFile:
     held: dict[int, Locks] = field(default_factory=dict)
     # (session, lock) that wait, in order.
     line: dict[tuple[int, Lock], None] = field(default_factory=dict)
-    # The session that was told that it may have the lock now, the lock, and until when no other
+    # The session that was notified that it may have the lock now, the lock, and until when no other
     # session can get ahead of it.
     promised: tuple[int, Lock, float] | None = None
     delegate: int = (
@@ -42,7 +42,7 @@ class LockedFile:
     def first_conflict(self, session: int, wanted: Lock, now: float) -> tuple[int, Lock] | None:
         """The lock that the wanted one has to wait for, with its session; None if it is free.
 
-        A lock that is promised to another session is in the way, too.
+        A lock that is promised to another session conflicts, too.
         """
         if self.promised is not None:
             other, lock, until = self.promised

@@ -1,4 +1,4 @@
-"""How a new cluster of masters begins.
+"""Bootstraps a new cluster of masters.
 
 The configured master with the lowest id founds the cluster. It does so once all configured masters
 have shown that their disks are empty. So there is only one list of founding members, with the

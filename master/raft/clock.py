@@ -1,8 +1,8 @@
-"""The time on which the masters agree. All changes get this time.
+"""Computes the time on which the masters agree, which all changes get.
 
 Times in the log never go back. If a leader's clock were days ahead, all files would get its time,
-and under the next leader the time would not advance for days. So the masters tell each other their
-time. A leader whose clock differs from most others uses theirs.
+and under the next leader the time would not advance for days. So the masters exchange their times.
+A leader whose clock differs from most others uses theirs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Keeps a second process out that runs on a copy of a member's disk.
+"""Refuses a second process that runs on a copy of a member's disk.
 
 A copy has the member's id and nonce. If both took part, one member would vote twice, and entries
-that one of them has acknowledged would be missing on the other. Processes are told apart by the
+that one of them has acknowledged would be missing on the other. Processes are distinguished by the
 time of their start. There are two checks:
 
 - A master that is configured for another address than its registered one first looks there. If a
@@ -59,7 +59,7 @@ class Clones:
 
     @staticmethod
     def is_rival(link: Link, hello: Message) -> bool:
-        """Whether the hello is from another process than that link. Older releases do not tell."""
+        """Whether the hello is from another process than that link. Unknown for older releases."""
         known = link.started_ns and hello["started_ns"] and not link.connection.closed.is_set()
         return bool(known and link.started_ns != hello["started_ns"])
 

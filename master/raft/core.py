@@ -184,7 +184,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             self.transport.resume()
 
     def replicate_in_turn(self) -> None:
-        """Send followers the entries that they lack, except for spare ones that wait (`turns`)."""
+        """Like `replicate`, but skip the spare followers that wait (`follower_batching`)."""
         if not self.is_leader():
             return
         members, linked = self._SyncObj__otherNodes, self._SyncObj__connectedNodes
@@ -227,13 +227,13 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         return index
 
     def begin_change(self, verb: str, member: Member) -> int | None:
-        """Add a change of membership. Returns None while another one is under way (H8)."""
+        """Add a change of membership. Returns None while another one is in progress (H8)."""
         if not self.serving() or self.change_pending():
             return None
         return self.append(formats.pack_change(verb, member))
 
     def change_pending(self) -> bool:
-        """Whether a change of membership is under way (H8)."""
+        """Whether a change of membership is in progress (H8)."""
         return self.membership.pending(self.raftLastApplied)
 
     def step_down(self) -> None:
@@ -365,7 +365,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             log.info("%s: elected leader in term %d", self.env.name, term, extra={"term": term})
         elif old == _LEADER:
             self.stickiness.led()
-            log.info("%s: no leader any more, term %d", self.env.name, term, extra={"term": term})
+            log.info("%s: no longer leader, term %d", self.env.name, term, extra={"term": term})
             self.host.leadership_changed(False)
 
     # -- applying entries (replaces pysyncobj's methods)
@@ -481,7 +481,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self._SyncObj__lastResponseTime[node] = self.env.clock.monotonic()
 
     def _membership_changed(self) -> None:
-        """Tell pysyncobj the members after the log has changed them."""
+        """Pass the members to pysyncobj after the log has changed them."""
         self.membership.refresh(self.raftLastApplied)
         wanted = {NumberedNode(peer) for peer in self.membership.present if peer != self.id}
         for node in sorted(self._SyncObj__otherNodes - wanted, key=int_id):
@@ -518,5 +518,5 @@ def check_limits(limits: Raft, rpc: Rpc) -> str | None:
     if 2 * limits.batch_bytes > rpc.max_payload_bytes:
         return "raft.batch_bytes must be at most half of rpc.max_payload_bytes"
     if not 3 * limits.heartbeat_s < limits.election_timeout_min_s < limits.election_timeout_max_s:
-        return "raft: 3 * heartbeat_s < election_timeout_min_s < election_timeout_max_s is due"
+        return "raft: 3 * heartbeat_s < election_timeout_min_s < election_timeout_max_s must hold"
     return None

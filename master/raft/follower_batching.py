@@ -1,4 +1,4 @@
-"""Which followers are sent a new entry at once, and which get several entries together.
+"""Decides which followers are sent a new entry at once, and which get several entries together.
 
 A commit needs a majority only. Most of what an entry costs a follower does not depend on its size:
 it is woken, syncs its disk and answers. So while entries follow each other closely, the leader

@@ -21,7 +21,7 @@ Tables (format version: see "format"; all integers big-endian, all else msgpack)
               "founding"  [[id, address, nonce], ...]: the members the cluster began with
               "cluster"   the name of the cluster, UTF-8; absent in old states
               "lineage"   u64, absent for 0: identifies the group of masters. The first group of a
-                          cluster has 0. A group that was founded anew from a survivor or a dump
+                          cluster has 0. A group that was refounded from a survivor or a dump
                           has the time of that (ns since 1970 UTC), and replaces all lower ones
 
 Messages between masters are msgpack maps in the payload of a `RaftMessage` notice; `type` is the

@@ -1,4 +1,4 @@
-"""The first message on a link between two masters (`formats`, "hello"), and reasons to refuse it.
+"""Builds and checks the first message on a link between two masters (`formats`, "hello").
 
 These functions only read this master's store.
 """

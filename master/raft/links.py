@@ -71,7 +71,8 @@ class Links:
     _links: dict[int, Link] = field(default_factory=dict)
     _wanted: dict[int, str] = field(default_factory=dict)
     _problems: dict[int, str] = field(default_factory=dict)  # errors of the last attempt to connect
-    _greeted: dict[Connection, trio.Event] = field(default_factory=dict)  # settled: hello or end
+    # set by the hello, or the end
+    _greeted: dict[Connection, trio.Event] = field(default_factory=dict)
     _nursery: trio.Nursery | None = None
 
     @property
@@ -101,7 +102,7 @@ class Links:
     # -- messages
 
     def send(self, peer: int, message: Message) -> bool:
-        """Send if there is a link that has room. Returns whether the message was accepted."""
+        """Send if there is a link that is not congested. Returns whether it took the message."""
         link = self._links.get(peer)
         return link is not None and self.send_over(link.connection, message)
 
@@ -161,7 +162,7 @@ class Links:
         connection.close()
 
     async def _watch(self, link: Link) -> None:
-        """Send signs of life until the link ends, and close it if the peer is silent."""
+        """Send keepalives until the link ends, and close it if the peer is silent."""
         clock, pause_s = self.env.clock, self.limits.link_timeout_s / _ALIVE_PER_TIMEOUT
         while not await clock.wait(link.connection.closed, clock.about(pause_s)):
             self.send_over(link.connection, self.alive())

@@ -6,7 +6,7 @@ This module writes the `members` table and the keys "cluster", "founding", "form
 A change of membership applies as soon as its entry is in the log, even before it is committed. If
 the entry is truncated, the change is undone. So the present members are those of the table, which
 has the applied changes, plus the later changes in the log. They are computed again from disk after
-a restart, so uncommitted changes are not forgotten (H17). Only one change may be under way. The
+a restart, so uncommitted changes are not forgotten (H17). Only one change may be in progress. The
 next one is refused until the previous one is applied and this leader has committed an entry of its
 own term (H8).
 

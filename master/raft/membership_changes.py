@@ -1,13 +1,13 @@
-"""Changes that operators request from the leader: its members, their addresses, and who leads.
+"""Adds, removes and moves masters, and transfers leadership, at an operator's request.
 
 Members change one at a time (H8). Each change first waits for what it needs: a link to the new
 master that has caught up, or a successor with the whole log. Then the node's loop carries it out
 between two flushes. Every request may be repeated, since its answer can be lost with a leader.
 
 During a transfer of leadership, proposals stay in the queue. The successor's election does not wait
-for the lease to expire, so the leader gives up the lease for the rest of the term before it tells
-the successor. If the successor does not take over, the leader's term ends anyway. A leader to which
-most others cannot connect begins a transfer by itself (`reach`, "Who may lead" in
+for the lease to expire, so the leader gives up the lease for the rest of the term before it
+notifies the successor. If the successor does not take over, the leader's term ends anyway. A leader
+to which most others cannot connect begins a transfer by itself (`reachability`, "Who may lead" in
 docs/internals/raft.md).
 """
 
@@ -58,8 +58,8 @@ class Changes:
 
         A new member must have caught up first, because later commits may need it. Raises Failure:
         NOT_LEADER, CONFIG when the id was ever used, UNAVAILABLE when it does not answer, another
-        change is under way, or (`detail` is CATCHING_UP) it needs more time. It goes on catching up
-        if the request is repeated within GUEST_S.
+        change is in progress, or (`detail` is CATCHING_UP) it needs more time. It goes on catching
+        up if the request is repeated within LEARNER_S.
         """
         node, core = self._node, self._node.serving_core()
         if node.members().get(id) == address:  # a repeated request: the first answer was lost
@@ -99,7 +99,7 @@ class Changes:
         await self._change(formats.MOVE, Member(id, address, b""))
 
     async def _end_of_change(self, core: Core) -> None:
-        """Wait until no change of the members is under way. Raises Failure UNAVAILABLE."""
+        """Wait until no change of the members is in progress. Raises Failure UNAVAILABLE."""
         patience_s = self._limits.link_timeout_s / 2
         if not await self._node.until(lambda: not core.change_pending(), patience_s):
             raise Failure(Code.UNAVAILABLE, "the change is not committed yet")
@@ -109,7 +109,7 @@ class Changes:
 
         Raises Failure: NOT_LEADER (also after the transfer: repeat the request there), CONFIG when
         there is no such member, it is the last or too few of the others are up, UNAVAILABLE when
-        another change is under way.
+        another change is in progress.
         """
         node, core = self._node, self._node.serving_core()
         member = Member(id, "", b"", False)
@@ -137,7 +137,7 @@ class Changes:
         core.membership.check_change(verb, member)
         index = core.begin_change(verb, member)
         if index is None:
-            raise Failure(Code.UNAVAILABLE, "another change of membership is under way")
+            raise Failure(Code.UNAVAILABLE, "another change of membership is in progress")
         self._node.proposals.expect(index, core.raftCurrentTerm, [waiter])
         core.replicate()
 
@@ -206,7 +206,7 @@ class Changes:
         try:
             await self.transfer(0)
         except Failure as failure:
-            log.info("%s: leads on for now: %s", self._env.name, failure.message)
+            log.info("%s: remains leader for now: %s", self._env.name, failure.message)
 
     def _has_all(self, core: Core, target: int) -> bool:
         return not core.is_leader() or core.match_index(target) == core.journal.last_index

@@ -13,10 +13,10 @@ entries.
 While the loop rests and the disk is quick, the usual steps of a commit run in the task that has the
 proposal or the message (`_short_step`). They never wait, so steps still follow one another.
 
-What operators request, such as another member or leader, is in `changes`. It runs between two
-flushes. A master with an empty disk takes part once it knows the founding members (`founding`). A
-master that shows another disk under a known id is refused, and its process ends (`membership`).
-So is a second process on a copy of a member's disk (`clones`).
+What operators request, such as another member or leader, is in `membership_changes`. It runs
+between two flushes. A master with an empty disk takes part once it knows the founding members
+(`bootstrap`). A master that shows another disk under a known id is refused, and its process ends
+(`membership`). So is a second process on a copy of a member's disk (`clones`).
 """
 
 from __future__ import annotations
@@ -266,7 +266,7 @@ class RaftNode:
         self._core.trim_now()
 
     async def stop(self) -> None:
-        """Stop in order: transfer leadership, and write the applied state to disk."""
+        """Stop gracefully: transfer leadership, and write the applied state to disk."""
         if self.is_leader() and len(self.members()) > 1:
             try:
                 await self.transfer(0)
@@ -515,7 +515,7 @@ class RaftNode:
     # -- messages
 
     def _received(self, request: Request) -> None:
-        """Handle RaftMessage. It is queued unless the loop rests: a flush may be under way."""
+        """Handle RaftMessage. It is queued unless the loop rests: a flush may be in progress."""
         connection = request.connection
         try:
             if connection.peer.role != "master":
@@ -553,7 +553,7 @@ class RaftNode:
     def _is_only_heartbeat(self, peer: int, message: Message) -> bool:
         """Whether the message only shows that its sender is alive, so that no step has to follow.
 
-        Most messages of an idle cluster are signs of life, and acknowledgements of heartbeats.
+        Most messages of an idle cluster are keepalives, and acknowledgements of heartbeats.
         """
         core, kind = self._core, message["type"]
         if kind != "next_node_idx" or core is None or not core.is_leader():
@@ -589,7 +589,7 @@ class RaftNode:
         return self._reach.alive_message()
 
     def _reach_changed(self) -> None:
-        """Tell all masters at once, since any of them may be the leader."""
+        """Notify all masters at once, since any of them may be the leader."""
         self._links.broadcast(self._reach.alive_message())
         self._may_have_moved = True
         self._wake.set()
@@ -602,7 +602,7 @@ class RaftNode:
         known = self._core.membership.known if self._core is not None else {}
         theirs = message["lineage"] if message["founding"] else self.lineage
         if self._core is not None and (mine := membership.outdated(theirs, self.lineage, self.id)):
-            self._env.fatal(mine)  # the masters were founded anew without this one
+            self._env.fatal(mine)  # the masters were refounded without this one
         reason = greeting.why_refused(self._store, known, peer, message, theirs)
         if reason:
             log.error("%s: %s", self._env.name, reason)
@@ -630,7 +630,7 @@ class RaftNode:
         self._found_if_complete()
 
     def _on_rival(self, link: Link, connection: Connection, hello: Message) -> None:
-        """Another process has greeted as the master at the end of that link."""
+        """Another process has sent a hello as the master at the end of that link."""
         if not self._clones.both_run(link, hello):
             self._links.postpone(connection)
             return

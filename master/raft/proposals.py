@@ -1,7 +1,7 @@
 """Queues commands, packs them into log entries, and answers them once they are applied.
 
 One entry (a `CommandBatch`) has many commands, limited in bytes and number. The number of entries
-under way is limited, too. Commands that arrive meanwhile make the next batch larger. If the queue
+in progress is limited, too. Commands that arrive meanwhile make the next batch larger. If the queue
 is full, `submit` refuses commands (OVERLOADED). A master that stops leading answers all of them at
 once (H18). Commands in an entry may still be committed by the next leader, so their outcome is
 unknown. Commands in the queue were never proposed.
@@ -60,7 +60,7 @@ def _nothing() -> None:
 
 
 class Proposals:
-    """The queue, and the entries under way with their waiting callers."""
+    """The queue, and the entries in progress with their waiting callers."""
 
     def __init__(self, limits: Raft) -> None:
         self._limits = limits

@@ -35,7 +35,7 @@ class NumberedNode(Node):  # type: ignore[misc]  # pysyncobj has no annotations
 class SnapshotStub:
     """Replaces pysyncobj's Serializer. Snapshots are not sent through pysyncobj.
 
-    `available` says whether a follower may be told to fetch one. There is no dump to load, to send
+    `available` says whether a follower may be asked to fetch one. There is no dump to load, to send
     in chunks or to rename (H4, H5, H13, H14), so the other methods are never called.
     """
 

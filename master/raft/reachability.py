@@ -6,8 +6,8 @@ While there is a link to another master, this module regularly makes a new conne
 master's address, as a client would. It combines the results with those that the other masters
 report. `master.raft.node` and `transport` act on them.
 
-A failed test counts only if that master shows a sign of life afterwards; otherwise it may be down
-or stopping. Then the address that the master itself reports is tested: it may have a new address,
+A failed test counts only if that master sends a message afterwards; otherwise it may be down or
+stopping. Then the address that the master itself reports is tested: it may have a new address,
 which the leader registers. A master that reports no results, like older releases, counts as being
 able to connect to all others.
 """

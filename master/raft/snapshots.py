@@ -1,15 +1,15 @@
-"""Snapshots: copies of a master's whole store, for masters that lag too far behind.
+"""Makes and fetches Raft snapshots: copies of the whole store, for masters that lag far behind.
 
 The state on disk serves as the snapshot for this master, so shortening the log needs no copy
 (`core` calls `journal.trim`). A copy is made only when a follower needs one, or an operator
-requests it. pysyncobj does not send it (H14). The leader tells the follower to fetch it. The
+requests it. pysyncobj does not send it (H14). The leader asks the follower to fetch it. The
 follower requests pieces with `FetchSnapshot` over the existing link, and checks the digest of the
 whole file. Then it adapts the copy. It removes the sender's term, vote and journal, except the
 entry at the applied index and the one before. It adds its own term, vote and nonce. One atomic
 rename then replaces the store by the finished file. Any error after the digest was verified ends
 the process (H5), because a mixed state must not acknowledge anything. If the fetch fails earlier,
 it is repeated when the leader asks again. Copying and fetching need enough free space, so that the
-file does not take the room that this master's log needs.
+file does not take the space that this master's log needs.
 
 These files are in the data directory: `snapshot.mdb` (offered to others), `snapshot.mdb.new` (being
 copied) and `incoming.mdb` (being fetched). Each is as large as the state. It is deleted when nobody
@@ -44,7 +44,7 @@ LOCK_SUFFIX = "-lock"  # the suffix of LMDB's lock files
 # After its last piece, a follower may need the log from the snapshot on for this long. In this time
 # it checks the snapshot, installs it, and catches up.
 FOLLOWED_S = 30.0
-FULL_S = 10.0  # time until the next attempt after there was no room
+FULL_S = 10.0  # time until the next attempt after there was no space
 OFFERED, COPYING, INCOMING = "snapshot.mdb", "snapshot.mdb.new", "incoming.mdb"
 
 
@@ -116,7 +116,7 @@ class SnapshotSource:
             self.copying = False
 
     def _free_up_space(self, length_bytes: int) -> None:
-        """Raise Failure if there is too little room even after deleting the old snapshot."""
+        """Raise Failure if there is too little space even after deleting the old snapshot."""
         try:
             check_free_space(self._env.disk, self._directory, length_bytes, self._reserve_bytes)
         except Failure:

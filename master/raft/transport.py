@@ -14,7 +14,7 @@ its own, which names the defect of pysyncobj (H1 to H20):
           H3   messages without a place in the log cannot advance the commit index
           H9   only votes of members count, and each only once
           H10  no vote while a leader was heard (`election.Stickiness`)
-          H12  an old leader is told that its term is over, and steps down
+          H12  an old leader is notified that its term is over, and steps down
           H19  a reset never raises the next index
           H20  parts of a split entry are refused explicitly: `formats` knows no such message
 

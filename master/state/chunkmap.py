@@ -1,4 +1,4 @@
-"""Reading the chunk map: which chunks a file has, and where they are.
+"""Reads the chunk map: which chunks a file has, and where they are.
 
 Joins the file's extents with the chunks that they lead to. Pure functions over the tables, shared
 by the operations and the queries.

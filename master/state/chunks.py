@@ -59,7 +59,7 @@ def allocate_chunks(transaction: Transaction, rows: Rows, operation: AllocateChu
 
 
 def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk) -> ChunkMap:
-    """Replace a chunk that the file shares by its own copy, unless it has another chunk by now."""
+    """Copy-on-write: replace a shared chunk by the file's own copy, unless it was replaced."""
     inode, index = rows.inode(operation.inode), operation.index
     check_regular(inode)
     extents.check_range(index, 1, 1)
@@ -135,7 +135,7 @@ def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -
 
 
 def _note_written(transaction: Transaction, handle: int) -> None:
-    """A frozen chunk stays as snapshots have it. Its writer has been told that the data is lost."""
+    """A frozen chunk stays as snapshots have it. Its writer knows that the data is lost."""
     chunk = chunkmap.find_chunk(transaction.tables, handle)
     if (
         chunk is not None

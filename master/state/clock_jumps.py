@@ -1,19 +1,18 @@
-"""Leaps of the state's time, and the way back from them.
+"""Detects jumps of the state's time, and undoes them when the clocks come back.
 
 Each log entry has the time of the leader's clock, and the state's time is the highest one so far.
 The leader makes an entry at least every few minutes (`master.timekeeping`). So a longer step
-forward, a *leap*, means that the masters were stopped, or that their clocks were set. Nobody can
-tell which, or whether the new time is right. From level 3 on the state remembers its last leaps,
-and:
+forward, a *jump*, means that the masters were stopped, or that their clocks were set. Nobody knows
+which, or whether the new time is right. From level 3 on the state remembers its last jumps, and:
 
-- What is kept for some time goes by `steady_ns`, which disregards recent leaps.
-- A snapshot that became due within a leap waits as if there had been none, for an hour at most.
-- If the clocks come back to where they would be without a leap, the state's time follows at once.
+- What is kept for some time goes by `steady_ns`, which disregards recent jumps.
+- A snapshot that became due within a jump waits as if there had been none, for an hour at most.
+- If the clocks come back to where they would be without a jump, the state's time follows at once.
 - If they are set further back, the state's time stands still, since the clocks may be wrong now. An
   operator decides (`reset_time`).
 
-The record is in `settings` under "leaps": the byte of its format, 1, then for each leap the times
-before and after it (ns since 1970 UTC, 64 bits each), the oldest leap first.
+The record is in `settings` under "leaps": the byte of its format, 1, then for each jump the times
+before and after it (ns since 1970 UTC, 64 bits each), the oldest jump first.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from master.tables import COUNTERS, SETTINGS, Tables
 
 LEVEL = 3
 NS = 10**9
-JUMP_NS = 600 * NS  # a shorter step is no leap
+JUMP_NS = 600 * NS  # a shorter step is no jump
 BEHIND_NS = 60 * NS  # clocks that are less behind the state's time simply catch up
 SCHEDULES_WAIT_NS = 3600 * NS
 JUMPS_MAX = 8
@@ -69,7 +68,7 @@ def _stored(tables: Tables) -> list[ClockJump]:
 
 
 def _until(tables: Tables, clock_ns: int) -> list[ClockJump]:
-    """Return the leaps, with the one that the next entry is going to make."""
+    """Return the jumps, with the one that the next entry is going to make."""
     if not level_at_least(tables, LEVEL):
         return []
     coming = ClockJump(time_of(tables), clock_ns)
@@ -77,14 +76,14 @@ def _until(tables: Tables, clock_ns: int) -> list[ClockJump]:
 
 
 def _with_age(jumps: list[ClockJump], now_ns: int) -> Iterator[tuple[ClockJump, int]]:
-    """Yield the leaps, the newest first, each with the time since that was no leap."""
+    """Yield the jumps, the newest first, each with the time since then, not counting jumps."""
     for jump in reversed(jumps):
         yield jump, now_ns - jump.after_ns
         now_ns -= jump.length_ns
 
 
 def doubted(tables: Tables, clock_ns: int, doubt_s: float) -> tuple[int, int]:
-    """Return the sum of the leaps of the last `doubt_s`, and for how long it is not 0 (ns)."""
+    """Return the sum of the jumps of the last `doubt_s`, and for how long it is not 0 (ns)."""
     aged = _with_age(_until(tables, clock_ns), max(clock_ns, time_of(tables)))
     recent = [(jump, age_ns) for jump, age_ns in aged if age_ns < doubt_s * NS]
     left_ns = int(doubt_s * NS) - recent[0][1] if recent else 0
@@ -92,7 +91,7 @@ def doubted(tables: Tables, clock_ns: int, doubt_s: float) -> tuple[int, int]:
 
 
 def steady_ns(tables: Tables, clock_ns: int, doubt_s: float) -> int:
-    """Return the time as if there had been no leap in the last `doubt_s`."""
+    """Return the time as if there had been no jump in the last `doubt_s`."""
     return clock_ns - doubted(tables, clock_ns, doubt_s)[0]
 
 
@@ -111,7 +110,7 @@ def is_ahead(tables: Tables, clock_ns: int) -> bool:
 
 
 def has_returned(tables: Tables, clock_ns: int) -> bool:
-    """Whether the clock is behind the state's time, by no more than the leaps explain."""
+    """Whether the clock is behind the state's time, by no more than the jumps explain."""
     leapt_ns = sum(jump.length_ns for jump in _stored(tables))
     return bool(leapt_ns) and BEHIND_NS <= time_of(tables) - clock_ns < leapt_ns + BEHIND_NS
 
@@ -120,7 +119,7 @@ def has_returned(tables: Tables, clock_ns: int) -> bool:
 
 
 def follow(transaction: Transaction) -> bool:
-    """Note a leap, or go back from one, before the commands of an entry are applied.
+    """Note a jump, or go back from one, before the commands of an entry are applied.
 
     Returns whether anything has changed.
     """
@@ -146,7 +145,7 @@ def reset_time(transaction: Transaction, command: ResetTime) -> Done:
 
 
 def note_time(transaction: Transaction, command: NoteTime) -> Done:
-    """See `NoteTime`. A leap that the state's time has not made is ignored."""
+    """See `NoteTime`. A jump that the state's time has not made is ignored."""
     jump, known = ClockJump(*command.leap or (0, 0)), _stored(transaction.tables)
     if not known and 0 < jump.before_ns < jump.after_ns <= transaction.now_ns:
         _put(transaction.tables, [jump])
@@ -154,7 +153,7 @@ def note_time(transaction: Transaction, command: NoteTime) -> Done:
 
 
 def _set_back(transaction: Transaction) -> None:
-    """Give the state the entry's time. The newest leaps are undone as far as that goes."""
+    """Give the state the entry's time. The newest jumps are undone as far as that goes."""
     tables, jumps = transaction.tables, _stored(transaction.tables)
     back_ns = transaction.now_ns - transaction.clock_ns
     while jumps and back_ns > 0:

@@ -47,7 +47,7 @@ class BeginSession(Message, tag=222):
 
 
 class EndSession(Message, tag=223):
-    """Forget a session and its stored answers. An unknown session is no error."""
+    """Remove a session and its stored answers. An unknown session is no error."""
 
     session: int
 
@@ -110,7 +110,7 @@ class ForgetDeletions(Message, tag=226):
 class ReplicaChange(Message, tag=227):
     """The next replica set of one chunk, in chain order.
 
-    The first server is the source when settling.
+    The first server is the source of the resync.
 
     `lost`: no replica had all acknowledged data (see `ChunkLocation.losses`).
     """
@@ -279,10 +279,10 @@ class RaiseLevel(Message, tag=211):
 
 
 class CloseEnd(Message, tag=212):
-    """Make the end that a dead client told to a chunk the end of the file. Answers Done.
+    """Commit the deferred size that a dead client has stored in a chunk. Answers Done.
 
-    Applies only if the file is open-ended under `note` (`master.state.deferred_sizes`). `end_bytes`
-    and `blocks` are those of the chunk `index`; -1: nothing was told under this note.
+    Applies only if the file has a deferred size under `note` (`master.state.deferred_sizes`).
+    `end_bytes` and `blocks` are those of the chunk `index`; -1: nothing was stored under this note.
     """
 
     inode: int
@@ -324,7 +324,7 @@ class WakeKept(Message, tag=336):
 
 
 class ForgetLost(Message, tag=214):
-    """Forget these records of lost names (`master.state.trash`). Answers Done.
+    """Purge these records of lost names (`master.state.trash`). Answers Done.
 
     Unless `wholly` is set, a directory that has lost names itself stays until these end. From level
     3 on every record stays then that has not ended, by itself and with the tree that it is part of.
@@ -337,7 +337,7 @@ class ForgetLost(Message, tag=214):
 
 
 class EvictLost(Message, tag=410):
-    """Forget records before their end, from level 3 on. Answers Done.
+    """Purge records before their end, from level 3 on. Answers Done.
 
     Each leaves a note; with `in_sum` all of a directory leave one. `reason` is an `Eviction`.
     """

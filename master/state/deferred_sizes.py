@@ -1,15 +1,14 @@
-"""Open-ended files: their end is told to a chunk first, and committed here later.
+"""Deferred sizes: a file's size is stored in its last chunk first, and committed here later.
 
-A client that appends to a file and syncs it again and again need not wait for the masters each
-time (`dfs.client.file.deferred_size`). `CommitWrite` with `open_ended` notes such a file. The
-note's number is the `data_version` that the commit gave the file. It counts as long as the file has
-that version. So every change of the file's data ends it: a truncate, and the next commit, which has
-the end.
+A client that appends to a file and syncs it again and again need not wait for the masters each time
+(`dfs.client.file.deferred_size`). `CommitWrite` with `open_ended` notes such a file. The note's
+number is the `data_version` that the commit gave the file. It counts as long as the file has that
+version. So every change of the file's data ends it: a truncate, and the next commit, which has the
+size.
 
-If the client dies, the leader asks the chunk for the end (`master.leases.size_recovery`).
-`CloseEnd` then makes that the file's end. The file gets the time of this command, and loses its
-set-id bits: the masters do not know who has written when. Quotas count the new bytes, but do not
-refuse them.
+If the client dies, the leader asks the chunk for the size (`master.leases.size_recovery`), and
+`CloseEnd` commits it. The file gets the time of this command, and loses its set-id bits: the
+masters do not know who has written when. Quotas count the new bytes, but do not refuse them.
 
 `settings` has the notes: the key is "open end" and the inode (#), the value the byte of the format,
 1, then note (#) and the version with which it counts (#). They are equal, except after a recovery,
@@ -33,14 +32,14 @@ from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
-LEVEL = 2  # from here on there are open-ended files
+LEVEL = 2  # from here on there are deferred sizes
 PREFIX = b"open end"
 _VALUE = struct.Struct(">BQQ")
-_SOMEBODY = Credentials(ID_END - 1, ID_END - 1)  # has neither the right nor the wish to keep bits
+_SOMEBODY = Credentials(ID_END - 1, ID_END - 1)  # has no right to keep set-id bits
 
 
 def note(transaction: Transaction, inode: Inode, *, open_ended: bool) -> None:
-    """Note the file as open-ended with its present version, or forget an older note."""
+    """Note a deferred size under the file's present version, or drop an older note."""
     tables, at = transaction.tables, PREFIX + key(inode.number)
     if open_ended and level_at_least(tables, LEVEL):
         tables.put(SETTINGS, at, _encode(inode.data_version, inode.data_version))
@@ -49,7 +48,7 @@ def note(transaction: Transaction, inode: Inode, *, open_ended: bool) -> None:
 
 
 def find(tables: Tables, inode: int) -> int:
-    """Return the number under which the file's end is awaited; 0 for none."""
+    """Return the number under which the file's size is deferred; 0 for none."""
     stored = tables.get(SETTINGS, PREFIX + key(inode))
     row = None if stored is None else tables.get(INODES, key(inode))
     if stored is None or row is None:
@@ -59,7 +58,7 @@ def find(tables: Tables, inode: int) -> int:
 
 
 def noted(tables: Tables) -> Iterator[int]:
-    """Yield all open-ended files."""
+    """Yield all files with a deferred size."""
     for at, _ in tables.scan(SETTINGS, PREFIX, PREFIX + b"\xff"):
         inode = key_number(at, len(PREFIX))
         if find(tables, inode):
@@ -97,7 +96,7 @@ def _take_end(transaction: Transaction, command: CloseEnd) -> None:
 
 
 def after_jump(tables: Tables, jump: int) -> Iterator[tuple[int, int, bytes, bytes]]:
-    """Yield what a recovery needs of each open-ended file, before it raises all versions by `jump`.
+    """Yield what a recovery needs of each deferred size, before it raises all versions by `jump`.
 
     The file, the index of the chunk in which it ends, and the key and the new value of its note.
     """

@@ -8,7 +8,7 @@ same step, so they are the same on every master:
     an orphan got a link                     it is no orphan any more
     an extent refers to another chunk        the chunk's references; without any the chunk is
                                              removed and its replicas are to be deleted
-    a small file has other bytes             the room that small files take on the masters
+    a small file has other bytes             the space that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
     a name leads to another inode            the index of names, if that is kept (`name_index`)
     a name, or a file's contents, are lost   a record in the trash (`trash`)

@@ -1,4 +1,4 @@
-"""The log of what trash and snapshots have lost early, for `dfs status`.
+"""Records what was evicted from the trash and from snapshots, for `dfs status`.
 
 It is part of the state, so every master knows it and a restart does not hide it. Entries of the
 last `KEPT_DAYS` days are kept.

@@ -6,8 +6,8 @@ for each change, so it runs only once somebody has asked for it (`SetFeed`).
 Each name and each inode stands in the feed once, under the number of its last change. So a reader
 that comes back after a month gets as many entries as things have changed, not as changes. A reader
 gets what there is now: the inode that a name leads to, or that it is gone. Names and inodes that
-are gone stay until the leader prunes them. A reader that has missed one is told so: `floor` is the
-lowest number from which a reader can go on. Nobody reads the entries up to it, so they go, too.
+are gone stay until the leader prunes them. A reader that has missed one gets an error: `floor` is
+the lowest number from which a reader can go on. Nobody reads the entries up to it, so they go, too.
 
 A feed that is turned off keeps its state, with the floor at its last number. The next feed goes on
 from that number, so it never shows an entry of the last one.

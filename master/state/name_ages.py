@@ -1,4 +1,4 @@
-"""The age of names whose files were moved away, for the trash (`master.state.trash`).
+"""Records the age of names whose files were moved away, for the trash (`master.state.trash`).
 
 Editors like vim save a file by renaming it, writing a new one, and removing the old one. A note
 carries the age of the name over to the new file. A note goes if its name is still free after a
@@ -20,7 +20,7 @@ from dfs.namespace.records import FORMAT, fields_of, key
 from dfs.namespace.tables import DENTRIES
 from master.tables import SETTINGS, Tables
 
-GAP_NS = 60 * 10**9  # a name that is free for longer begins anew
+GAP_NS = 60 * 10**9  # a name that is free for longer starts at age 0
 SWEPT_AT_ONCE = 1024
 
 MOVED, WAITING = b"lost m", b"lost w"

@@ -1,4 +1,4 @@
-"""Inode numbers and chunk handles that clients reserve, and the numbers that operations bring."""
+"""Reserves inode numbers and chunk handles for clients, and checks those that operations use."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@
 newest snapshot in which the row's inode has a name. That is skipped if the row has a record with
 this number or a higher one. A row that did not exist is recorded as absent, until it is absent
 again. Inodes without a holder cannot be reached in any snapshot, so nothing is recorded of them.
-Only an inode's own row is recorded whenever the inode gets a name, since it tells the holder.
+Only an inode's own row is recorded whenever the inode gets a name, since it determines the holder.
 
 **Reading.** A row as of snapshot s is its first record numbered s or higher. Without one, it is the
 row as it is now.
@@ -13,8 +13,8 @@ row as it is now.
 snapshot is removed, the record goes to its next holder t, unless the row has another record from t
 on with a lower number: that one serves t and all older snapshots. Otherwise it is dropped.
 
-An extent in the past refers to its chunk like one in the present. Access times are written past
-this module (`accesses`), so they mean nothing in a snapshot.
+An extent in the past refers to its chunk like one in the present. Access times are written without
+this module (`access_times`), so they mean nothing in a snapshot.
 
 Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number of its table in
 `ROW_TABLES` (one byte), its key, and NUL:

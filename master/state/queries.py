@@ -1,4 +1,4 @@
-"""Reading the state: pure functions over the tables, for the leader's services.
+"""Reads the state: pure functions over the tables, for the leader's services.
 
 Queries about the namespace alone are in `dfs.namespace.queries`.
 """
@@ -230,7 +230,7 @@ def _address_and_zone(value: bytes) -> tuple[str, str]:
 def server_entry(tables: Tables, server: int) -> tuple[str, str] | None:
     """Return (address, zone) of one server.
 
-    If it is unreadable, the server's next registration mends it.
+    If it is unreadable, the server's next registration repairs it.
     """
     known = 0 <= server < records.SERVER_END
     stored = tables.get(names.SERVERS, key(server)) if known else None

@@ -1,12 +1,12 @@
-"""The masters' records of quotas: limits, use, and the room that is promised to sessions.
+"""Keeps the records of quotas: limits, use, and the reservations of sessions.
 
     table         key              value after the format byte
     quotas        # directory      the fields of `Quota` but its directory, fixed layout
     rooms         # session, # quota   # files, # bytes
 
 A change counts against the directory's quota and all quotas above it, in the same step in which the
-rows change. Operations that a client has already answered by itself use up the room that was
-promised to its session.
+rows change. Operations that a client has already answered by itself use up its session's
+reservation.
 
 A quota is removed with the last inode that counts against it, which is the directory itself.
 """
@@ -118,7 +118,7 @@ def concerns(row: bytes | None) -> bool:
 
 
 def add(transaction: Transaction, use: Use, promised_files: int, promised_bytes: int) -> None:
-    """Add to the use and to the promised room of the quota and of all quotas above it."""
+    """Add to the use and to the reservations of the quota and of all quotas above it."""
     for quota in list(chain(transaction.tables, use.quota)):
         quota.files_used = max(0, quota.files_used + use.files)
         quota.bytes_used = max(0, quota.bytes_used + use.bytes)
@@ -147,7 +147,7 @@ def follow_move(transaction: Transaction, rows: Rows, directory: Inode) -> None:
 
 
 def _forget(transaction: Transaction, quota: Quota) -> None:
-    """Remove a quota against which nothing counts any more, with the room promised from it."""
+    """Remove a quota against which nothing counts any more, with its reservations."""
     transaction.tables.delete(names.QUOTAS, key(quota.directory))
     reservations = [reservation_key for reservation_key, _ in transaction.tables.scan(names.ROOMS)]
     for reservation_key in reservations:
@@ -155,11 +155,11 @@ def _forget(transaction: Transaction, quota: Quota) -> None:
             transaction.tables.delete(names.ROOMS, reservation_key)
 
 
-# -- what is promised to sessions
+# -- reservations of sessions
 
 
 def end_session(transaction: Transaction, session: int) -> None:
-    """Release all room that was promised to the session."""
+    """Release all reservations of the session."""
     reservations = transaction.tables.scan(names.ROOMS, *range_of(session))
     for quota in [key_number(reservation_key, 8) for reservation_key, _ in reservations]:
         give_back(transaction, session, quota)
@@ -168,7 +168,7 @@ def end_session(transaction: Transaction, session: int) -> None:
 def give_back(
     transaction: Transaction, session: int, quota: int, some: tuple[int, int] | None = None
 ) -> None:
-    """Release some or all of the files and bytes that were promised to the session."""
+    """Release some or all of the files and bytes that the session has reserved."""
     had = reservation_of(transaction, session, quota)
     files, size = had if some is None else (min(had[0], some[0]), min(had[1], some[1]))
     put_reservation(transaction, session, quota, had[0] - files, had[1] - size)
@@ -176,7 +176,7 @@ def give_back(
 
 
 def _spend(transaction: Transaction, use: Use) -> tuple[int, int]:
-    """Take the use from the promised room, if the client has answered the operation by itself.
+    """Take the use from the reservation, if the client has answered the operation by itself.
 
     Returns the files and bytes taken.
     """
@@ -192,20 +192,20 @@ def _spend(transaction: Transaction, use: Use) -> tuple[int, int]:
 
 
 def reservation_of(transaction: Transaction, session: int, quota: int) -> tuple[int, int]:
-    """Return the (files, bytes) of the quota that are promised to the session."""
+    """Return the (files, bytes) of the quota that the session has reserved."""
     stored = transaction.tables.get(names.ROOMS, key2(session, quota))
     return (0, 0) if stored is None else decode_reservation(stored)
 
 
 def decode_reservation(value: bytes) -> tuple[int, int]:
-    """Decode a record of `rooms` as (files, bytes)."""
+    """Decode a record of `ROOMS` as (files, bytes)."""
     check_format(value, names.ROOMS)
     _, files, size = _RESERVATION.unpack(value)
     return files, size
 
 
 def without_promises(directory: int, value: bytes) -> bytes:
-    """Return the record of a quota with no room promised, for a state without sessions."""
+    """Return the record of a quota without reservations, for a state without sessions."""
     quota = Quota.decode(directory, value)
     quota.promised_files = quota.promised_bytes = 0
     return quota.encode()
@@ -214,7 +214,7 @@ def without_promises(directory: int, value: bytes) -> bytes:
 def put_reservation(
     transaction: Transaction, session: int, quota: int, files: int, size: int
 ) -> None:
-    """Store how much room is promised to the session."""
+    """Store the session's reservation."""
     reservation_key = key2(session, quota)
     if files or size:
         transaction.tables.put(names.ROOMS, reservation_key, _RESERVATION.pack(FORMAT, files, size))

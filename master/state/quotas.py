@@ -1,9 +1,9 @@
 """Enforces quotas: the operations that set them, and the check of operations that use them.
 
 An operation is refused (EDQUOT) if it would exceed the quota of a directory or of one above it.
-Operations that a client has already answered by itself are not refused. So the client reserves room
-first (`TakeRoom`). Reserved room counts as used until the session uses it or gives it back. So no
-operation that was requested after a quota was set can exceed that quota.
+Operations that a client has already answered by itself are not refused. So the client reserves
+quota first (`TakeRoom`). A reservation counts as used until the session uses it or gives it back.
+So no operation that was requested after a quota was set can exceed that quota.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from master.state.quota_use import Quota
 from master.state.transaction import Transaction
 from master.tables import Tables
 
-MORE_OF_FREE = 8  # a session gets at most one part in so many of the free room beyond what it needs
+MORE_OF_FREE = 8  # beyond its need, a session gets at most 1/8 of the free quota
 
 
 def check(transaction: Transaction, rows: Rows) -> None:
-    """Raises EDQUOT if the quotas have no room for the changes of an operation."""
+    """Raises EDQUOT if the changes of an operation would exceed a quota."""
     wanted: dict[int, Use] = {}
     for inode in rows.touched():
         stored = transaction.tables.get(INODES, key(inode.number))
@@ -46,7 +46,7 @@ def check(transaction: Transaction, rows: Rows) -> None:
 
 
 def _remaining(tables: Tables, use: Use) -> Use:
-    """Return the room that is left after that use. Raises EDQUOT if the use does not fit."""
+    """Return what is left of the quota after that use. Raises EDQUOT if the use does not fit."""
     files_left = bytes_left = NUMBER_END
     for quota in quota_use.chain(tables, use.quota):
         files = quota.files_max, quota.files_used + use.files, quota.promised_files
@@ -66,12 +66,12 @@ def _left(directory: int, most: int, used: int, promised: int, *, grows: bool) -
 
 
 def reserve_quota(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
-    """Reserve or give back room, see `TakeRoom`. A quota that was removed has unlimited room."""
+    """Reserve or release quota, see `TakeRoom`. A quota that was removed is unlimited."""
     files, size = operation.files, operation.bytes
     more_files, more_bytes = operation.more_files, operation.more_bytes
     is_number = 0 < operation.quota < NUMBER_END
     if not is_number or min(files, size, more_files, more_bytes) < 0:
-        raise refusal(errno.EINVAL, f"room for {files} files and {size} bytes")
+        raise refusal(errno.EINVAL, f"a reservation of {files} files and {size} bytes")
     if operation.back:
         some = (files, size) if files or size else None
         quota_use.give_back(transaction, transaction.sender, operation.quota, some)

@@ -16,7 +16,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
     counters      "counters"       the fields of `Counters`, fixed layout
     settings      "format"         nothing: the format byte is that of the whole state, which is 1
                                    and the state's level (see `master.state.level`)
-                  "recovering"     see `master.state.recovery`; there while a recovery is under way
+                  "recovering"     see `master.state.recovery`; present during a recovery
                   "epoch", # server, identity      the highest known epoch of that data directory
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
@@ -69,9 +69,9 @@ class Chunk:
     fresh: bool  # no write to it was committed yet, so replicas may not exist
     redundancy: Redundancy
     servers: tuple[int, ...]  # the chain, primary first
-    # Whether several files have had the chunk. Nobody writes to such a chunk any more; a writer
-    # makes a copy first. So readers, and old dumps that refer to the chunk, never see the later
-    # data of another file.
+    # Whether several files have had the chunk. Nobody writes to such a chunk any more; writers use
+    # copy-on-write. So readers, and old dumps that refer to the chunk, never see the later data of
+    # another file.
     shared: bool = False
 
     def encode(self) -> bytes:

@@ -1,4 +1,4 @@
-"""The state during a recovery, when chunkservers may hold newer data than the state knows.
+"""Begins and ends a recovery, in which chunkservers may hold newer data than the state knows.
 
 A state that was loaded from a dump, or from a single surviving master, may lack the last changes of
 the old cluster. So it begins a recovery (`begin`), which lasts until an operator ends it
@@ -12,16 +12,15 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.recovery`).
                   know a later file under the same number, or later data of the same version
     chunks        the next handle goes up by JUMP: servers may hold later chunks; so does the next
                   version of each (`replicas.next_version`): they may hold later versions
-    extents       each one's generation goes up by JUMP and a cut to the file's size is pending:
+    extents       each one's generation goes up by JUMP and a truncation to the size is pending:
                   what was written beyond it later must read as zeros when the file grows again.
-                  No cut is pending for the chunk that knows the end of an open-ended file
-                  (`open_ends`)
+                  None is pending for a chunk that stores a deferred size
     snapshots     the next number goes up by JUMP: an old client may know a later snapshot
 
 Snapshots that share a row with the present see these changes. Their bytes stay the same: a file
-that was longer in a snapshot has an extent of its own there, and frozen chunks are never cut. Old
-inodes get the same jump, so equal data keeps equal versions. The leader drops hidden snapshots when
-the recovery has ended.
+that was longer in a snapshot has an extent of its own there, and frozen chunks are never truncated.
+Old inodes get the same jump, so equal data keeps equal versions. The leader drops hidden snapshots
+when the recovery has ended.
 
 "recovering" (format 1): i64 when it began (ns since 1970 UTC), u64 versions adopted so far, then in
 UTF-8 what the state came from.
@@ -68,7 +67,7 @@ _RECOVERING = struct.Struct(">BqQ")
 
 @dataclass(frozen=True, slots=True)
 class Recovering:
-    """A recovery under way."""
+    """A recovery in progress."""
 
     since_ns: int
     adopted: int
@@ -80,7 +79,7 @@ class Recovering:
 
 
 def recovering(tables: Tables) -> Recovering | None:
-    """The recovery under way, or None."""
+    """The recovery in progress, or None."""
     stored = tables.get(names.SETTINGS, RECOVERING_KEY)
     if stored is None:
         return None
@@ -95,7 +94,7 @@ def recovering(tables: Tables) -> Recovering | None:
 def adopt_replicas(transaction: Transaction, command: AdoptReplicas) -> Done:
     """Raise chunks to the versions that servers report.
 
-    Does nothing unless a recovery is under way.
+    Does nothing unless a recovery is in progress.
     """
     state = recovering(transaction.tables)
     if state is None:
@@ -153,7 +152,7 @@ def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     counters.next_handle += JUMP
     counters.sessions = 0
     if max(counters.next_inode, counters.next_handle) >= NUMBER_END:
-        raise Failure(Code.CONFIG, "this cluster was founded anew too often: numbers run out")
+        raise Failure(Code.CONFIG, "this cluster was refounded too often: numbers run out")
     batch = WriteBatch()
     batch.put(names.COUNTERS, records.COUNTERS_KEY, counters.encode())
     batch.put(names.SETTINGS, RECOVERING_KEY, state.encode())

@@ -56,7 +56,7 @@ def note_epochs(transaction: Transaction, command: NoteEpochs) -> Done:
 
 
 def forget_deletions(transaction: Transaction, command: ForgetDeletions) -> Done:
-    """Forget the deletions. Unknown and impossible numbers are ignored."""
+    """Remove the records of these deletions. Unknown and impossible numbers are ignored."""
     if 0 <= command.server < records.SERVER_END:
         for handle in command.handles:
             if 0 < handle < NUMBER_END:

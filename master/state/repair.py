@@ -145,7 +145,7 @@ def _check_change(transaction: Transaction, change: RecordChange) -> None:
     prefixes = _OF_SNAPSHOTS + _OF_TRASH * level_at_least(transaction.tables, LEVEL)
     is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
     if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
-        raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} are not mended")
+        raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} cannot be repaired")
     if (transaction.tables.get(change.table, change.key) or b"") != change.before:
         text = f"table {change.table}: the record of key {change.key.hex()} has changed"
         raise Failure(Code.STALE_VERSION, text)
@@ -238,7 +238,7 @@ def adjust_counts(transaction: Transaction, command: AdjustCounts) -> Done:
     if min(*changed, *tops) < 0 or max(*changed, *tops) >= NUMBER_END:
         raise Failure(Code.BAD_MESSAGE, f"counters of {changed}, next numbers of {tops}")
     if len(command.replica_sets) != len(command.set_changes):
-        raise Failure(Code.BAD_MESSAGE, "a change is due for each replica set")
+        raise Failure(Code.BAD_MESSAGE, "a change is needed for each replica set")
     sets = list(zip(command.replica_sets, command.set_changes, strict=True))
     if len(dict(sets)) < len(sets):
         raise Failure(Code.BAD_MESSAGE, "a replica set is adjusted twice")

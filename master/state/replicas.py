@@ -1,7 +1,7 @@
 """Changes the replica sets of chunks, and the number of copies that chunks should have.
 
 Every change of a set raises the chunk's version (`next_version`), so a replica that missed the
-change is recognized as old. The replicas are settled before any of them serves the new version
+change is recognized as old. The replicas are resynced before any of them serves the new version
 (`master.chunks.resync`). A replica that leaves the set stays recorded in `deletions` until its
 server has deleted it. A server that joins the set is removed from there.
 """
@@ -31,7 +31,7 @@ def next_version(tables: Tables, version: int) -> int:
     """Return the version of a chunk after its next change.
 
     This is one more than the present version, and above all versions that may have been given out
-    before the masters were founded anew. A server that was away then may hold a replica with such a
+    before the masters were refounded. A server that was away then may hold a replica with such a
     version and other bytes.
     """
     stored = tables.get(names.SETTINGS, records.VERSIONS_KEY)
@@ -78,7 +78,7 @@ def change_replicas(transaction: Transaction, command: ChangeReplicas) -> Done:
 def raise_copies(transaction: Transaction, command: RaiseCopies) -> Done:
     """Raise the number of copies that chunks should have. Their replica sets and versions stay."""
     if not 0 < command.copies <= PIECES_MAX:
-        raise Failure(Code.BAD_MESSAGE, f"{command.copies} copies of a chunk cannot be")
+        raise Failure(Code.BAD_MESSAGE, f"{command.copies} copies of a chunk are impossible")
     for handle in command.handles:
         chunk = chunkmap.find_chunk(transaction.tables, handle)
         if chunk is not None:

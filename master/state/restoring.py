@@ -1,4 +1,4 @@
-"""Brings lost names back from the trash (`master.state.trash`), one with each command."""
+"""Restores lost names from the trash (`master.state.trash`), one with each command."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
 """The catalog of snapshots, and their schedules. `past` keeps what the snapshots contain.
 
 A snapshot is the rows as they were when `TakeSnapshot` was applied. It is *hidden* until its data
-is durable (`ShowSnapshot`). A removed one is *going* until `past` has dropped what only it needed.
+is durable (`ShowSnapshot`). A removed one is *being deleted* until `past` has dropped what only it
+needed.
 
-Chunks with handles below the *frontier* are frozen: the chunk map calls them shared, so a writer
-makes a copy first. The frontier never falls. A recovery from a dump may bring back a removed
-snapshot, and that must not show later bytes. A copy lies above the frontier, so it is made once.
+Chunks with handles below the *frontier* are frozen: the chunk map calls them shared, so writers use
+copy-on-write. The frontier never falls. A recovery from a dump may bring back a removed snapshot,
+and that must not show later bytes. A copy lies above the frontier, so it is made once.
 
 Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits:
 
@@ -13,7 +14,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "snap s", # 2^63 - number     the fields of `Record`, fixed layout, then its name
     "snap n", name                # number
     "snap l", # slot              # number
-    "snap g", # number            nothing: it is going
+    "snap g", # number            nothing: it is being deleted
     "snap e", # seconds           # how many are kept, # when the next one is due (ns)
 """
 
@@ -267,7 +268,7 @@ def set_schedule(transaction: Transaction, command: SetSchedule) -> Done:
 def begin(transaction: Transaction) -> None:
     """There can be snapshots from now on. A new cluster gets one a day.
 
-    Others get none until they are asked, since snapshots take room that nobody has planned for.
+    Others get none until they are asked, since snapshots take space that nobody has planned for.
     """
     root = queries.find_inode(transaction.tables, ROOT_INODE)
     if root is not None and transaction.now_ns - root.btime_ns < NEW_NS:

@@ -44,12 +44,13 @@ class Transaction:
 
     def __init__(self, tables: Tables, now_ns: int) -> None:
         self.tables = tables
-        self.clock_ns = now_ns  # of the leader; the state's time may be later (`leaps`)
+        self.clock_ns = now_ns  # of the leader; the state's time may be later (`clock_jumps`)
         self.sender = 0  # the session whose operation is applied; 0: it is no operation
         self.is_answered = False  # whether the client has answered the operation by itself
         self.operation: object = None
         self.called_ns = 0  # when the client has answered it; 0: it has not
-        self.empties = 0  # the file that the operation cuts to 0 bytes, perhaps in several steps
+        # the file that the operation truncates to 0 bytes, perhaps in several steps
+        self.empties = 0
         self.keep = 0  # a `Keep`: for how long the trash has what the operation loses
         self.uid = 0  # the user on whose behalf the operation runs
         self._sessions: dict[int, SessionRecord | None] = {}

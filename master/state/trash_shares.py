@@ -1,7 +1,7 @@
-"""How much of the trash each user has, and in which order that gives way.
+"""Tracks how much of the trash each user has, and the order in which it is evicted.
 
 A record of the trash belongs to the user who has lost the name. Its `Load` says where its file
-takes room. Records are in `settings`, and begin with the byte of their format, 1. `#` is a number
+takes space. Records are in `settings`, and begin with the byte of their format, 1. `#` is a number
 of 64 bits:
 
     "lost o", load, # uid                        # number of records, # their bytes
@@ -26,7 +26,7 @@ _SHARE = struct.Struct(">BQQ")
 
 
 class Load(enum.IntEnum):
-    """Where a file takes room, apart from its name and attributes."""
+    """Where a file takes space, apart from its name and attributes."""
 
     NONE = 0
     CONTENTS = 1  # on the masters
@@ -48,7 +48,7 @@ class Share(NamedTuple):
 
 
 def weigh(tables: Tables, inode: Inode) -> tuple[Load, int]:
-    """Return where the file takes room, and how many bytes."""
+    """Return where the file takes space, and how many bytes."""
     if inode.extents:
         return Load.CHUNKS, max(inode.blocks, 1) * BLOCK_BYTES
     contents = tables.get(CONTENTS, key(inode.number)) if inode.contents else None

@@ -109,7 +109,7 @@ def test_what_was_loaded_can_be_dumped_without_any_master(
 
 
 def test_without_a_recovery_there_is_nothing_to_end(dfs: Dfs) -> None:
-    assert dfs.ok("meta", "recovered", "--yes") == ["no recovery is under way"]
+    assert dfs.ok("meta", "recovered", "--yes") == ["no recovery is in progress"]
 
 
 def test_a_running_master_cannot_be_recovered(dfs: Dfs, cluster: Path) -> None:

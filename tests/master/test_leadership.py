@@ -137,7 +137,7 @@ def test_a_leader_that_nobody_hears_answers_no_reads_and_then_does_not_lead(
 def test_who_waits_for_a_chunk_to_be_settled_is_answered_when_the_leadership_ends(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled|settling chunk")
+    expected_logs("not resynced|resync of chunk")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
@@ -168,7 +168,7 @@ def test_who_waits_for_a_chunk_to_be_settled_is_answered_when_the_leadership_end
 def test_nothing_of_a_leadership_is_left_when_the_same_master_leads_again(
     tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    expected_logs("not settled|settling chunk")
+    expected_logs("not resynced|resync of chunk")
     original, ended = Leadership.run, list[Leadership]()
 
     async def run(leadership: Leadership) -> None:

@@ -270,7 +270,7 @@ def test_damage_on_disk_and_on_the_way_is_counted(
 
 
 def test_a_reader_counts_what_it_passed_over(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
-    expected_logs("not read|unreadable|damaged|not repaired|not settled")
+    expected_logs("not read|unreadable|damaged|not repaired|not resynced")
 
     async def scenario(cluster: WatchedCluster) -> None:
         async with cluster.watched_client() as client:

@@ -39,7 +39,7 @@ async def write_and_sync(cluster: SimCluster, file: OpenFile, offset: int, data:
 def test_a_writer_goes_on_before_long(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int, operation: str, code: int
 ) -> None:
-    expected_logs("dfs.client|chunkserver|not settled|repair of chunk|has damaged blocks")
+    expected_logs("dfs.client|chunkserver|not resynced|repair of chunk|has damaged blocks")
     data, new = content(1, 3 << 20), content(2, 4096)
 
     async def scenario(cluster: SimCluster, client: Client) -> None:

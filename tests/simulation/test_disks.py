@@ -73,7 +73,7 @@ def test_the_other_disk_of_a_server_takes_over_where_no_other_server_can(
 ) -> None:
     """The old replicas can neither be written to nor deleted; when the disk works again they are
     no source, though they say that they are settled."""
-    expected_logs("chunkserver|dfs.client|not settled|repair of chunk|damaged blocks")
+    expected_logs("chunkserver|dfs.client|not resynced|repair of chunk|damaged blocks")
     names = [b"file %d" % n for n in range(4)]
 
     async def scenario(cluster: SimCluster) -> None:

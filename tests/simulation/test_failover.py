@@ -49,7 +49,7 @@ def test_a_chunkserver_that_is_back_is_not_talked_to_on_connections_from_before(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """It fell silent and was started anew: its chunks have it again before the writer gives up."""
-    expected_logs("chunkserver-|dfs.client|not settled")
+    expected_logs("chunkserver-|dfs.client|not resynced")
     took_s: list[float] = []
 
     async def scenario(cluster: SimCluster) -> None:

@@ -138,7 +138,7 @@ def test_a_lost_replica_is_left_to_the_repair(tmp_path: Path, expected_logs: Exp
         handle, servers = await handle_of(client, b"file-1")
         await lose_replica(cluster, servers[1], handle)
         checked = await cluster.fsck(client)
-        assert [f.mend for f in checked.findings] == ["have the chunk's replicas settled"]
+        assert [f.mend for f in checked.findings] == ["resync the chunk's replicas"]
         assert await mend(cluster, client, checked) == []
         # A settling goes on without it; to make another copy is the repair's business.
         left = await until_settled(cluster, client, Kind.MISSING_REPLICA)

@@ -687,7 +687,7 @@ def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_n
 ) -> None:
     """It would be read from and written to, with other bytes than the chunk's other replicas."""
     the_noise_of_lost_masters(expected_logs)
-    expected_logs("not read|not settled")
+    expected_logs("not read|not resynced")
 
     async def scenario(cluster: SimCluster) -> None:
         world, data = cluster.world, content(1, 300_000)

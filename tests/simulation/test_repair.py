@@ -29,7 +29,7 @@ from tests.simulation.test_whole_cluster import content, read_file, write_file
 from tests.simulation.world import World
 
 Scenario = Callable[[SimCluster, Client], Awaitable[None]]
-NOISE = "chunkserver-|dfs.client|not settled|repair of chunk|did not delete"
+NOISE = "chunkserver-|dfs.client|not resynced|repair of chunk|did not delete"
 
 
 def simulate(
@@ -292,7 +292,7 @@ def test_a_copy_over_a_slow_link_is_made_at_the_first_attempt(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """However long it takes: a copy that fails says so in the log, and fails this test."""
-    expected_logs("not settled")  # that begins with new connections, which may have to wait
+    expected_logs("not resynced")  # that begins with new connections, which may have to wait
 
     async def scenario(cluster: SimCluster, client: Client) -> None:
         inodes = [await write_file(client, b"f%d" % n, content(n, 12 << 20)) for n in range(4)]

@@ -1,4 +1,4 @@
-"""Finds the snapshots that have certain chunks: after a recovery, those that no server has."""
+"""Finds the snapshots that refer to given chunks, such as those lost in a recovery."""
 
 from __future__ import annotations
 

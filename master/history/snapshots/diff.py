@@ -1,10 +1,10 @@
-"""The leader's part of `dfs snapshot diff`: which rows differ, and where inodes have names.
+"""Finds the rows that differ between two snapshots, and their names, for `dfs snapshot diff`.
 
 `dfs.client.diff` makes paths of the answers. The leader keeps nothing between two requests, and
 each reads a bounded number of records. So a comparison goes on with the next leader.
 
 A row that differs between two snapshots has a record in `past`. That stands in the index under the
-older snapshot, or under one in between, which may be going. Sweeping moves records to older
+older snapshot, or under one in between, which may be in deletion. Sweeping moves records to older
 snapshots only. So the index is read from the newest snapshot down, and no record is missed.
 """
 
@@ -81,7 +81,7 @@ def touched(tables: Readable, asked: ListTouched) -> Touched:
 
 
 def _holder_below(tables: Readable, number: int) -> int:
-    """Return the newest snapshot before that one, going ones included; 0 for none."""
+    """Return the newest snapshot before that one, even if it is being deleted; 0 for none."""
     kept = [record.number for record in islice(snapshots.up_to(tables, max(0, number - 1)), 1)]
     return max((*kept, *(one for one in snapshots.deleting(tables) if one < number)), default=0)
 

@@ -1,7 +1,7 @@
-"""Chooses the scheduled snapshots that have to go. Those that a person has taken never do.
+"""Chooses the scheduled snapshots to delete. Manual snapshots are never chosen.
 
-A schedule keeps its newest ones. If a writer finds no free space and the trash has too little to
-give, old scheduled snapshots are evicted, one after the other, as far as that frees something. That
+A schedule keeps its newest ones. If a writer finds no free space and the trash cannot free enough,
+old scheduled snapshots are evicted, one after the other, as far as that frees something. That
 includes those of schedules that have ended.
 
 A program that destroys files by rewriting them fills the disks, too. So it must not be able to
@@ -67,7 +67,7 @@ class Retention:
         return record, reason
 
     def _is_due(self) -> bool:
-        """Whether the trash has had too little since the last snapshot's space was free."""
+        """Whether the trash has failed to free enough since the last eviction took effect."""
         servers = queries.servers(self._tables)
         is_deleting = any(queries.deletions(self._tables, id, 1) for id, _, _ in servers)
         wait_s = FREED_S + self._limits.deletion_grace_s * is_deleting
@@ -87,7 +87,7 @@ class Retention:
         return [record for record in old[:-1] if record.number not in newest]
 
     def evictable(self, reason: Eviction) -> Record | None:
-        """Return the oldest snapshot that may be evicted, and has space to give of that kind."""
+        """Return the oldest snapshot that may be evicted, and frees that kind of space."""
         unprotected, now = self._unprotected(), self._clock.monotonic()
         found_at, found = self._evictable.get(reason, (-math.inf, None))
         if now > found_at + KNOWN_S:

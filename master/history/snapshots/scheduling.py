@@ -1,8 +1,9 @@
-"""When each schedule's next snapshot is due, whatever has happened to the clocks.
+"""Decides when each schedule's next snapshot is due, even if the clocks were set.
 
-Usually the state says it. After a leap forward that time is postponed (`master.state.clock_jumps`).
-While the state's time is far ahead of the clocks, its due times are, too, and taking a snapshot
-does not move them. Then this leader counts the intervals by itself, on a clock that nobody can set.
+Usually the state says it. After a clock jump forward that time is postponed
+(`master.state.clock_jumps`). While the state's time is far ahead of the clocks, its due times are,
+too, and taking a snapshot does not move them. Then this leader counts the intervals by itself, on a
+clock that nobody can set.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ NS = 10**9
 
 
 def late_s(tables: Tables, now_ns: int, doubt_s: float) -> float:
-    """Return for how long a scheduled snapshot has been due. Any master can tell it."""
+    """Return for how long a scheduled snapshot has been due. Any master can compute it."""
     due = (one.due_ns for one in snapshots.schedules(tables))
     first_ns = min(
         (clock_jumps.postponed(tables, ns, now_ns, doubt_s) for ns in due), default=now_ns

@@ -1,10 +1,10 @@
-"""The leader's answers about snapshots, and its task that keeps their schedules.
+"""Answers requests about snapshots, and takes and removes the scheduled ones.
 
 One snapshot is taken at a time, in a task of the leadership. So a request can be repeated, and an
 operator can go away, without harm.
 
-Clients cache a snapshot's rows and the list of snapshots under leases. They forget the list before
-it changes, and a snapshot's rows before it is removed: its chunks may be deleted afterwards.
+Clients cache a snapshot's rows and the list of snapshots under leases. They invalidate the list
+before it changes, and a snapshot's rows before it is removed: its chunks may be deleted afterwards.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from master.state.recovery import recovering
 log = logging.getLogger(__name__)
 
 PAGE = 1000  # snapshots in an answer
-ANSWER_S = 0.5  # until a request is told that its snapshot is not finished
+ANSWER_S = 0.5  # seconds until a request gets the reply that its snapshot is not finished
 LOOK_S = 5.0
 RETRY_S = 60.0  # until a scheduled snapshot that has failed is tried again
 JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetched
@@ -69,7 +69,7 @@ class _Job:
 
 
 class SnapshotService:
-    """The snapshots of one leadership. `taking` makes what takes one."""
+    """The snapshots of one leadership. `taking` is a factory of `Taking`."""
 
     def __init__(
         self, shared: Shared, leases: Leases, trash: Trash, taking: Callable[[], Taking]
@@ -193,7 +193,7 @@ class SnapshotService:
         return next(name for name in names if snapshots.by_name(self._tables, name) is None)
 
     async def _drop_hidden(self) -> None:
-        """Drop what a taking has left that has failed. Only the newest snapshot can be such."""
+        """Drop the hidden snapshot of a failed attempt. Only the newest one can be hidden."""
         while (record := next(snapshots.up_to(self._tables), None)) and not record.shown:
             await commit(self._leases, DropSnapshot(record.number))
 
@@ -248,7 +248,7 @@ class SnapshotService:
 
     async def _repeat(self, step: Callable[[], Awaitable[bool]], pause_s: float) -> None:
         """Take steps as long as they find work, and then look again after a while."""
-        await self._env.clock.sleep(pause_s)  # chunkservers have told their room by then
+        await self._env.clock.sleep(pause_s)  # chunkservers have reported their free space by then
         while True:
             changed = self._changed.next()
             try:

@@ -1,4 +1,4 @@
-"""What `dfs status` and the metrics say about snapshots. Any master can tell it from its state."""
+"""Computes the figures of snapshots and trash for `dfs status` and metrics, on any master."""
 
 from __future__ import annotations
 

@@ -4,19 +4,21 @@ Only the owner of a file writes to it, and it writes chunks in place. So a snaps
 of all clients:
 
 1. **Hand over.** Each client commits what it has, and goes on working. A client that stays silent
-   loses its session, as when another client wants its files. The ends of its files are committed.
-   A file whose end nobody can tell for now is taken as it is committed.
+   loses its session, as when another client wants its files. The deferred sizes of its files are
+   committed. A file whose size cannot be recovered for now is taken as it is committed.
 2. **Pause.** Each client stops writing, and commits the rest (`dfs.client.snapshot_pause`). Clients
-   that appear meanwhile are told to pause with their first sign of life. If this takes longer than
-   `pause_s`, the clients go on, and the attempt is repeated. Clients that have needed longer than
-   that are *slow*. They pause first, and the others only once the slow ones have answered.
-3. **Take.** `TakeSnapshot` enters the log in the step in which no client is missing. The clients
-   go on when it is applied, or when the next leader knows whether it was. They have forgotten
-   where their chunks are by then, and learn that these are frozen.
-4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are settled.
-   Otherwise a power loss or a broken chain could change the snapshot later. If a server has
-   restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
-   Servers that count as dead are left out; `chunkserver.frozen` tells why they can change nothing.
+   that appear meanwhile are asked to pause in the reply to their first heartbeat. If this takes
+   longer than `pause_s`, the clients go on, and the attempt is repeated. Clients that have needed
+   longer than that are *slow*. They pause first, and the others only once the slow ones have
+   answered.
+3. **Take.** `TakeSnapshot` enters the log in the step in which no client is missing. The clients go
+   on when it is applied, or when the next leader knows whether it was. They have invalidated their
+   chunk locations by then, and learn that the chunks are frozen.
+4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are
+   resynced. Otherwise a power loss or a broken chain could change the snapshot later. If a server
+   has restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
+   Servers that count as dead are left out; `chunkserver.frozen` explains why they can change
+   nothing.
 
 The snapshot is hidden until then. A leader drops hidden ones that it is not working on.
 
@@ -150,7 +152,7 @@ class Taking:
         self.silent = tuple(dict.fromkeys((*self.silent, *gone)))
 
     def _ends_are_known(self) -> bool:
-        """Whether the ends of dead clients' files are committed, except those that are stuck."""
+        """Whether the sizes of dead clients' files are committed, except those that are stuck."""
         return len(self._leases.size_recovery.stuck()) == self._leases.size_recovery.count
 
     async def _ask_patiently(self, left: dict[int, None], session: int) -> None:
@@ -218,7 +220,7 @@ class Taking:
             raise busy(self._lacking(left))
 
     async def _pause_all(self, left: dict[int, None]) -> None:
-        """Return in a step in which every client pauses, and all ends of files are known."""
+        """Return in a step in which every client pauses, and all deferred sizes are known."""
         asked, holders = dict(self._leases.pausing_first), self._leases.holders
         while True:
             left.update((session, None) for session in holders.sessions() if session not in asked)
@@ -234,7 +236,7 @@ class Taking:
         names = ", ".join(map(self._name, sessions))
         if names:
             return f"{names} could not write out its data in time; see `dfs status`"
-        return "the end of a dead client's file is not known yet; see `dfs status`"
+        return "the size of a dead client's file is not known yet; see `dfs status`"
 
     def _name(self, session: int) -> str:
         known = queries.session(self._tables, session)
@@ -279,7 +281,7 @@ class Taking:
             self._leases.check_leading()
             return f"a chunkserver has not synced its data: {failure.message}"
         if not await self._resync.until_resynced(doubtful, self._limits.settle_timeout_s):
-            return "the replicas of a chunk differ, and are not settled yet"
+            return "the replicas of a chunk differ, and are not resynced yet"
         changed = self._restarted(servers)
         return f"chunkserver {changed[0]} has restarted" if changed else ""
 

@@ -1,11 +1,11 @@
-"""The rows of snapshots under the inode numbers of `dfs.namespace.history`. Pure, over tables.
+"""Shows the rows of snapshots under the inode numbers of `dfs.namespace.history`. Pure.
 
 Clients see only snapshots that are shown. These rows differ from what was stored:
 
 - Files have no set-id bits and no `security.capability`: an old program may have known holes.
   A regular file has the bits in `rdev` instead, so that a copy can warn of their loss.
 - No inode counts against a quota. The access time is the time of the last change.
-- `clones` is the number of the snapshot. It tells inodes apart when a slot is used again.
+- `clones` is the number of the snapshot. It distinguishes inodes when a slot is used again.
 
 The lists of snapshots have no stored rows. A snapshot's cookie follows from its number. The target
 of a link in such a list is the snapshot's name, and the client puts the path around it.
@@ -56,8 +56,8 @@ class _Part(Protocol):
 class View:
     """A `Readable`: the present and all snapshots. It is good until the tables change.
 
-    A scan of history rows has to stay within one inode. `present` may be a forecast of `tables`.
-    With `scans`, a long scan raises Unfinished.
+    A scan of history rows has to stay within one inode. `present` may be a speculative state over
+    `tables`. With `scans`, a long scan raises Unfinished.
     """
 
     def __init__(

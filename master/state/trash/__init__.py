@@ -1,19 +1,19 @@
 """The trash: names that were lost, and the files and directories that they led to.
 
-A name is lost when it is removed, or when a rename makes it lead to another file. Cutting a file to
-0 bytes loses its contents; they are kept as a file of their own. The rules of the namespace know
+A name is lost when it is removed, or when a rename makes it lead to another file. Truncating a file
+to 0 bytes loses its contents; they are kept as a file of their own. The rules of the namespace know
 nothing of it.
 
     records    the format of a lost name, its indexes, and looking it up
     losses     records what operations lose, and decides for how long it is kept
     trees      which lost names make up a removed tree, and keeps them as long as its top
-    expiry     keeps inodes for their records, and forgets records: in time, or early
+    expiry     keeps inodes for their records, and purges records: in time, or early
 
 `master.state.restoring` brings names back.
 
 An inode without names first becomes an orphan, like any other. Once nobody has it open, the reaper
 frees it, or finds that a lost name leads to it. Then it is *kept*: it stands in `orphans` under its
-number plus 2^63, where the reaper does not look. When its last record is forgotten, it becomes an
+number plus 2^63, where the reaper does not look. When its last record is purged, it becomes an
 orphan again. A kept inode counts against no quota.
 
 Below `TREES_LEVEL` every function here has the effects that it had in release 0.3.0.

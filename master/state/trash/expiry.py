@@ -1,4 +1,4 @@
-"""Keeps inodes while lost names lead to them, and forgets these names: in time, or early.
+"""Keeps inodes while lost names lead to them, and purges these names: in time, or early.
 
 The leader chooses what goes (`master.history.trash_limits`). From level 3 on nothing goes early
 without a trace: an evicted name leaves a note, and is counted in `master.state.evictions`.

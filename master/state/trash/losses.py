@@ -4,7 +4,7 @@
 that was begun today stays for weeks. What compilers and databases make and delete goes soon: a
 removed name is not recorded at all if it would be kept for less than ten minutes. But a name that
 the client has shown in a listing may be part of a tree that is being removed (`trees`), and is
-always recorded. Replacing a file does not restart the count, nor does making it anew within a
+always recorded. Replacing a file does not restart the count, nor does making it again within a
 minute after it was removed or moved away (`name_ages`). `SetKeep` changes the 30 days for a
 directory and all below it. What a person removes or replaces by hand is kept for the full time: the
 operation says so (`Keep`).
@@ -120,7 +120,7 @@ def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:
 
 
 def _emptied(transaction: Transaction, changes: Changes) -> list[Inode]:
-    """Return the files that are being cut to 0 bytes, as they were."""
+    """Return the files that are being truncated to 0 bytes, as they were."""
     found = []
     for at, after in changes.get(INODES, {}).items():
         if after is None or not Inode.links_of(after) or not stat.S_ISREG(Inode.mode_of(after)):
@@ -282,8 +282,8 @@ def _age(transaction: Transaction, at: bytes, inode: Inode) -> Age:
 def _lose_contents(transaction: Transaction, changes: Changes, before: Inode) -> None:
     """Give a file's old contents to another inode.
 
-    A file of many chunks is cut in steps, from its end. What a step cuts off joins what the steps
-    before it did. If the client dies between two steps, the file still has the rest.
+    A file of many chunks is truncated in steps, from its end. What a step cuts off joins what the
+    steps before it did. If the client dies between two steps, the file still has the rest.
     """
     tables, file = transaction.tables, before.number
     kept = _of_last_step(tables, before) or _new_version(transaction, changes, before)
@@ -362,7 +362,7 @@ def _record(
 
 
 def _thin_out(transaction: Transaction, at: bytes) -> None:
-    """Forget the versions of a name that are too many. The next one tells of the gap."""
+    """Purge the versions of a name that are too many. The next one records the gap."""
     tables = transaction.tables
     versions = sorted(of_name(tables, key_number(at), at[8:]), key=lambda one: one[1].lost_ns)
     dropped = dict(_too_many(versions, transaction.now_ns))

@@ -22,7 +22,7 @@ from tests.master.chunks.fake_servers import FakeCluster, FakeServer, FakeWriter
 from tests.master.chunks.test_repair import LIMITS, simulate
 
 TIMEOUT_S = 100.0
-NOISE = "has lost its replica|not settled|repair of chunk|cannot reach|every replica lost"
+NOISE = "has lost its replica|not resynced|repair of chunk|cannot reach|every replica lost"
 TWO_COPIES = dataclasses.replace(LIMITS, chunk_replicas=2)
 
 

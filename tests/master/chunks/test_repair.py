@@ -220,7 +220,7 @@ def test_a_server_in_use_is_not_removed(tmp_path: Path) -> None:
             SetServerMode(2, MAINTENANCE, "/a"),
             RemoveServer(9),
         ):
-            with pytest.raises(Failure, match=r"no chunkserver|cannot be|no disk|whole server"):
+            with pytest.raises(Failure, match=r"no chunkserver|impossible|no disk|whole server"):
                 await writer.client.cluster_call(wrong)
 
     simulate(tmp_path, scenario, "aaa")

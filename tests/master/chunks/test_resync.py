@@ -348,7 +348,7 @@ def test_what_is_damaged_everywhere_is_said_once_and_not_tried_for_ever(
 def test_a_member_that_the_source_cannot_reach_leaves_the_set(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled .* cannot reach")
+    expected_logs("not resynced .* cannot reach")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
@@ -369,7 +369,7 @@ def test_a_member_that_the_source_cannot_reach_leaves_the_set(
 def test_a_set_never_gets_smaller_than_it_must_be(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled .* cannot reach")
+    expected_logs("not resynced .* cannot reach")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
@@ -396,7 +396,7 @@ def test_a_set_never_gets_smaller_than_it_must_be(
 def test_a_member_without_its_replica_leaves_while_enough_are_there(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled .* none here")
+    expected_logs("not resynced .* none here")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
@@ -415,7 +415,7 @@ def test_a_member_without_its_replica_leaves_while_enough_are_there(
 def test_a_fresh_chunk_gets_its_missing_replicas(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled .* none here")
+    expected_logs("not resynced .* none here")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         chunk, untouched = await writer.make(2, written=False)
@@ -462,7 +462,7 @@ def test_suspicions_of_an_older_version_are_ignored(tmp_path: Path) -> None:
 
 
 def test_another_source_gets_another_version(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
-    expected_logs("not settled at version 2")
+    expected_logs("not resynced at version 2")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
@@ -486,7 +486,7 @@ def test_another_source_gets_another_version(tmp_path: Path, expected_logs: Expe
 def test_a_new_leader_finds_out_what_is_left_to_settle(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("not settled|settling chunk")
+    expected_logs("not resynced|resync of chunk")
 
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         chunks = await writer.make(3)
