@@ -321,12 +321,22 @@ NAMES = {
     "master.check.collector": "FindingCollector.mend_of=remedy_of Ledger=FindingCollector",
     "master.check.findings": "Settle=ResyncChunk Mend=Remedy",
     "master.check.repair": "Mending=FindingRepair Tell=Dispatch",
+    "master.check.replica_queries": "Asking=ReplicaQueries",
+    "master.check.runner": "Driver=CheckRunner",
+    "master.check.service": "Checking=CheckService",
     "master.check.snapshot_paths": "SnapshotPaths.told=locate",
     "master.chunks.missing_replicas": "Absences=MissingReplicas",
     "master.chunks.placement": "room=capacity",
+    "master.chunks.reachability": "ServerReach=ServerReachability",
     "master.chunks.recovery": "Recovery.under_way=in_progress",
-    "master.chunks.repair": "Repair.has_room_elsewhere=has_space_elsewhere",
-    "master.chunks.repair_queue": "Resting.until_settled=until_resynced",
+    "master.chunks.repair": (
+        "Repair.has_room_elsewhere=has_space_elsewhere Repair.let_stay=cancel_moves"
+    ),
+    "master.chunks.repair_queue": (
+        "Backoff.until_settled=until_resynced Rest=BackoffEntry Resting=Backoff "
+        "Departure=PendingMove Departures=PendingMoves PendingMoves.let_stay=cancel_moves "
+        "PendingMoves.is_hurried=is_urgent"
+    ),
     "master.chunks.repair_throttle": "Pace=RepairThrottle",
     "master.chunks.replica_audit": "Census=ReplicaAudit",
     "master.chunks.resync": (
@@ -336,13 +346,15 @@ NAMES = {
     "master.chunks.servers": "AWAY_EPOCHS=dfs.retired:",
     "master.clients.disk_space": "Room=DiskSpace",
     "master.clients.names": "NAMES_TOLD=NAMES_LISTED",
-    "master.clients.reaper": "MENDED_S=UNREADABLE_RETRY_S",
+    "master.clients.reaper": "MENDED_S=UNREADABLE_RETRY_S RIPENING=WATCHED_BATCHES",
     "master.history.feed": "KEPT_WITHOUT_ROOM_NS=KEPT_WHEN_FULL_NS",
     "master.history.snapshots.retention": "Surplus=Retention",
     "master.history.trash_limits": (
         "TrashLimits.lacks_room=lacks_space TrashLimits.makes_room=frees_space "
         "TrashLimits.makes_room_for_names=frees_space_for_names"
     ),
+    "master.leases.access_times": "Accesses=AccessTimes",
+    "master.leases.claims": "overstepped=first_violation",
     "master.leases.dry_run": "rehearse=dry_run",
     "master.leases.grants": (
         "LeaseSource.has_room=has_space Giver=LeaseGranter Giving=LeaseSource "
@@ -350,14 +362,15 @@ NAMES = {
         "LeaseGranter.give_along=grant_along"
     ),
     "master.leases.holders": "LeaseHolders.all_told=all_reported",
+    "master.leases.inode_numbers": "Numbers=InodeNumbers",
     "master.leases.lease_clock": "Attendance=LeaseClock",
     "master.leases.leases": (
         "Leases.has_room=has_space Leases.may_give=may_grant Leases.until_told=until_reported "
-        "Leases.until_more_told=until_next_report"
+        "Leases.until_more_told=until_next_report Leases.until_obeyed=until_confirmed"
     ),
     "master.leases.overdue": "OverdueRecalls.settle=resolve",
     "master.leases.overview": "HOLDERS_TOLD=HOLDERS_LISTED",
-    "master.leases.postponed": "PutOff=Postponed",
+    "master.leases.postponed": "PutOff=Postponed Asking=RequestRecalls",
     "master.leases.row_replies": (
         "Giver=Granter tell=reply_with_rows Granter.give=grant Granter.give_along=grant_along"
     ),
@@ -372,12 +385,22 @@ NAMES = {
         "LockBook=LockTable LockedFile.in_the_way=first_conflict LockedFile.tell=update"
     ),
     "master.operators": "Upkeep=Maintenance",
+    "master.raft.bootstrap": "Founding=Bootstrap",
+    "master.raft.core": (
+        "Core.teach=add_learner Core.begin_anew=reset_learner Core.dismiss=remove_learner"
+    ),
     "master.raft.follower_batching": "Turns=FollowerBatching",
     "master.raft.formats": "Entry=LogEntry",
-    "master.raft.learners": "GUEST_S=LEARNER_S Guests=Learners",
-    "master.raft.membership_changes": "Changes.give_way=transfer_if_unreachable",
+    "master.raft.learners": (
+        "GUEST_S=LEARNER_S Guests=Learners Learners.invite=add Learners.see_off=remove"
+    ),
+    "master.raft.membership_changes": (
+        "MembershipChanges.give_way=transfer_if_unreachable Changes=MembershipChanges"
+    ),
     "master.raft.proposals": "Proposals.under_way=in_flight",
-    "master.raft.reachability": "Reach.news=alive_message Reach.told=reported",
+    "master.raft.reachability": (
+        "Reachability.news=alive_message Reachability.told=reported Reach=Reachability"
+    ),
     "master.raft.snapshots": "check_room=check_free_space",
     "master.raft.transport": "PeerTransport.has_room=has_space",
     "master.state.quota_use": (

@@ -62,10 +62,10 @@ from dfs.errors import Code, Failure
 from dfs.messages.cluster import Heartbeat
 from dfs.messages.metadata import CloseInode
 from dfs.rpc import Handlers, Pool, Request
-from master.check.service import Checking
+from master.check.service import CheckService
 from master.chunks.deletions import Deletions
 from master.chunks.drain import DiskDrain
-from master.chunks.reachability import ServerReach
+from master.chunks.reachability import ServerReachability
 from master.chunks.recovery import Recovery
 from master.chunks.repair import Repair
 from master.chunks.replica_audit import ReplicaAudit
@@ -82,7 +82,7 @@ from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
 from master.history.snapshots.taking import Taking
 from master.history.trash import Trash
-from master.leases.access_times import Accesses
+from master.leases.access_times import AccessTimes
 from master.leases.leases import Leases
 from master.leases.overview import Overview
 from master.locks.overview import LocksOverview
@@ -124,9 +124,9 @@ class Leadership:
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions
         )
-        self.checking = Checking(shared, self.chunkservers, self.leases, self.answer)
+        self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
-        self._reach = ServerReach(shared, self.chunkservers)
+        self._reach = ServerReachability(shared, self.chunkservers)
         self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
@@ -158,7 +158,7 @@ class Leadership:
             **self.feed.handlers(),
             **self.snapshots.handlers(),
             **self._timekeeping.handlers(),
-            **Accesses(shared, self.leases).handlers(),
+            **AccessTimes(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_table).handlers(),
             **Overview(shared, self.sessions, self.leases).handlers(),

@@ -30,9 +30,9 @@ from master.check.collector import FindingCollector
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.merging import Pages, merged
 from master.check.paths import Paths
-from master.check.replica_queries import Asking
+from master.check.replica_queries import ReplicaQueries
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
-from master.check.runner import LANE, Driver, Slice
+from master.check.runner import LANE, CheckRunner, Slice
 from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.check.state import check_state
 from master.chunks.servers import Chunkservers
@@ -67,8 +67,8 @@ class Audit:
     ) -> None:
         self._shared, self._env, self._limits = shared, shared.env, shared.limits
         self._chunkservers, self._deep, self._inode = chunkservers, deep, inode
-        self._driver = Driver(shared.env, self._limits)
-        self._asking = Asking(shared.env, pool, self._limits)
+        self._driver = CheckRunner(shared.env, self._limits)
+        self._asking = ReplicaQueries(shared.env, pool, self._limits)
         self._suspects: list[int] = []
         self._silent: dict[int, str] = {}  # servers that could not be asked, with the reasons
         self.collector = FindingCollector(self._limits.check_findings)

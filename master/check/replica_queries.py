@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 ATTEMPTS = 2
 
 
-class Asking:
+class ReplicaQueries:
     """Asks the chunkservers of one cluster."""
 
     def __init__(self, env: Env, pool: Pool, limits: MasterLimits) -> None:

@@ -43,7 +43,7 @@ def next_slice(events: Iterator[Event], records: int) -> Slice:
     return done
 
 
-class Driver:
+class CheckRunner:
     """Runs the checks of one master."""
 
     def __init__(self, env: Env, limits: MasterLimits) -> None:

@@ -49,7 +49,7 @@ class _Check:
     repair: bool = False
 
 
-class Checking:
+class CheckService:
     """The handlers of fsck, and the task that does its work.
 
     `ask` passes a request to this leader's own handlers.

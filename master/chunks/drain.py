@@ -45,7 +45,7 @@ class DiskDrain:
             to_empty = self._to_empty()
             for server in self._emptying:
                 if server not in to_empty:  # the drain was cancelled, or the disk is gone
-                    self._repair.let_stay(server)
+                    self._repair.cancel_moves(server)
             self._emptying = list(to_empty)
             for server, disks in to_empty.items():
                 try:

@@ -30,7 +30,7 @@ WITNESSES = 16  # other servers that are tested before a verdict
 TESTS_AT_ONCE = 128  # a new leader hears from all servers at once, and has much else to do
 
 
-class ServerReach:
+class ServerReachability:
     """The tests of one leadership."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:

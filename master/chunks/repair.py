@@ -40,7 +40,14 @@ from master.chunks.repair_plan import (
     may_shift,
     plan,
 )
-from master.chunks.repair_queue import Assessment, Departures, RepairQueue, Resting, judge, set_key
+from master.chunks.repair_queue import (
+    Assessment,
+    Backoff,
+    PendingMoves,
+    RepairQueue,
+    judge,
+    set_key,
+)
 from master.chunks.repair_steps import RepairSteps
 from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
@@ -85,8 +92,8 @@ class Repair:
         self.assessment = Assessment()
         self.running: dict[int, Job] = {}
         self._queue = RepairQueue(self._tables, self._limits.repair_queue)
-        self._resting = Resting(self._limits)
-        self._leaving = Departures(self._limits)
+        self._backoff = Backoff(self._limits)
+        self._leaving = PendingMoves(self._limits)
         self._unseen: deque[int] = deque()  # chunks to check that the walk would not find
         self._sizes = (0, 0)  # chunks seen, their bytes
         self._assessed_at = 0.0
@@ -102,12 +109,12 @@ class Repair:
         """Classify the replica sets again, since a change may have made repairs necessary."""
         self._assessed_at = self._walk_at = 0.0
         self._fruitless = 0
-        self._resting.end(self._now())
+        self._backoff.end(self._now())
         self._wake.set()
 
     def look_at(self, handle: int) -> None:
         """This chunk's replicas have changed, in a way that its set does not show."""
-        self._resting.changed(handle, self._now())
+        self._backoff.changed(handle, self._now())
         if self._notes.of(handle) or self._leaving.of(handle, self._now()):
             self._enqueue(handle, self.views())
 
@@ -118,9 +125,9 @@ class Repair:
             self._enqueue(handle, self.views())
         return noted
 
-    def let_stay(self, server: int) -> None:
+    def cancel_moves(self, server: int) -> None:
         """Cancel the moves off that server, whose disks are no longer drained."""
-        self._leaving.let_stay(server)
+        self._leaving.cancel_moves(server)
 
     def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
         """Whether a server without a replica of the chunk could replace these.
@@ -245,7 +252,7 @@ class Repair:
             self._unseen.extend(dict.fromkeys(self._notes.chunks() + self._leaving.chunks()))
 
     def _is_free(self, handle: int, kind: RepairClass) -> bool:
-        rests = self._resting.rests(handle, kind, self._now())
+        rests = self._backoff.rests(handle, kind, self._now())
         return handle not in self.running and not rests
 
     def _enqueue(self, handle: int, fleet: Fleet) -> None:
@@ -260,7 +267,7 @@ class Repair:
     def _judge(self, chunk: Chunk, needs: Needs, fleet: Fleet) -> RepairClass | None:
         """The class of a single chunk. It is not urgent once it has left the servers it had to."""
         kind = classify(needs, fleet)
-        hurried = needs.leaving and self._leaving.is_hurried(chunk.handle, self._now())
+        hurried = needs.leaving and self._leaving.is_urgent(chunk.handle, self._now())
         return RepairClass.ENDANGERED if kind is not None and hurried else kind
 
     # -- one chunk
@@ -293,7 +300,7 @@ class Repair:
             behind=behind,
             # A dropped server may rejoin, but only after `repair_rejoin_s`.
             leaving=[s for s in leaving if s in chunk.servers],
-            avoid=self._resting.avoided(chunk.handle),
+            avoid=self._backoff.avoided(chunk.handle),
         )
 
     def _dropped(self, handle: int, fleet: Fleet) -> dict[int, float]:
@@ -350,7 +357,7 @@ class Repair:
                     self._queue.put_back(kind, handle)
                     break
         if not self._queue and not self.assessment.possible:
-            self._even_out(nursery)
+            self._rebalance(nursery)
 
     def _start(self, nursery: trio.Nursery, kind: RepairClass, handle: int) -> bool:
         """Start the chunk's next step, if it has one. Returns False if it has to wait."""
@@ -359,12 +366,12 @@ class Repair:
             return True
         chunk, size = found
         if not self._resync.is_resynced(handle, chunk.version):
-            self._resting.until_resynced(handle, kind, now, limits.repair_interval_s / 4)
+            self._backoff.until_resynced(handle, kind, now, limits.repair_interval_s / 4)
             return True
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
         judged = self._judge(chunk, needs, fleet)
         if judged is None:  # it is repaired already, or no live server has it
-            self._resting.forget(handle)
+            self._backoff.forget(handle)
             return True
         kind = judged
         step = self._plan(kind, needs, handle, fleet)
@@ -375,10 +382,10 @@ class Repair:
         if step is Pause.BUSY:
             return False
         if step is Pause.LATER:
-            self._resting.pause(handle, kind, now, limits.repair_interval_s)
+            self._backoff.pause(handle, kind, now, limits.repair_interval_s)
             return True
         if step is None:
-            self._resting.failed(handle, kind, now)
+            self._backoff.failed(handle, kind, now)
             return True
         if isinstance(step, Copy) and not self._has_slot(self._limits.repair_copies_at_once):
             return False
@@ -388,7 +395,7 @@ class Repair:
     def _may_stay(self, handle: int, needs: Needs, fleet: Fleet) -> bool:
         """Whether the servers that failed a writer are back. If not, the writer will say so."""
         are_back = all(server in fleet and fleet[server].takes for server in needs.leaving)
-        return are_back and self._leaving.is_hurried(handle, self._now())
+        return are_back and self._leaving.is_urgent(handle, self._now())
 
     def _has_slot(self, limit: int) -> bool:
         return sum(isinstance(job.step, Copy) for job in self.running.values()) < limit
@@ -401,7 +408,7 @@ class Repair:
         handle = chunk.handle
         try:
             if await self._carry_out(job, chunk):
-                self._resting.forget(handle)
+                self._backoff.forget(handle)
             else:
                 self._rest_after(job, handle, overtaken=isinstance(job.step, Remove))
         except Failure as error:
@@ -412,13 +419,13 @@ class Repair:
         self._wake.set()
 
     def _failed(self, chunk: Chunk, job: Job, error: Failure) -> None:
-        overtaken = error.code is Code.STALE_VERSION or self._was_overtaken(chunk, job.step)
+        overtaken = error.code is Code.STALE_VERSION or self._is_obsolete(chunk, job.step)
         level = logging.INFO if overtaken else logging.WARNING
         text = "%s: repair of chunk %x (%s) failed: %s"
         log.log(level, text, self._env.name, chunk.handle, job.kind.label, error.message)
         self._rest_after(job, chunk.handle, overtaken=overtaken)
 
-    def _was_overtaken(self, chunk: Chunk, step: Copy | Remove) -> bool:
+    def _is_obsolete(self, chunk: Chunk, step: Copy | Remove) -> bool:
         """Whether the replica set has changed meanwhile, so that the plan is obsolete."""
         now = queries.readable_chunk(self._tables, chunk.handle)
         if now is None:
@@ -429,10 +436,10 @@ class Repair:
         if overtaken:
             shorter = 4 if job.kind == RepairClass.ENDANGERED else 1
             pause_s = self._limits.repair_interval_s / shorter
-            self._resting.pause(handle, job.kind, self._now(), pause_s)
+            self._backoff.pause(handle, job.kind, self._now(), pause_s)
         else:
             avoid = job.step.target if isinstance(job.step, Copy) else None
-            self._resting.failed(handle, job.kind, self._now(), avoid)
+            self._backoff.failed(handle, job.kind, self._now(), avoid)
 
     async def _carry_out(self, job: Job, chunk: Chunk) -> bool:
         step = job.step
@@ -466,7 +473,7 @@ class Repair:
 
     # -- rebalancing
 
-    def _even_out(self, nursery: trio.Nursery) -> None:
+    def _rebalance(self, nursery: trio.Nursery) -> None:
         """Move chunks from the fullest server to the emptiest, unless all are about equally full.
 
         This waits until the servers' figures include the moves of an earlier leader.

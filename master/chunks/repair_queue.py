@@ -112,7 +112,7 @@ def set_key(chunk: Chunk) -> SetKey:
 
 
 @dataclass(slots=True)
-class Rest:
+class BackoffEntry:
     until: float  # boottime
     kind: RepairClass  # the backoff does not hold for more urgent classes
     failures: int = 0
@@ -120,12 +120,12 @@ class Rest:
     awaits_resync: bool = False  # it waits for a resync
 
 
-class Resting:
+class Backoff:
     """The chunks that are in backoff: repair skips them for a while."""
 
     def __init__(self, limits: MasterLimits) -> None:
         self._limits = limits
-        self._rests: dict[int, Rest] = {}
+        self._rests: dict[int, BackoffEntry] = {}
         self._many = 4 * limits.repair_queue
 
     def rests(self, handle: int, kind: RepairClass, now: float) -> bool:
@@ -171,24 +171,24 @@ class Resting:
         """Remove a chunk that needs no repair any more."""
         self._rests.pop(handle, None)
 
-    def _rest(self, handle: int, kind: RepairClass, now: float) -> Rest:
+    def _rest(self, handle: int, kind: RepairClass, now: float) -> BackoffEntry:
         if len(self._rests) >= self._many:
             self._rests = {h: r for h, r in self._rests.items() if r.until > now}
             self._many = max(4 * self._limits.repair_queue, 2 * len(self._rests))
-        rest = self._rests.setdefault(handle, Rest(now, kind))
+        rest = self._rests.setdefault(handle, BackoffEntry(now, kind))
         rest.kind, rest.awaits_resync = kind, False
         return rest
 
 
 @dataclass(slots=True)
-class Departure:
+class PendingMove:
     servers: tuple[int, ...]
     until: float  # boottime
     hurried: bool
     stranded: bool = False  # no server can take it just now
 
 
-class Departures:
+class PendingMoves:
     """Single chunks that have to leave servers which are not drained as a whole.
 
     An entry expires after a while. Its caller repeats it if it still holds.
@@ -196,7 +196,7 @@ class Departures:
 
     def __init__(self, limits: MasterLimits) -> None:
         self._limits = limits
-        self._noted: dict[int, Departure] = {}
+        self._noted: dict[int, PendingMove] = {}
 
     def __len__(self) -> int:
         return len(self._noted)
@@ -209,10 +209,10 @@ class Departures:
                 return False
         until = now + self._limits.repair_retry_max_s
         stranded = handle in self._noted and self._noted[handle].stranded
-        self._noted[handle] = Departure(servers, until, hurried, stranded)
+        self._noted[handle] = PendingMove(servers, until, hurried, stranded)
         return True
 
-    def let_stay(self, server: int) -> None:
+    def cancel_moves(self, server: int) -> None:
         """Cancel the moves off that server, except for urgent ones."""
         kept = {h: d for h, d in self._noted.items() if d.hurried or d.servers != (server,)}
         self._noted = kept
@@ -236,7 +236,7 @@ class Departures:
         noted = self._noted.get(handle)
         return noted.servers if noted is not None and noted.until > now else ()
 
-    def is_hurried(self, handle: int, now: float) -> bool:
+    def is_urgent(self, handle: int, now: float) -> bool:
         """Whether the chunk has to leave them at once."""
         noted = self._noted.get(handle)
         return noted is not None and noted.until > now and noted.hurried

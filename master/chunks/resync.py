@@ -293,7 +293,7 @@ class Resync:
             self._notes.drop_chunk(entry.handle)
             self._finish(entry)
             return
-        self._drop_strangers(chunk)
+        self._drop_non_members(chunk)
         decision = decide(
             self._members(entry, chunk),
             fresh=chunk.fresh,
@@ -343,7 +343,7 @@ class Resync:
         is_draining = mode is not None and mode.mode == ServerMode.DRAINING
         return is_draining and self._chunkservers.dead_for_s(server) > 0
 
-    def _drop_strangers(self, chunk: Chunk) -> None:
+    def _drop_non_members(self, chunk: Chunk) -> None:
         for server in list(self._notes.of(chunk.handle)):
             if server not in chunk.servers and not self._notes.is_copying(server, chunk.handle):
                 self._notes.drop(chunk.handle, server)
@@ -447,7 +447,7 @@ class Resync:
         entry.unserved, entry.source = chunk.version, None
         if entry.resynced.is_set():
             entry.resynced = trio.Event()
-        self._drop_strangers(chunk)
+        self._drop_non_members(chunk)
         self.on_changed(change.handle)
         return True
 

@@ -402,7 +402,7 @@ class Chunkservers:
         """Raise Failure CONFIG if that server may not register."""
         old = self._live.get(message.server)
         try:
-            self._refuse_stranger(message)
+            self._refuse_other_cluster(message)
             if old is not None and old.connection is not connection:
                 await self._refuse_twin(old, message.address)
         except Failure as failure:
@@ -413,7 +413,7 @@ class Chunkservers:
         if old is not None:
             _refuse_hidden(old, message.address)
 
-    def _refuse_stranger(self, message: RegisterServer) -> None:
+    def _refuse_other_cluster(self, message: RegisterServer) -> None:
         if message.cluster != self._cluster:
             text = f"chunkserver {message.server} belongs to cluster {message.cluster!r}"
             raise Failure(Code.CONFIG, f"{text}, this is {self._cluster!r}")

@@ -29,7 +29,7 @@ from master.state.recovery import recovering
 log = logging.getLogger(__name__)
 
 # Batches of orphans that are watched at a time; as many can be removed in one interval.
-RIPENING = 8
+WATCHED_BATCHES = 8
 
 # Seconds until an unreadable orphan is tried again; the state may be repaired (`dfs fsck
 # --repair`).
@@ -90,7 +90,7 @@ class Reaper:
         if not self._sessions.all_registered():
             return False
         batch = self._limits.reap_batch
-        closed = self._closed_orphans(RIPENING * batch)
+        closed = self._closed_orphans(WATCHED_BATCHES * batch)
         now = self._now()
         self._closed_since = {i: self._closed_since.get(i, now) for i in closed}
         ripe_before = now - self._limits.reap_interval_s

@@ -19,7 +19,7 @@ from master.state.commands import NoteAccesses
 MAX_NUMBERS = 3 * 100_000
 
 
-class Accesses:
+class AccessTimes:
     """The handler of `ReportAccess`."""
 
     def __init__(self, shared: Shared, leases: Leases) -> None:

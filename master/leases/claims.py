@@ -15,7 +15,7 @@ from dfs.namespace.records import NUMBER_END, decode_entry, key
 from dfs.namespace.tables import DENTRIES, INODES, Readable
 
 
-def overstepped(
+def first_violation(
     tables: Readable, operations: Iterable[Numbered], is_own: Callable[[int], bool]
 ) -> str:
     """The first change that the session had no right to make, in words; "" if there is none."""

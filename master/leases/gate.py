@@ -30,12 +30,12 @@ from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import INODES
 from dfs.rpc import Connection
-from master.leases.claims import overstepped
+from master.leases.claims import first_violation
 from master.leases.dry_run import dry_run
 from master.leases.grants import UNTOLD, Wants
-from master.leases.inode_numbers import Numbers
+from master.leases.inode_numbers import InodeNumbers
 from master.leases.leases import Leases
-from master.leases.postponed import Asking
+from master.leases.postponed import RequestRecalls
 from master.leases.speculative_state import SpeculativeState, Touched, touched
 from master.raft.proposals import Waiter
 from master.shared import Shared
@@ -86,7 +86,7 @@ class Gate:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._leases = shared.limits, leases
         self._speculative_state = SpeculativeState(shared.tables)
-        self._numbers = Numbers(shared.raft)
+        self._numbers = InodeNumbers(shared.raft)
         # (session, sequence) of the operations in the log that are not applied yet.
         self._in_flight: set[tuple[int, int]] = set()
         # Requests that wait for recalls: the session, its operations, and how to cancel the wait.
@@ -103,7 +103,7 @@ class Gate:
         asked = [_Change(numbered) for numbered in operations]
         waiting = list(asked)
         sent: list[tuple[list[_Change], Waiter]] = []
-        asking: Asking | None = None
+        asking: RequestRecalls | None = None
         # If there are several, those that have to wait are postponed soon, so the others get
         # answers.
         wait_s = self._limits.recall_wait_s if len(waiting) == 1 else TOGETHER_S
@@ -189,11 +189,11 @@ class Gate:
 
     def _check_claims(self, session: int, operations: tuple[Numbered, ...]) -> None:
         owns = partial(self._leases.owns, session)
-        if not overstepped(self._tables, operations, owns):
+        if not first_violation(self._tables, operations, owns):
             return
         # A repeated operation claims nothing: its inodes may have other owners by now.
         new = [n for n in operations if not queries.is_answered(self._tables, session, n.sequence)]
-        wrong = overstepped(self._tables, new, owns)
+        wrong = first_violation(self._tables, new, owns)
         if wrong:
             self._leases.distrust(session, wrong)
 
@@ -338,7 +338,7 @@ class Gate:
             return ()
         return (*named(change.numbered.operation), *change.numbered.forgotten)
 
-    def _begin_asking(self, sender: Sender, change: _Change) -> Asking:
+    def _begin_asking(self, sender: Sender, change: _Change) -> RequestRecalls:
         """An operation that was postponed returns with another number, so it is recognized by its
         content."""
         return self._leases.begin_asking(
@@ -346,7 +346,7 @@ class Gate:
         )
 
     async def _recall_conflicts(
-        self, sender: Sender, waiting: list[_Change], asking: Asking
+        self, sender: Sender, waiting: list[_Change], asking: RequestRecalls
     ) -> None:
         """Recall all that the operations need, from all clients at once.
 

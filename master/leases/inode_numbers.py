@@ -14,7 +14,7 @@ from master.state.commands import NumbersTaken, TakeNumbers
 AT_ONCE = 4096
 
 
-class Numbers:
+class InodeNumbers:
     """The numbers of one leadership. Those left when it ends are never used."""
 
     def __init__(self, raft: RaftNode) -> None:

@@ -42,7 +42,7 @@ from master.leases.grants import UNTOLD, LeaseGranter, Wants
 from master.leases.holders import LeaseHolders
 from master.leases.lease_clock import LeaseClock
 from master.leases.overdue import OverdueRecalls
-from master.leases.postponed import Asking, Postponed
+from master.leases.postponed import Postponed, RequestRecalls
 from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
 from master.leases.table import LeaseTable
 from master.raft.proposals import Waiter
@@ -523,12 +523,15 @@ class Leases:
                 return
             await self.recall_all(wants)
 
-    def begin_asking(self, session: int, request: Hashable) -> Asking:
+    def begin_asking(self, session: int, request: Hashable) -> RequestRecalls:
         """Begin the recalls for a request. A postponed one continues where it stopped."""
         return self._postponed.begin(session, request, self._now())
 
     async def recall_busy(
-        self, wants: Wants, asking: Asking, spare: Callable[[Collection[int]], None] | None = None
+        self,
+        wants: Wants,
+        asking: RequestRecalls,
+        spare: Callable[[Collection[int]], None] | None = None,
     ) -> None:
         """Recall what `wants` names, like `recall_all`, and keep the inodes busy meanwhile.
 
@@ -617,12 +620,12 @@ class Leases:
 
         try:
             self.overdue.ask(session, inodes, self._now())
-            await self.until_obeyed(session, ask)
+            await self.until_confirmed(session, ask)
             self.overdue.resolve(session, inodes)
         finally:  # the request may have given up; that counts, too
             self._meter.recalls.observe(self._env.clock.monotonic() - began)
 
-    async def until_obeyed(self, session: int, ask: Ask) -> None:
+    async def until_confirmed(self, session: int, ask: Ask) -> None:
         """Repeat `ask` until it returns True, or until the session is over.
 
         Raises Failure when the leadership is over.

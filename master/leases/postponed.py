@@ -17,7 +17,7 @@ PROMISE_S = 0.3
 
 
 @dataclass(slots=True, eq=False)
-class Asking:
+class RequestRecalls:
     """The recalls of one request: which inodes it has asked for, and how long it waits."""
 
     session: int
@@ -35,12 +35,12 @@ class Postponed:
         # inode -> reserved until when, and for which session
         self._busy: dict[int, tuple[float, int]] = {}
 
-    def begin(self, session: int, request: Hashable, now: float) -> Asking:
+    def begin(self, session: int, request: Hashable, now: float) -> RequestRecalls:
         """Begin the session's request, or continue it if it was postponed."""
         until, asked = self._asked.pop(request, (now, set[int]()))
-        return Asking(session, request, asked if until > now else set())
+        return RequestRecalls(session, request, asked if until > now else set())
 
-    def note(self, asking: Asking, busy: Collection[int], now: float) -> None:
+    def note(self, asking: RequestRecalls, busy: Collection[int], now: float) -> None:
         """Postpone the request. The inodes in `busy` stay reserved for it for a moment."""
         for request in [r for r, (until, _) in self._asked.items() if until <= now]:
             del self._asked[request]

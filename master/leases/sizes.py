@@ -44,7 +44,7 @@ class SizeRelay:
         try:
             async with trio.open_nursery() as nursery:
                 for session in self._sessions.following(message.size.inode, message.session):
-                    nursery.start_soon(self._leases.until_obeyed, session, ask)
+                    nursery.start_soon(self._leases.until_confirmed, session, ask)
         except* Failure as group:
             failure = first_failure(group)
         else:

@@ -199,7 +199,7 @@ class LockService:
 
         if file.delegate == holder:
             self._fights.note_loss(inode, self._now())
-        await self._leases.until_obeyed(holder, ask)
+        await self._leases.until_confirmed(holder, ask)
 
     async def ask_delegates(self, limit: int) -> None:
         """Have the sessions that keep locks report them, for at most `limit` files."""

@@ -16,7 +16,7 @@ from master.raft import formats
 from master.raft.formats import Member
 
 
-class Founding:
+class Bootstrap:
     """What this master knows of the others' disks before there is a cluster."""
 
     def __init__(self, me: int, configured: Mapping[int, str]) -> None:

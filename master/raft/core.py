@@ -439,14 +439,14 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     # -- membership
 
-    def teach(self, peer: int) -> None:
+    def add_learner(self, peer: int) -> None:
         """Send the log to a master that is about to become a member and does not count yet."""
         node = NumberedNode(peer)
         if not self.is_followed_by(node):
             self._SyncObj__readonlyNodes.add(node)
             self._begin_following(node)
 
-    def begin_anew(self, node: NumberedNode) -> None:
+    def reset_learner(self, node: NumberedNode) -> None:
         """There is a new link to that master.
 
         If it is no member yet, it may have a new disk: start again.
@@ -454,7 +454,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         if node in self._SyncObj__readonlyNodes:
             self._begin_following(node)
 
-    def dismiss(self, peer: int) -> None:
+    def remove_learner(self, peer: int) -> None:
         """Stop sending the log to a master that will not become a member."""
         node = NumberedNode(peer)
         if node in self._SyncObj__readonlyNodes:

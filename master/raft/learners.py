@@ -19,12 +19,12 @@ class Learners:
         self._until: dict[int, float] = {}  # monotonic
         self.addresses: dict[int, str] = {}
 
-    def invite(self, id: int, address: str) -> None:
+    def add(self, id: int, address: str) -> None:
         """A request to add that master has arrived."""
         self.addresses[id] = address
         self._until[id] = self._clock.monotonic() + LEARNER_S
 
-    def see_off(self, id: int) -> None:
+    def remove(self, id: int) -> None:
         """Drop a learner that has become a member, or will not become one."""
         self.addresses.pop(id, None)
         self._until.pop(id, None)

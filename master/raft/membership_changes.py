@@ -28,7 +28,7 @@ from master.raft.formats import Member
 from master.raft.learners import Learners
 from master.raft.links import Links
 from master.raft.proposals import Waiter
-from master.raft.reachability import Reach
+from master.raft.reachability import Reachability
 from master.raft.succession import check_majority_without, successor, successors
 from master.store import Store
 
@@ -40,11 +40,17 @@ log = logging.getLogger(__name__)
 NEARLY = 100  # a new member that lacks at most so many entries delays nobody
 
 
-class Changes:
+class MembershipChanges:
     """The changes of one node's group. `RaftNode` has the methods that carry them out."""
 
     def __init__(
-        self, env: Env, node: RaftNode, store: Store, links: Links, reach: Reach, learners: Learners
+        self,
+        env: Env,
+        node: RaftNode,
+        store: Store,
+        links: Links,
+        reach: Reachability,
+        learners: Learners,
     ) -> None:
         self._env, self._node, self._store = env, node, store
         self._links, self._reach, self._learners = links, reach, learners
@@ -71,12 +77,12 @@ class Changes:
             await self._move(id, address)
             return
         core.membership.check_change(formats.ADD, Member(id, address, b""))
-        self._learners.invite(id, address)
+        self._learners.add(id, address)
         patience_s = self._limits.link_timeout_s / 2  # callers wait at most 2 s
         if not await self._node.until(lambda: self._reach.problem(id) == "", patience_s):
             why = self._reach.problem(id) or self._node.refused.get(id) or "it does not answer"
             raise Failure(Code.UNAVAILABLE, f"master {id} at {address}: {why}")
-        await self._node.request(partial(core.teach, id))
+        await self._node.request(partial(core.add_learner, id))
         if not await self._node.until(partial(core.has_caught_up, id, NEARLY), patience_s):
             text = f"master {id} is still fetching the state; it is added once it has caught up"
             raise Failure(Code.UNAVAILABLE, text, detail=CATCHING_UP)
@@ -84,7 +90,7 @@ class Changes:
         if link is None:
             raise Failure(Code.UNAVAILABLE, f"master {id} at {address} has gone silent")
         await self._change(formats.ADD, Member(id, address, link.nonce))
-        self._learners.see_off(id)  # another request may have added it at the same time
+        self._learners.remove(id)  # another request may have added it at the same time
 
     async def _move(self, id: int, address: str) -> None:
         if not membership.can_move(self._store):
@@ -200,9 +206,9 @@ class Changes:
         ):
             text = "%s: other masters cannot connect to this one at %s: it hands over"
             log.warning(text, self._env.name, self._node.leader_address())
-            self._node.nursery.start_soon(self._give_up_the_lead)
+            self._node.nursery.start_soon(self._try_transfer)
 
-    async def _give_up_the_lead(self) -> None:
+    async def _try_transfer(self) -> None:
         try:
             await self.transfer(0)
         except Failure as failure:

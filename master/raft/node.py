@@ -43,16 +43,16 @@ from dfs.runtime.current import current_env
 from dfs.upgrade.levels import OURS, Release
 from master.raft import clones, formats, membership
 from master.raft import hello as greeting
-from master.raft.bootstrap import Founding
+from master.raft.bootstrap import Bootstrap
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
 from master.raft.formats import Member, Message
 from master.raft.learners import Learners
 from master.raft.links import Link, Links
-from master.raft.membership_changes import Changes
+from master.raft.membership_changes import MembershipChanges
 from master.raft.meter import RaftMeter
 from master.raft.proposals import Proposals, Waiter
-from master.raft.reachability import Reach
+from master.raft.reachability import Reachability
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values
 from master.refusals import Refusals
 from master.state.commands import ApplyOperations
@@ -90,15 +90,17 @@ class RaftNode:
         self._links = Links(
             env, endpoint, config, self.handlers(), self._hello, self._alive_message, self._lost
         )
-        self._reach = Reach(env, endpoint, config, self._links, self._reach_changed)
+        self._reach = Reachability(env, endpoint, config, self._links, self._reach_changed)
         self._may_have_moved = False  # a master's new address may have to be registered
         self.handing_over = False  # proposals stay in the queue
         self._core: Core | None = None  # none before the cluster is founded
         self._inbox: deque[tuple[Connection, Message]] = deque()
         self._requests: deque[Callable[[], None]] = deque()
-        self._founding = Founding(self.id, self.members())
+        self._founding = Bootstrap(self.id, self.members())
         self._learners = Learners(env)
-        self._changes = Changes(env, self, store, self._links, self._reach, self._learners)
+        self._changes = MembershipChanges(
+            env, self, store, self._links, self._reach, self._learners
+        )
         self.refused: dict[int, str] = {}  # masters that were refused: reasons by id
         self.started_ns, self.loopback = env.clock.wall_ns(), ""
         self._clones = clones.Clones(env.clock, config.raft)
@@ -234,15 +236,15 @@ class RaftNode:
     # -- changes that operators request from the leader
 
     async def add_master(self, id: int, address: str) -> None:
-        """See `Changes.add_master`."""
+        """See `MembershipChanges.add_master`."""
         await self._changes.add_master(id, address)
 
     async def remove_master(self, id: int) -> None:
-        """See `Changes.remove_master`."""
+        """See `MembershipChanges.remove_master`."""
         await self._changes.remove_master(id)
 
     async def transfer(self, id: int) -> None:
-        """See `Changes.transfer`."""
+        """See `MembershipChanges.transfer`."""
         await self._changes.transfer(id)
 
     async def commit(self, entry: bytes) -> None:
@@ -377,7 +379,7 @@ class RaftNode:
             self._register_moved(core)
             self._begin_entries(core)
             self._drop_overdue_learners(core)
-            self._part_with_impostors(core)
+            self._close_wrong_disk_links(core)
             self._links.want(self._wanted(core))
         await self._flush(core)
         if core is not None:
@@ -417,10 +419,10 @@ class RaftNode:
 
     def _drop_overdue_learners(self, core: Core) -> None:
         for id in self._learners.overdue():
-            self._learners.see_off(id)
-            core.dismiss(id)
+            self._learners.remove(id)
+            core.remove_learner(id)
 
-    def _part_with_impostors(self, core: Core) -> None:
+    def _close_wrong_disk_links(self, core: Core) -> None:
         """Close older links to masters whose disk is not the one in the log.
 
         The next hello is refused. Until then no vote of an emptied disk counts.

@@ -43,7 +43,7 @@ def own_address(config: Master) -> str:
     return config.listen if config.listen.rpartition(":")[0] == host else registered
 
 
-class Reach:
+class Reachability:
     """What one master knows.
 
     `on_change` is called when a test has another result than the last one.

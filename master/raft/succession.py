@@ -7,16 +7,16 @@ from collections.abc import Callable, Collection
 from dfs.errors import Code, Failure
 from master.raft.core import Core
 from master.raft.links import Links
-from master.raft.reachability import Reach
+from master.raft.reachability import Reachability
 
 
-def successors(core: Core, links: Links, reach: Reach) -> list[int]:
+def successors(core: Core, links: Links, reach: Reachability) -> list[int]:
     """Return the members that are up and that clients can find, by id."""
     members = core.membership.present
     return [p for p in links.up() if p in members and not reach.out_of_reach(p, members)]
 
 
-def successor(core: Core, links: Links, reach: Reach, id: int) -> int:
+def successor(core: Core, links: Links, reach: Reachability, id: int) -> int:
     """Return the successor `id`, or for 0 the best one.
 
     The best one was reached recently and has the most entries. Raises Failure(UNAVAILABLE) when

@@ -78,7 +78,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         """There is a link to that master, so messages can be sent."""
         node = self._linked[peer] = NumberedNode(peer)
         self._windows[peer] = Window(self._core.limits.window_bytes)
-        self._core.begin_anew(node)
+        self._core.reset_learner(node)
         self._onNodeConnected(node)
 
     def link_down(self, peer: int) -> None:

@@ -168,7 +168,7 @@ class Taking:
         del left[session]
 
     async def _ask_or_end(self, left: dict[int, None], session: int, *, pauses: bool) -> None:
-        await self._leases.until_obeyed(session, partial(self._ask, session, pauses))
+        await self._leases.until_confirmed(session, partial(self._ask, session, pauses))
         del left[session]
 
     async def _ask(

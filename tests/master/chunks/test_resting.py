@@ -6,7 +6,7 @@ from typing import cast
 
 from dfs.config import MasterLimits
 from master.chunks.repair_plan import RepairClass
-from master.chunks.repair_queue import Departures, RepairQueue, Resting
+from master.chunks.repair_queue import Backoff, PendingMoves, RepairQueue
 from master.tables import Tables
 
 LIMITS = MasterLimits()
@@ -19,7 +19,7 @@ NO_TABLES = cast(Tables, None)  # only the walk reads them
 
 
 def test_a_failing_chunk_rests_for_longer_and_longer() -> None:
-    resting = Resting(LIMITS)
+    resting = Backoff(LIMITS)
     resting.failed(1, USUAL, 0.0)
     assert resting.rests(1, USUAL, 0.9 * LIMITS.repair_retry_s)
     assert not resting.rests(1, USUAL, 1.1 * LIMITS.repair_retry_s)
@@ -28,7 +28,7 @@ def test_a_failing_chunk_rests_for_longer_and_longer() -> None:
 
 
 def test_an_endangered_one_rests_for_a_shorter_time() -> None:
-    resting = Resting(LIMITS)
+    resting = Backoff(LIMITS)
     resting.failed(1, URGENT, 0.0, avoid=7)
     assert resting.rests(1, URGENT, 0.9 * LIMITS.repair_interval_s)
     assert not resting.rests(1, URGENT, 1.1 * LIMITS.repair_interval_s)
@@ -36,14 +36,14 @@ def test_an_endangered_one_rests_for_a_shorter_time() -> None:
 
 
 def test_one_that_has_become_endangered_does_not_rest_any_more() -> None:
-    resting = Resting(LIMITS)
+    resting = Backoff(LIMITS)
     resting.failed(1, LATER, 0.0)
     assert resting.rests(1, LATER, 1.0)
     assert not resting.rests(1, URGENT, 1.0)
 
 
 def test_all_rests_end_when_somebody_is_back_and_go_on_doubling_in_vain() -> None:
-    resting = Resting(LIMITS)
+    resting = Backoff(LIMITS)
     for _ in range(3):
         resting.failed(1, USUAL, 0.0)
     resting.pause(2, USUAL, 0.0, 100.0)
@@ -55,7 +55,7 @@ def test_all_rests_end_when_somebody_is_back_and_go_on_doubling_in_vain() -> Non
 
 
 def test_a_rest_until_resynced_ends_with_a_change_and_other_rests_do_not() -> None:
-    resting = Resting(LIMITS)
+    resting = Backoff(LIMITS)
     resting.until_resynced(1, USUAL, 0.0, 10.0)
     resting.until_resynced(2, USUAL, 0.0, 10.0)
     resting.pause(2, USUAL, 0.0, 10.0)
@@ -76,12 +76,12 @@ def test_a_chunk_waits_as_the_most_urgent_that_was_seen_of_it() -> None:
 
 
 def test_a_departure_is_known_for_a_while() -> None:
-    leaving = Departures(LIMITS)
+    leaving = PendingMoves(LIMITS)
     assert leaving.note(1, (3,), 0.0, hurried=True)
     assert leaving.note(2, (3, 4), 0.0, hurried=False)
     until = LIMITS.repair_retry_max_s
     assert (leaving.of(1, until - 1), leaving.of(1, until)) == ((3,), ())
-    assert [leaving.is_hurried(handle, 1.0) for handle in (1, 2, 3)] == [True, False, False]
+    assert [leaving.is_urgent(handle, 1.0) for handle in (1, 2, 3)] == [True, False, False]
     assert leaving.chunks() == [1, 2]
     leaving.forget(1)
     assert leaving.chunks() == [2]

@@ -17,7 +17,7 @@ from dfs.messages.operations import (
 )
 from dfs.namespace.records import encode_entry, key
 from dfs.namespace.tables import DENTRIES
-from master.leases.claims import overstepped
+from master.leases.claims import first_violation
 from master.leases.table import LeaseTable
 from tests.master.state.memory_tables import MemoryTables
 
@@ -30,7 +30,7 @@ def judged(*operations: Operation, number: int = 0) -> str:
     tables.put(DENTRIES, key(OURS) + b"x", encode_entry(THEIRS, 2))
     tables.put(DENTRIES, key(OURS) + b"y", encode_entry(LED_TO, 3))
     numbered = [Numbered(n, operation, (), number) for n, operation in enumerate(operations)]
-    return overstepped(tables, numbered, lambda inode: inode in (OURS, SUB, LED_TO))
+    return first_violation(tables, numbered, lambda inode: inode in (OURS, SUB, LED_TO))
 
 
 @pytest.mark.parametrize(
