@@ -193,7 +193,7 @@ MODULES = {
 }
 
 # Present module -> "old=new ...". `Class.old=new` is a method; `old=module:new` is in another
-# module, and `old=module:` has the same name there.
+# module, and `old=module:` has the same name there. `Class.old=.new` is an attribute of instances.
 NAMES = {
     "chunkserver.data_path": "TOLD_PER_TIMEOUT=REPORTS_PER_TIMEOUT",
     "chunkserver.disk.blocks": "Blocks.forget=drop_cache Blocks.cut=truncate",
@@ -253,32 +253,59 @@ NAMES = {
     "dfs.errors": "refusal=unknown_format",
     "dfs.files.copying": "S3_RECORD=dfs.files.encrypted:RECORD",
     "dfs.files.trees": "item_of=dfs.gateway.web.job_steps: PAGE=dfs.files.user_files:",
+    "dfs.gateway.accounts.failed_logins": "FORGOTTEN_S=EXPIRY_S",
+    "dfs.gateway.accounts.login_throttle": "FORGOTTEN_S=EXPIRY_S FIRST_FORGOTTEN_S=FIRST_EXPIRY_S",
     "dfs.gateway.accounts.principal": "Visitor=Principal",
     "dfs.gateway.accounts.sessions": "Session=LoginSession",
     "dfs.gateway.common.ancestors": "Way=Ancestry Ways=AncestryFinder",
+    "dfs.gateway.common.rights": "Node.way=ancestry Right.loan=share_id Right.lent=shared_inode",
+    "dfs.gateway.s3.api.call": "Parts.remarks=warnings",
     "dfs.gateway.s3.api.forms": "HEAD_MAX_BYTES=dfs.http.forms:",
     "dfs.gateway.s3.auth.keys": (
         "Keys.known=dfs.retired:not_cached Keys.known_identity=dfs.retired:not_cached"
     ),
+    "dfs.gateway.s3.auth.policy_context": "said_of_object=object_headers",
     "dfs.gateway.s3.auth.policy_warnings": "Remarks=PolicyWarnings",
     "dfs.gateway.s3.gateway": (
         "Again=dfs.retired:CacheEntry Gateway.answer_again=dfs.retired:not_cached"
     ),
+    "dfs.gateway.s3.http": (
+        "DRAINED_BYTES=dfs.http.connection: FIRST_BYTES=dfs.http.connection: "
+        "HEAD_BYTES=dfs.http.connection: HEAD_MAX_BYTES=dfs.http.connection: "
+        "LINGER_S=dfs.http.connection: RECEIVE_BYTES=dfs.http.connection: "
+        "about_of=dfs.http.connection:"
+    ),
+    "dfs.gateway.s3.server": "HANDSHAKE_S=dfs.http.server:",
+    "dfs.gateway.s3.store.buckets": "MEND_S=REPAIR_S Buckets.mend=repair",
     "dfs.gateway.s3.store.directories": "entries=dfs.gateway.s3.store.files:Files.entries",
-    "dfs.gateway.s3.store.objects": "Keeper=VersionArchive Objects.at_hand=cached New=NewFile",
-    "dfs.gateway.web.api.content": "wish_of=save_options_of",
+    "dfs.gateway.s3.store.files": (
+        "CHANGE=dfs.files.user_files: DISCARD_S=dfs.files.user_files: "
+        "TOKEN_BYTES=dfs.files.user_files:"
+    ),
+    "dfs.gateway.s3.store.objects": (
+        "Keeper=VersionArchive Objects.at_hand=cached New=NewFile Rules.keeper=archive"
+    ),
+    "dfs.gateway.s3.store.uploads": "Uploads.forget=purge",
+    "dfs.gateway.web.api.content": "wish_of=save_options_of Options.wish=for_saving",
     "dfs.gateway.web.authentication": "visitor_of=principal_of",
     "dfs.gateway.web.call": "Call.visitor=principal",
     "dfs.gateway.web.conditions": "Wish=SaveOptions",
     "dfs.gateway.web.job_steps": "Place=JobTarget",
     "dfs.gateway.web.jobs": "Jobs.make_room=free_up_space",
     "dfs.gateway.web.login_checks": "Proofs=LoginChecks",
-    "dfs.gateway.web.saving": "ATTEMPTS=dfs.files.replacing: UMASK=dfs.retired:",
+    "dfs.gateway.web.parts": (
+        "Parts.ways=.ancestries Parts.proofs=.login_checks Parts.loans=.share_rights"
+    ),
+    "dfs.gateway.web.saving": (
+        "ATTEMPTS=dfs.files.replacing: UMASK=dfs.retired: Destination.wish=.options"
+    ),
     "dfs.gateway.web.share_rights": "Loans=ShareRights",
     "dfs.gateway.web.shared_file_replacement": (
-        "Heirs=Replacements Replacements.lent_at_name=shared_at_name"
+        "Heirs=Replacements Replacements.lent_at_name=shared_at_name SETTLE_S=RECORD_S "
+        "Replacements.settle=record"
     ),
     "dfs.gateway.web.thumbnail_worker": "NOBODY=dfs.gateway.web.confinement:",
+    "dfs.gateway.web.uploads": "Uploads.forget=purge",
     "dfs.gateway.web.zip_format": "Entry=ZipEntry",
     "dfs.http.connection": "Connection.answer_at_once=dfs.retired:",
     "dfs.http.proxies": "Proxies.shown=dfs.retired:client_in_head",
@@ -462,7 +489,10 @@ def _load_with_old_names(execute: Callable[[ModuleType], None], module: ModuleTy
         owner, _, method = old.partition(".")
         if method:
             cls = vars(module)[owner]
-            setattr(cls, method, forward(old) if ":" in new else vars(cls)[new])
+            if new.startswith("."):
+                setattr(cls, method, property(attrgetter(new[1:])))
+            else:
+                setattr(cls, method, forward(old) if ":" in new else vars(cls)[new])
     vars(module)["__getattr__"] = find
 
 

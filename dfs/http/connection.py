@@ -75,7 +75,7 @@ class Pieces(Protocol):
 
 
 async def nothing() -> None:
-    """Does nothing: no client has to be told to wait."""
+    """The default for `Request.still`: send no keep-alive bytes."""
 
 
 @dataclass(slots=True)
@@ -285,7 +285,7 @@ class Connection:
                 del piece  # before the next one is read
         if head:
             await self.send(head)
-        # Not all promised bytes are available; the closed connection tells the client.
+        # Not all promised bytes are available; the client sees that from the closed connection.
         if response.sent_bytes != length:
             self._keeps = False
 

@@ -1,16 +1,16 @@
-"""Finds out the client's address if proxies forward its requests.
+"""Determines the client's address if proxies forward its requests.
 
-Only proxies with an address in the trusted networks are believed. They tell the address in two
+Only proxies in the trusted networks count. They send the address in two
 ways:
 - Headers of a request. Each proxy appends the address from which it was called to X-Forwarded-For.
   So the list is read from the right, and only as long as the address found so far belongs to a
-  trusted proxy. Entries further left may be invented by the client. X-Forwarded-Proto tells whether
+  trusted proxy. Entries further left may be invented by the client. X-Forwarded-Proto says whether
   the client used https.
 - The PROXY protocol, if it is enabled. It consists of the first bytes of each connection from a
   trusted proxy. Version 1 is a line, `PROXY TCP4 CLIENT SERVER PORT PORT` and CR LF. Version 2 is
   binary: 12 constant bytes, version and command, family, and two bytes of length; then the
   addresses, and records that consist of a type, two bytes of length, and a value. The record SSL
-  tells whether the client used TLS, and which version.
+  says whether the client used TLS, and which version.
 """
 
 from __future__ import annotations
@@ -69,8 +69,8 @@ def network_of(address: str) -> str:
         return address
 
 
-def _said(text: str) -> str:
-    """An address as proxies write it, with or without a port."""
+def _parse_address(text: str) -> str:
+    """Parse an address as proxies write it, with or without a port."""
     if text.startswith("["):
         text = text[1:].partition("]")[0]
     elif text.count(":") == 1:
@@ -119,10 +119,10 @@ class Proxies:
 
     def _follow(self, address: str, forwarded_for: str) -> tuple[str, int]:
         """The client's address, and the number of proxies that have forwarded the request."""
-        told = _items(forwarded_for)
+        hops = _items(forwarded_for)
         steps = 0
-        while told and self.trusts(address):
-            address, steps = _said(told.pop()), steps + 1
+        while hops and self.trusts(address):
+            address, steps = _parse_address(hops.pop()), steps + 1
         return address, steps
 
 
@@ -156,9 +156,9 @@ def _of_line(line: bytes, arrival: Arrival) -> Arrival:
     words = line.decode("latin-1").removesuffix("\r\n").split(" ")
     if words[1] == "UNKNOWN":
         return replace(arrival, shown=UNKNOWN, address=UNKNOWN, is_forwarded=True)
-    if words[1] not in ("TCP4", "TCP6") or len(words) != 6 or _said(words[2]) == UNKNOWN:
+    if words[1] not in ("TCP4", "TCP6") or len(words) != 6 or _parse_address(words[2]) == UNKNOWN:
         raise ValueError(f"the PROXY protocol has no line {line!r}")
-    address = _said(words[2])
+    address = _parse_address(words[2])
     return replace(arrival, shown=address, address=address, is_forwarded=True)
 
 
@@ -171,11 +171,11 @@ def _of_binary(command: int, family: int, rest: bytes, arrival: Arrival) -> Arri
     if size is None:
         return replace(arrival, shown=UNKNOWN, address=UNKNOWN, is_forwarded=True)
     if len(rest) < 2 * size + 4:
-        raise ValueError("the addresses of the PROXY protocol are cut off")
-    address = _said(str(ip_address(rest[:size])))
-    told = _records(rest[2 * size + 4 :]).get(_SSL, b"")
-    is_secure = len(told) >= 5 and bool(told[0] & _BY_SSL)
-    version = _records(told[5:]).get(_SSL_VERSION, b"").decode("latin-1") if is_secure else ""
+        raise ValueError("the addresses of the PROXY protocol are truncated")
+    address = _parse_address(str(ip_address(rest[:size])))
+    ssl_record = _records(rest[2 * size + 4 :]).get(_SSL, b"")
+    is_secure = len(ssl_record) >= 5 and bool(ssl_record[0] & _BY_SSL)
+    version = _records(ssl_record[5:]).get(_SSL_VERSION, b"").decode("latin-1") if is_secure else ""
     return Arrival(address, address, is_secure, version.removeprefix("TLSv"), is_forwarded=True)
 
 

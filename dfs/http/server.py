@@ -1,4 +1,4 @@
-"""Accepts connections, has their requests answered, and writes the access log."""
+"""Accepts connections, dispatches their requests, and writes the access log."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Server:
     """Serves one address.
 
     Beyond the limits on connections and on memory, those connections are ended that were idle
-    longest. A subclass has the answers.
+    longest. A subclass answers the requests.
     """
 
     connection: type[Connection] = Connection
@@ -118,7 +118,7 @@ class Server:
             await self._serve_requests(self.connection(self._env, stream), arrival)
         except (OSError, EOFError, OverloadedError) as error:
             log.debug("%s: %s has left: %s", self._env.name, stream.peer, error)
-        except Failure as failure:  # the short answer tells the client
+        except Failure as failure:  # the client sees that the answer is short
             level = logging.INFO if failure.code is Code.ERRNO else logging.WARNING
             text = "%s: an answer to %s is broken off: %s"
             log.log(level, text, self._env.name, stream.peer, failure.message)

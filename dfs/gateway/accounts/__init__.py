@@ -1,1 +1,1 @@
-"""Who uses the web gateway: accounts, tokens, sessions and shares, as documents in the cluster."""
+"""The gateways' accounts, groups, logins, tokens and shares, as documents in the cluster."""

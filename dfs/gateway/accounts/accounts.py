@@ -1,7 +1,7 @@
 """Accounts: one document for each uid, at `people/UID`.
 
-With `people = "dfs"` the document is the truth. With `people = "system"` the name and the groups
-are the machine's, and an account whose uid the machine does not know does not count.
+With `people = "dfs"` the document is authoritative. With `people = "system"` the name and the
+groups are the machine's, and an account whose uid the machine does not know is ignored.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ACCOUNT_BYTES = 1500
 
 
 class Account(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One person. A guest has no rights of his own: he uses only what is lent to him."""
+    """One person. A guest has no rights except those that shares grant."""
 
     uid: int
     name: str
@@ -34,14 +34,14 @@ class Account(msgspec.Struct, frozen=True, omit_defaults=True):
     home: str = ""  # a path
     email: str = ""
     enabled: bool = True
-    password: str = ""  # its argon2 hash; "": he cannot log in
-    factor: str = ""  # the secret of his second factor, in base 32
-    factor_offered: str = ""  # a secret that he has not confirmed yet
-    factor_step: int = 0  # the time of the last code that he has used
+    password: str = ""  # its argon2 hash; "": no login is possible
+    factor: str = ""  # the secret of the second factor, in base 32
+    factor_offered: str = ""  # a secret that is not confirmed yet
+    factor_step: int = 0  # the time of the last code that was used
     recovery: tuple[str, ...] = ()  # digests of the recovery codes that are left
-    invitation: str = ""  # the digest of a secret with which he may choose a password
+    invitation: str = ""  # the digest of a secret with which a password may be chosen
     invitation_ends_ns: int = 0
-    networks: tuple[str, ...] = ()  # from which he has logged in, the latest first
+    networks: tuple[str, ...] = ()  # of past logins, the latest first
 
     @property
     def credentials(self) -> Credentials:

@@ -1,4 +1,4 @@
-"""Lets all gateways count wrong attempts together. `login_throttle` has the rules.
+"""Counts failed logins across all gateways. `login_throttle` has the rules.
 
 From level 3 on the counts are documents in `guesses/`: one for each secret that exists
 (`KIND-ID`), 256 for names without an account (`name-XX`) and 256 for networks (`network-XX`). So
@@ -23,7 +23,7 @@ from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.login_throttle import (
     DOUBLINGS,
-    FIRST_FORGOTTEN_S,
+    FIRST_EXPIRY_S,
     FREE,
     PAUSE_MAX_S,
     Attempt,
@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 LEVEL = 3
 KEYS_MAX = 128  # in one table of a document; the oldest ones go
 DIGEST_LENGTH = 12
-FORGOTTEN_S = (FREE + DOUBLINGS) * FIRST_FORGOTTEN_S  # no count lasts longer
+EXPIRY_S = (FREE + DOUBLINGS) * FIRST_EXPIRY_S  # every count has expired by then
 TIDY_S = 3600.0
 
 Tables = dict[str, Wrong]
@@ -152,25 +152,25 @@ class Counts:
         return Begun(0, tuple(counted))
 
     async def forgive(self, begun: Begun) -> None:
-        """Take an attempt back: it was right."""
+        """Uncount an attempt, because it succeeded."""
         for count, shared in begun.counted:
             count.local.forgive()
             if shared is not None:
                 await self._change(count, shared.forgive)
 
     async def run(self) -> NoReturn:
-        """Remove the documents whose counts are forgotten, until cancelled."""
+        """Remove the documents whose counts have expired, until cancelled."""
         while True:
             await self._env.clock.sleep(self._env.clock.about(TIDY_S))
             with suppress(Failure):  # it is tried again
                 await self.tidy()
 
     async def tidy(self) -> None:
-        """Remove the documents whose counts are forgotten."""
+        """Remove the documents whose counts have expired."""
         if documents := self._documents:
             async for name, tables in documents.each():
                 times = (last_s for table in tables.values() for _, last_s in table.values())
-                if max(times, default=0) < self._clock.monotonic() - FORGOTTEN_S:
+                if max(times, default=0) < self._clock.monotonic() - EXPIRY_S:
                     await documents.remove(name)
 
     async def _change(self, count: Count, step: Callable[[], Attempt | None]) -> Attempt | None:

@@ -29,7 +29,7 @@ class Groups:
         self._machine = machine
 
     async def own(self) -> dict[int, str]:
-        """Return the groups that have documents. They do not count if the machine rules."""
+        """Return the groups that have documents. They are ignored with `people = "system"`."""
         if self._machine is not None and self._machine.rules:
             return {}
         found = [(gid, await self.documents.read(gid)) for gid in await self.documents.names()]

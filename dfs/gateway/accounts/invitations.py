@@ -1,4 +1,4 @@
-"""Invitations: secrets with which somebody chooses his password, once and within a week.
+"""Invitations: secrets with which somebody chooses a password, once and within a week.
 
 A secret is `UID.RANDOM`. Its digest is in the account, so a new one replaces the last.
 """

@@ -1,11 +1,11 @@
-"""Slows down the guessing of secrets. These are the rules, on counts in memory.
+"""Throttles failed logins with exponential backoff. These are the rules, on counts in memory.
 
 An attempt counts as wrong until it is forgiven, so many at once gain nothing. After the free ones
-each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts are
-forgotten one by one, so the typing errors of a whole office behind one address do not add up.
+each needs a pause that doubles up to a minute. Nothing is ever locked. Wrong attempts expire one by
+one, so the typing errors of a whole office behind one address do not add up.
 
 Guesses at one secret count for the client's network, and also together with those of other
-networks. A guesser can take every free moment of a count that he shares. So networks that the
+networks. A guesser can take every free moment of a shared count. So networks that the
 owner is known to use share none, and a network's first attempts share none with later attempts.
 """
 
@@ -20,16 +20,16 @@ from dfs.http.proxies import network_of as network_of
 KEPT = 100_000
 PAUSE_MAX_S = 60.0
 DOUBLINGS = 10  # more wrong attempts than these beyond the free ones are not remembered
-FORGOTTEN_S = 300.0  # for each wrong attempt
+EXPIRY_S = 300.0  # for each wrong attempt
 FREE, FREE_TOGETHER = 5, 10  # attempts at a secret: of one network, and of all
 TOGETHER_PAUSE_MAX_S = 15.0  # shorter than a network's own, so that one alone leaves free moments
-FIRST_FORGOTTEN_S = 86_400.0
+FIRST_EXPIRY_S = 86_400.0
 
 Wrong = dict[str, tuple[float, float]]  # for each key: how many attempts, and the latest one's time
 
 
 class Clock(Protocol):
-    """Tells the time in seconds."""
+    """Returns the time in seconds."""
 
     def monotonic(self) -> float: ...
 
@@ -42,10 +42,10 @@ class Guesses:
         clock: Clock,
         free: int,
         pause_max_s: float = PAUSE_MAX_S,
-        forgotten_s: float = FORGOTTEN_S,
+        forgotten_s: float = EXPIRY_S,
     ) -> None:
         self._clock, self._free = clock, free
-        self._pause_max_s, self._forgotten_s = pause_max_s, forgotten_s
+        self._pause_max_s, self._expiry_s = pause_max_s, forgotten_s
         self._wrong: OrderedDict[str, tuple[float, float]] = OrderedDict()  # how many, and when
 
     def load(self, wrong: Wrong) -> None:
@@ -53,7 +53,7 @@ class Guesses:
         self._wrong = OrderedDict(wrong)
 
     def latest(self, most: int) -> Wrong:
-        """Return the latest counts that are not forgotten yet."""
+        """Return the latest counts that have not expired."""
         return dict([item for item in self._wrong.items() if self._left(item[0])][-most:])
 
     def is_free(self, key: str) -> bool:
@@ -76,7 +76,7 @@ class Guesses:
             self._wrong.popitem(last=False)
 
     def forgive(self, key: str) -> None:
-        """Take back one attempt, which was right."""
+        """Uncount one attempt, because it succeeded."""
         count, last_s = self._wrong.get(key, (0, 0.0))
         if count > 1:
             self._wrong[key] = count - 1, last_s
@@ -85,7 +85,7 @@ class Guesses:
 
     def _left(self, key: str) -> float:
         count, last_s = self._wrong.get(key, (0, 0.0))
-        return max(count - max(self._clock.monotonic() - last_s, 0.0) / self._forgotten_s, 0.0)
+        return max(count - max(self._clock.monotonic() - last_s, 0.0) / self._expiry_s, 0.0)
 
 
 class Attempt:
@@ -104,7 +104,7 @@ class Attempt:
             guesses.count(key)
 
     def forgive(self) -> None:
-        """Take it back: it was right."""
+        """Uncount it, because it succeeded."""
         for guesses, key in self.counts:
             guesses.forgive(key)
 
@@ -116,7 +116,7 @@ class Attempts:
         self, clock: Clock, free: int = FREE_TOGETHER, pause_max_s: float = TOGETHER_PAUSE_MAX_S
     ) -> None:
         self._each, self._together = Guesses(clock, FREE), Guesses(clock, free, pause_max_s)
-        self._first = Guesses(clock, FREE, 0.0, FIRST_FORGOTTEN_S)
+        self._first = Guesses(clock, FREE, 0.0, FIRST_EXPIRY_S)
         self._known = Guesses(clock, FREE)  # apart, so that strangers do not displace these
 
     @property

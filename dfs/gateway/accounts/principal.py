@@ -1,4 +1,4 @@
-"""Who asks, once that is proven."""
+"""The authenticated sender of a request."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfs.gateway.accounts.accounts import Account
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """A person, and what the token or the session that he has shown allows.
+    """An account, and what its token or session allows.
 
     `top` is the directory to which a token is limited; 0 for none. `session` names the session of
     a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` is the

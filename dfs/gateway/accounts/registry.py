@@ -29,12 +29,12 @@ _NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}")
 
 
 def refusal(text: str) -> Failure:
-    """Return the error for what an administrator cannot have."""
+    """Return the error for an administrator's invalid request."""
     return Failure(Code.CONFIG, text)
 
 
 def home_names(home: str) -> list[bytes]:
-    """Return the names on the way to a home. Raises Failure for a path that cannot be one."""
+    """Return the components of a home's path. Raises Failure for a path that cannot be one."""
     names = [name for name in os.fsencode(home).split(b"/") if name]
     is_odd = any(name in (b".", b"..") or name.startswith(HIDDEN) for name in names)
     if is_odd or not home.startswith("/") or not home.isprintable() or ":" in home:
@@ -67,13 +67,13 @@ class Registry:
             raise refusal(f"there is an account {name} already: `dfs user set` changes it")
 
     async def draft(self, name: str, role: Role, uid: int | None = None) -> Account:
-        """Return an account that is not stored yet. A user of this machine keeps his numbers."""
+        """Return an account that is not stored yet. A system user keeps uid and gid."""
         await self.check_name(name)
         user = await self._machine.user(name)
         if user is not None and uid in (None, user.uid):
             return Account(user.uid, name, user.gid, user.groups, role)
         if self._machine.rules:
-            raise refusal(f'this machine has no such user {name!r}, and people = "system": add him')
+            raise refusal(f'this machine has no such user {name!r}, and people = "system": add it')
         uid = await self.new_number(name) if uid is None else uid
         return Account(uid, name, uid, role=role)
 
@@ -115,7 +115,7 @@ class Registry:
             is_new, wanted = child is None, mode if depth == len(names) else 0o755
             found = child or await self.files.make_directory(found.inode, name, wanted)
             if not stat.S_ISDIR(found.mode):
-                raise refusal(f"a file is in the way of {path}: choose another path")
+                raise refusal(f"a file conflicts with {path}: choose another path")
         return found, is_new
 
     async def remove(self, uid: int) -> None:

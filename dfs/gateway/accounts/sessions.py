@@ -15,7 +15,7 @@ from dfs.gateway.accounts.tokens import SECRET_BYTES, digest_of
 from dfs.runtime import Env
 
 IDLE_NS, HALF_NS, RENEW_NS = 30 * 86_400 * 10**9, 300 * 10**9, 3600 * 10**9
-EACH_MAX = 50  # sessions of one person; the one that was idle longest makes room
+EACH_MAX = 50  # sessions of one person; the one that was idle longest is evicted
 
 
 class LoginSession(msgspec.Struct, frozen=True, omit_defaults=True):

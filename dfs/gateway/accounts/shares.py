@@ -1,8 +1,8 @@
-"""Shares: files and folders that people lend. One document for each, at `shares/ID`.
+"""Shares of files and folders: one document for each, at `shares/ID`.
 
-That document is the truth. `share-lists/KEY` has the ids of what a person has given (`from-UID`),
-or what a person (`to-UID`) or a group (`group-GID`) has received. An id is listed before its
-document is written, and it counts only while that exists.
+That document is authoritative. `share-lists/KEY` has the ids of what a person has given
+(`from-UID`), or what a person (`to-UID`) or a group (`group-GID`) has received. An id is listed
+before its document is written, and it counts only while that exists.
 
 A link's token has 128 random bits, and only its SHA-256 is stored. The link's id is the start of
 that digest, so logs may have it. While `settings/links` says `false`, no link counts.
@@ -32,10 +32,10 @@ SHARE_BYTES = 5000  # of memory, with the longest message
 
 
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A loan to a `user`, to a `group`, or to whoever has the token with that `digest`.
+    """A share with a `user`, a `group`, or whoever has the token with that `digest`.
 
-    `name` is in hex. A lent file also has its `folder`, since saving it makes a new inode.
-    It belonged to `owner`, and `has_name` tells whether `inode` had the name at `seen_ns`
+    `name` is in hex. A shared file also has its `folder`, since saving it makes a new inode. It
+    belonged to `owner`, and `has_name` says whether `inode` had the name at `seen_ns`
     (`dfs.gateway.web.shared_file_replacement`). `token` is the digest of the token with which it
     was made.
     """
@@ -107,7 +107,7 @@ class Shares:
             await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
 
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
-        """Note where a lent file is now, and `more` fields that have changed with that."""
+        """Note where a shared file is now, and `more` fields that have changed with that."""
         place = {"inode": inode, "folder": folder, "name": name.hex()}
         place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
         await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
@@ -144,7 +144,7 @@ class Shares:
         return await self._listed(f"from-{uid}")
 
     async def received(self, account: Account) -> list[Share]:
-        """Return what others have lent to the person, or to one of his groups."""
+        """Return what others have shared with the person, or with one of their groups."""
         groups = dict.fromkeys((account.gid, *account.groups))
         keys = f"to-{account.uid}", *(f"group-{gid}" for gid in groups)
         found = [share for key in keys for share in await self._listed(key)]
@@ -158,7 +158,7 @@ class Shares:
                 await self.remove(share)
 
     async def end_all(self, uid: int) -> None:
-        """Remove what the person has given, and what was lent to him by name."""
+        """Remove the shares that the person has made, or has received by name."""
         for key in (f"from-{uid}", f"to-{uid}"):
             for share in await self._listed(key):
                 await self.remove(share)

@@ -1,6 +1,6 @@
 """The users and groups that this machine knows, from passwd, LDAP or whatever NSS asks.
 
-Answers are kept for a minute. The questions are asked in a thread, since they may take long.
+Results are cached for a minute. Look-ups run in a thread, since they may block.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class User:
 
 
 class Machine:
-    """Asks the machine. `rules`: its names and groups count instead of the accounts' own."""
+    """Looks up system users. `rules`: its names and groups count instead of the accounts' own."""
 
     def __init__(self, env: Env, *, rules: bool = False) -> None:
         self._env, self.rules = env, rules

@@ -76,10 +76,10 @@ class Tokens:
 
         Those that were made by a token that is gone are removed.
         """
-        his = []
+        own = []
         async for name, token in self.documents.each():
             if token.uid == uid and await self.line(name):
-                his.append((name, token))
+                own.append((name, token))
             elif token.uid == uid:
                 await self.documents.remove(name)
-        return dict(sorted(his, key=lambda item: item[1].created_ns))
+        return dict(sorted(own, key=lambda item: item[1].created_ns))

@@ -1,1 +1,1 @@
-"""What the gateways share: their process and metrics, and the rights of a principal."""
+"""What both gateways use: `process`, `metrics`, `election`, `rights`, `ancestors`, `history`."""

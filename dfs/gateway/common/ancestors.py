@@ -1,7 +1,7 @@
-"""Finds the way from the root to an inode that is asked for by its number.
+"""Finds the ancestors of an inode, given only its number.
 
-The masters' index tells an inode's names. What it has told is remembered, and checked at each use
-by looking the name up. So an answer is as true as any look-up, and mostly needs no request.
+The masters' index returns an inode's names. They are cached, and checked at each use by looking the
+name up. So a result is as fresh as any look-up, and mostly needs no request.
 """
 
 from __future__ import annotations
@@ -36,21 +36,21 @@ Ancestry = tuple[Step, ...]  # from the root to an inode
 
 
 class AncestryFinder:
-    """The ways to inodes, for one client. It checks no permissions."""
+    """Finds the ancestors of inodes, for one client. It checks no permissions."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._known: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
 
     def remember(self, inode: int, directory: int, name: bytes) -> None:
-        """Note a name that was just seen, because its inode may be asked for soon."""
+        """Cache a name that was just seen, because its inode may be asked for soon."""
         self._known[inode] = directory, name
         self._known.move_to_end(inode)
         if len(self._known) > REMEMBERED:
             self._known.popitem(last=False)
 
     async def to(self, inode: int) -> AsyncGenerator[Ancestry, None]:
-        """Yield the ways to an inode: none if it has no name, several for hard links."""
+        """Yield the paths to an inode: none if it has no name, several for hard links."""
         if inode == self._client.root_inode:
             yield (Step(b"", await self._client.attributes(inode)),)
             return
@@ -67,7 +67,7 @@ class AncestryFinder:
                 return ()
             inode = found[0]
             steps.append(found[1])
-            memory_budget.keep("way", len(steps) * memory_budget.ENTRY_BYTES)
+            memory_budget.keep("ancestors", len(steps) * memory_budget.ENTRY_BYTES)
         return (Step(b"", await self._client.attributes(inode)), *reversed(steps))
 
     async def _first_name(self, inode: int) -> tuple[int, Step] | None:
@@ -92,7 +92,7 @@ class AncestryFinder:
 
     async def _ask(self, inode: int) -> tuple[tuple[int, bytes], ...]:
         try:
-            await self._client.attributes(inode)  # so that its owner commits what he has changed
+            await self._client.attributes(inode)  # so that its lease holder commits its changes
         except Failure as failure:
             if is_errno(failure, errno.ENOENT):
                 return ()

@@ -1,4 +1,4 @@
-"""Chooses one gateway for work that only one has to do.
+"""Elects one gateway for background work that only one has to do.
 
 A document names this gateway, and until when it has the task. The others read the document
 regularly. One that finds the time expired enters itself. If two gateways worked at the same time,

@@ -1,9 +1,9 @@
-"""What a visitor may see of the trash and of snapshots: the earlier files of a name in a folder.
+"""What a principal may see of the trash and of snapshots: the earlier files of a name in a folder.
 
-He needs a right to read the folder, as it is now. A loan counts only if it allows changes: to show
+It takes a right to read the folder, as it is now. A share counts only if it allows changes: to show
 a folder is not to show what was removed from it. Contents are for those who may read the file.
 
-A loan shows nothing that was lost before it began, or outside of what is lent: neither versions
+A share shows nothing that was lost before it began, or outside of what is shared: neither versions
 that a file has brought along, nor the trash of a folder from before it was moved in.
 """
 
@@ -28,7 +28,7 @@ from dfs.namespace.history import present_of
 from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Env
 
-OPENINGS = 10  # attempts, because the leader may be putting the file away just then
+OPENINGS = 10  # attempts, because the leader may be moving the file to the trash
 AGAIN_S = 0.1
 
 
@@ -59,7 +59,7 @@ def right_to_history(folder: Node) -> Right | None:
 
 
 def _rights_to_history(folder: Node) -> list[Right]:
-    usable = (right for right in folder.rights if right.may_change or not right.loan)
+    usable = (right for right in folder.rights if right.may_change or not right.share_id)
     able = (one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE))
     return sorted(able, key=lambda one: one.since_ns)
 
@@ -75,7 +75,9 @@ class History:
             raise os_failure(errno.EACCES)
         self._env, self._client, self._right = env, client, right
         self.folder, self.caller = folder, right.caller
-        self._is_unlimited = not right.loan and right.top == client.root_inode  # as a token may be
+        self._is_unlimited = (
+            not right.share_id and right.top == client.root_inode
+        )  # as a token may be
 
     async def lost(self) -> AsyncGenerator[InTrash, None]:
         """Yield all that the folder has lost, by name."""
@@ -89,8 +91,10 @@ class History:
     async def _listed(self, holder: int, name: bytes | None, after: bytes = b"") -> LostNames:
         right, since_ns = self._right, self._right.since_ns
         asked = ListLost(holder, self.caller, name, after, moved=self._is_unlimited)
-        if right.loan:
-            asked = replace(asked, below=right.lent, since_ns=since_ns, place=self.folder.inode)
+        if right.share_id:
+            asked = replace(
+                asked, below=right.shared_inode, since_ns=since_ns, place=self.folder.inode
+            )
         page: LostNames = await self._client.cluster_call(asked)
         after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
         return LostNames(
@@ -98,9 +102,13 @@ class History:
         )
 
     def limited(self, asked: BringBack) -> BringBack:
-        """Return the request so that a folder comes back without what this visitor may not see."""
+        """Return the request so that a folder comes back without what the principal may not see."""
         right = self._right
-        return replace(asked, below=right.lent, since_ns=right.since_ns) if right.loan else asked
+        return (
+            replace(asked, below=right.shared_inode, since_ns=right.since_ns)
+            if right.share_id
+            else asked
+        )
 
     async def in_trash(self, name: bytes) -> list[InTrash]:
         """Return the lost files of a name, and the contents that any of its files has lost."""
@@ -138,13 +146,13 @@ class History:
         return found
 
     async def open(self, version: Version) -> tuple[Credentials, OpenFile]:
-        """Open a version for reading, on behalf of the first user who may. Returns him, too.
+        """Open a version for reading, on behalf of the first user who may. Returns that user, too.
 
         Raises EISDIR, EOPNOTSUPP, EACCES, ENOENT.
         """
 
         async def attempt(right: Right) -> tuple[Credentials, OpenFile]:
-            history = History(self._env, self._client, Node(self.folder.way, (right,)))
+            history = History(self._env, self._client, Node(self.folder.ancestry, (right,)))
             return right.caller, await history._open(version)
 
         return await first_allowed(_rights_to_history(self.folder), attempt)
@@ -178,7 +186,7 @@ class History:
         return [InTrash(name, holder, lost) for lost in page.lost]
 
     async def _in(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
-        """The regular file at the same path, or else the visitor's own under an earlier name."""
+        """The regular file at the same path, or else the principal's own under an earlier name."""
         if snapshot.taken_ns < self._right.since_ns:
             return None
         found = await self._at_path(snapshot, name)
@@ -192,7 +200,7 @@ class History:
     async def _at_path(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
         """The regular file at the same path, if the same right reached it then."""
         at, passed = await self._client.attributes(snapshot.root), []
-        for step in (*(step.name for step in self.folder.way[1:]), name):
+        for step in (*(step.name for step in self.folder.ancestry[1:]), name):
             passed.append(present_of(at.inode))
             is_open = stat.S_ISDIR(at.mode) and may(at, self.caller, EXECUTE)
             found = await self._entry(at.inode, step) if is_open else None

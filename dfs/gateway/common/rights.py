@@ -1,9 +1,9 @@
-"""Decides what a visitor may do with a file that he asks for by id or by path.
+"""Decides what a principal may do with a file, given by id or by path.
 
-**An id is no right.** A visitor has *rights*: his own, and those of files and folders that others
-have lent him. A right reaches from its `top` down, and is used on behalf of one user. It counts for
-a file if the way from the root to the file passes its top, and that user may search every directory
-on the way. A file for which no right counts does not exist for the visitor (ENOENT).
+**An id is no right.** A principal has *rights*: the account's own, and those that shares grant. A
+right reaches from its `top` down, and is used on behalf of one user. It counts for a file if its
+top is the file or an ancestor, and that user may search every ancestor. A file for which no right
+counts does not exist for the principal (ENOENT).
 
 No symbolic link is followed, so none leads out of a right. Names that gateways hide do not exist.
 """
@@ -34,34 +34,34 @@ U = TypeVar("U")
 
 
 class Right(NamedTuple):
-    """To use `top` and what is below it as `caller` may. `loan` names a share; "": one's own.
+    """To use `top` and what is below it as `caller` may. `share_id` is "" for one's own right.
 
-    A share has lent the inode `lent`, which is `top` or above it, since `since_ns`.
+    A share covers `shared_inode`, which is `top` or above it, since `since_ns`.
     """
 
     top: int
     caller: Credentials
     may_change: bool
-    loan: str = ""
-    lent: int = 0
+    share_id: str = ""
+    shared_inode: int = 0
     since_ns: int = 0
 
 
 RightsOn = Callable[
     [Ancestry], Awaitable[Sequence[Right]]
-]  # a visitor's rights that may count there
+]  # a principal's rights that may count there
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A file or folder that a visitor has reached, and the rights that count; his own first."""
+    """A file or folder that a principal has reached, and the rights that count, own ones first."""
 
-    way: Ancestry
+    ancestry: Ancestry
     rights: tuple[Right, ...]
 
     @property
     def attributes(self) -> Attributes:
-        return self.way[-1].attributes
+        return self.ancestry[-1].attributes
 
     @property
     def inode(self) -> int:
@@ -69,7 +69,7 @@ class Node:
 
     @property
     def name(self) -> bytes:
-        return self.way[-1].name
+        return self.ancestry[-1].name
 
     @property
     def is_folder(self) -> bool:
@@ -79,16 +79,16 @@ class Node:
     def parent(self) -> Node | None:
         """The folder that has it; None if no right reaches that."""
         rights = tuple(right for right in self.rights if right.top != self.inode)
-        return Node(self.way[:-1], rights) if rights else None
+        return Node(self.ancestry[:-1], rights) if rights else None
 
     @property
     def path(self) -> bytes:
-        """From the root; of what is only lent, from its top and without a leading slash."""
-        if not self.rights[0].loan:
-            return b"/" + b"/".join(step.name for step in self.way[1:])
+        """From the root; for what is only shared, from its top and without a leading slash."""
+        if not self.rights[0].share_id:
+            return b"/" + b"/".join(step.name for step in self.ancestry[1:])
         tops = [right.top for right in self.rights]
-        first = next(at for at, step in enumerate(self.way) if step.attributes.inode in tops)
-        return b"/".join(step.name for step in self.way[first:])
+        first = next(at for at, step in enumerate(self.ancestry) if step.attributes.inode in tops)
+        return b"/".join(step.name for step in self.ancestry[first:])
 
     @property
     def weight(self) -> int:
@@ -97,7 +97,7 @@ class Node:
             memory_budget.ENTRY_BYTES
             + len(self.name)
             + len(self.attributes.acl)
-            + 8 * len(self.way)
+            + 8 * len(self.ancestry)
         )
 
     def right_to(self, want: int) -> Right | None:
@@ -113,7 +113,7 @@ class Node:
         return right.caller
 
     def callers_for(self, want: int) -> list[Credentials]:
-        """Return all on whose behalf the visitor has these permissions on it."""
+        """Return all on whose behalf the principal has these permissions on it."""
         usable = (right.caller for right in self.rights if right.may_change or not want & WRITE)
         return [caller for caller in usable if may(self.attributes, caller, want)]
 
@@ -134,7 +134,7 @@ class Node:
         rights = tuple(one for one in self.rights if may(self.attributes, one.caller, EXECUTE))
         if not rights or name.startswith(HIDDEN):
             return None
-        return Node((*self.way, Step(name, attributes)), rights)
+        return Node((*self.ancestry, Step(name, attributes)), rights)
 
 
 async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U]]) -> U:
@@ -151,7 +151,7 @@ async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U
 
 
 def check_name(name: bytes) -> None:
-    """Raise EINVAL or ENAMETOOLONG unless a visitor may give a file that name."""
+    """Raise EINVAL or ENAMETOOLONG unless a principal may give a file that name."""
     if len(name) > NAME_MAX_BYTES:
         raise os_failure(errno.ENAMETOOLONG)
     is_reserved = name in (b"", b".", b"..", history.NAME) or name.startswith(HIDDEN)
@@ -170,10 +170,10 @@ def spellings(name: bytes) -> list[bytes]:
 
 
 class Finder:
-    """Finds files for one visitor. Every method raises ENOENT for what he cannot reach."""
+    """Finds files for one principal. Every method raises ENOENT for what is out of reach."""
 
-    def __init__(self, client: Client, ways: AncestryFinder, rights_on: RightsOn) -> None:
-        self._client, self._ways, self._rights_on = client, ways, rights_on
+    def __init__(self, client: Client, ancestries: AncestryFinder, rights_on: RightsOn) -> None:
+        self._client, self._ancestries, self._rights_on = client, ancestries, rights_on
 
     async def by_id(self, inode: int) -> Node:
         """Return the file with that inode, by any of its names."""
@@ -183,25 +183,25 @@ class Finder:
         raise os_failure(errno.ENOENT)
 
     async def all_by_id(self, inode: int) -> AsyncGenerator[Node, None]:
-        """Yield a file once for each of its names that the visitor reaches."""
+        """Yield a file once for each of its names that the principal reaches."""
         if 0 < inode < history.HISTORY:
-            async with aclosing(self._ways.to(inode)) as ways:
-                async for way in ways:
-                    if (node := await self._reached(way)) is not None:
+            async with aclosing(self._ancestries.to(inode)) as ancestries:
+                async for ancestry in ancestries:
+                    if (node := await self._reached(ancestry)) is not None:
                         yield node
 
     async def successor(self, inode: int) -> Node | None:
         """Return the file that has the name now which that inode has lost, or None.
 
-        Only folders that the visitor may list count. The trash has to remember the name.
+        Only folders that the principal may list count. The trash has to remember the name.
         """
         if not 0 < inode < history.HISTORY:
             return None
         lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
         for directory, name in reversed(lost.names):
-            async with aclosing(self._ways.to(directory)) as ways:
-                way = await anext(ways, None)
-            folder = None if way is None else await self._reached(way)
+            async with aclosing(self._ancestries.to(directory)) as ancestries:
+                ancestry = await anext(ancestries, None)
+            folder = None if ancestry is None else await self._reached(ancestry)
             if name and folder is not None and folder.right_to(READ | EXECUTE):
                 found = await self.child(folder, name)
                 if found is not None and found.inode != inode:
@@ -209,16 +209,16 @@ class Finder:
         return None
 
     async def by_path(self, path: bytes) -> Node:
-        """Return the file at a path from the root. Only the visitor's own rights count."""
+        """Return the file at a path from the root. Only the principal's own rights count."""
         if len(path) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG)
-        way: Ancestry = (Step(b"", await self._client.attributes(self._client.root_inode)),)
+        ancestry: Ancestry = (Step(b"", await self._client.attributes(self._client.root_inode)),)
         for name in filter(None, path.split(b"/")):
-            found = await self.alike(way[-1].attributes.inode, name)
+            found = await self.alike(ancestry[-1].attributes.inode, name)
             if found is None:
                 raise os_failure(errno.ENOENT)
-            way = (*way, found)
-        node = await self._reached(way, own=True)
+            ancestry = (*ancestry, found)
+        node = await self._reached(ancestry, own=True)
         if node is None:
             raise os_failure(errno.ENOENT)
         return node
@@ -245,21 +245,21 @@ class Finder:
             if is_errno(failure, errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
                 return None
             raise
-        self._ways.remember(found.inode, directory, name)
+        self._ancestries.remember(found.inode, directory, name)
         return found
 
-    async def _reached(self, way: Ancestry, *, own: bool = False) -> Node | None:
-        if any(step.name.startswith(HIDDEN) for step in way):
+    async def _reached(self, ancestry: Ancestry, *, own: bool = False) -> Node | None:
+        if any(step.name.startswith(HIDDEN) for step in ancestry):
             return None
-        inodes = [step.attributes.inode for step in way]
+        inodes = [step.attributes.inode for step in ancestry]
         rights = tuple(
             right
-            for right in await self._rights_on(way)
+            for right in await self._rights_on(ancestry)
             if right.top in inodes
-            and not (own and right.loan)
-            and all(may(step.attributes, right.caller, EXECUTE) for step in way[:-1])
+            and not (own and right.share_id)
+            and all(may(step.attributes, right.caller, EXECUTE) for step in ancestry[:-1])
         )
         if not rights:
             return None
-        memory_budget.take(len(way) * memory_budget.ENTRY_BYTES)
-        return Node(way, rights)
+        memory_budget.take(len(ancestry) * memory_budget.ENTRY_BYTES)
+        return Node(ancestry, rights)

@@ -1,7 +1,7 @@
-"""Answers requests: finds out who sends them, what they ask for, and whether that is permitted.
+"""Answers S3 requests: authenticates them, finds their operation, and calls its handler.
 
-Between requests a gateway keeps only what it could find out again. So any number of gateways can
-serve a cluster, and each of them any request.
+Between requests a gateway keeps only caches. So any number of gateways can serve a cluster, and
+each of them any request.
 """
 
 from __future__ import annotations
@@ -59,9 +59,9 @@ class Gateway:
         versions = Versions(env, client, buckets, objects)
         secrets = Documents(env, client, Secret, "state")
         keys = Keys(env, client)
-        notices, remarks = Notices(env, client), PolicyWarnings(env.name)
+        notices, warnings = Notices(env, client), PolicyWarnings(env.name)
         self.parts = Parts(
-            env, keys, buckets, objects, uploads, versions, secrets, notices, remarks
+            env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
@@ -70,12 +70,12 @@ class Gateway:
         """Answer a request. Errors become answers, too."""
         request.id = self._env.random.token(ID_BYTES).hex().upper()
         began = self._env.clock.monotonic()
-        operation, response = await self._find_out(request)
+        operation, response = await self._dispatch(request)
         response.headers |= stamps(request.id, http_time(self._env.clock.wall_ns()))
         self.meter.answered(operation, response.status, self._env.clock.monotonic() - began)
         return response
 
-    async def _find_out(self, request: Request) -> tuple[str, Response]:
+    async def _dispatch(self, request: Request) -> tuple[str, Response]:
         """The operation and its answer."""
         operation = "?"
         try:
@@ -163,10 +163,10 @@ class Gateway:
             )
         bucket = await self.parts.buckets.find(name)
         wanted = request.headers.get("access-control-request-headers", "")
-        told = cors.allowed(bucket, request, method, wanted)
-        if not told:
+        headers = cors.allowed(bucket, request, method, wanted)
+        if not headers:
             raise S3Error("AccessDenied", "This CORS request is not allowed")
-        return Response(200, told)
+        return Response(200, headers)
 
     async def _for_pages(self, request: Request, name: str) -> dict[str, str]:
         """The headers that let a page from another origin read the answer, even if it is an error.
@@ -197,7 +197,7 @@ def _take_from_url(request: Request) -> None:
 
 
 def _refusal(request: Request, error: S3Error) -> Response:
-    told = {"Content-Type": "application/xml"} | error.headers
+    headers = {"Content-Type": "application/xml"} | error.headers
     if error.status == 304:
         return Response(304, error.headers)
     document = {
@@ -206,4 +206,4 @@ def _refusal(request: Request, error: S3Error) -> Response:
         "Resource": request.path,
         "RequestId": request.id,
     }
-    return Response(error.status, told, xml.write("Error", document, namespace=False))
+    return Response(error.status, headers, xml.write("Error", document, namespace=False))

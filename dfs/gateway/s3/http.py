@@ -1,7 +1,4 @@
-"""What S3 adds to HTTP: its errors, and answers that begin before their work is done.
-
-The names of `dfs.http.connection` are here, too, for programs that import them from this module.
-"""
+"""What S3 adds to HTTP: its errors, and keep-alive responses during long operations."""
 
 from __future__ import annotations
 
@@ -12,26 +9,19 @@ import h11
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.errors import S3Error
 from dfs.http import connection
-from dfs.http.connection import DRAINED_BYTES as DRAINED_BYTES
-from dfs.http.connection import FIRST_BYTES as FIRST_BYTES
-from dfs.http.connection import HEAD_BYTES as HEAD_BYTES
-from dfs.http.connection import HEAD_MAX_BYTES as HEAD_MAX_BYTES
 from dfs.http.connection import IDLE_S as IDLE_S
-from dfs.http.connection import LINGER_S as LINGER_S
 from dfs.http.connection import PIECE_BYTES as PIECE_BYTES
-from dfs.http.connection import RECEIVE_BYTES as RECEIVE_BYTES
 from dfs.http.connection import Body as Body
 from dfs.http.connection import Pieces as Pieces
 from dfs.http.connection import Request as Request
 from dfs.http.connection import Response as Response
-from dfs.http.connection import about_of as about_of
 from dfs.http.connection import chunk
 from dfs.http.connection import head_of as head_of
 from dfs.http.connection import nothing as nothing
 from dfs.http.connection import number_in as number_in
 from dfs.http.connection import plain_head as plain_head
 
-STILL_S = 10.0  # seconds without an answer, after which the client is told to wait
+STILL_S = 10.0  # seconds without an answer, after which keep-alive bytes are sent
 
 
 class Connection(connection.Connection):
@@ -59,7 +49,7 @@ class Connection(connection.Connection):
         """Have the client wait for a long operation, as Amazon does.
 
         The answer begins, and continues with white space. So it has to be a document with the
-        status 200, even if the document tells an error.
+        status 200, even if the document reports an error.
         """
         now_s = self._env.clock.monotonic()
         if now_s < self._spoke_s + STILL_S or not self._takes_chunks:
@@ -73,10 +63,10 @@ class Connection(connection.Connection):
             await self.send(chunk(b" "))
 
     def _early_head(self) -> bytes:
-        told = {"Content-Type": "application/xml", "Transfer-Encoding": "chunked"}
+        headers = {"Content-Type": "application/xml", "Transfer-Encoding": "chunked"}
         if self._request is not None:
-            told |= {"x-amz-request-id": self._request.id} | self._request.for_pages
-        return head_of(Response(200, told), None, keeps=self._keeps)
+            headers |= {"x-amz-request-id": self._request.id} | self._request.for_pages
+        return head_of(Response(200, headers), None, keeps=self._keeps)
 
     async def answer(self, response: Response) -> None:
         """Send an answer, or the rest of one that is begun. Raises OSError."""

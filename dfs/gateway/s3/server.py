@@ -11,7 +11,6 @@ from dfs.http import server
 from dfs.http.connection import Refusal, Request, Response
 from dfs.http.proxies import Proxies
 from dfs.http.server import CONNECTIONS_MAX as CONNECTIONS_MAX
-from dfs.http.server import HANDSHAKE_S as HANDSHAKE_S
 from dfs.http.server import WATCH_S as WATCH_S
 from dfs.http.tls import Certificate
 from dfs.runtime import Env

@@ -70,7 +70,7 @@ def read(body: bytes, root: str) -> dict[str, Any]:
     except (ElementTree.ParseError, ValueError, LookupError, RecursionError) as error:
         raise S3Error("MalformedXML", f"the document cannot be read: {error}") from None
     if _name(element) != root:
-        raise S3Error("MalformedXML", f"the document is {_name(element)}, {root} is due")
+        raise S3Error("MalformedXML", f"the document is {_name(element)}, expected {root}")
     return found if isinstance(found, dict) else {}
 
 

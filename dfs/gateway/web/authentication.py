@@ -1,4 +1,4 @@
-"""Finds out who asks: by a token, or else by the cookie of a session.
+"""Authenticates a request: by a token, or else by the cookie of a session.
 
 A browser sends its cookie with requests that other sites cause, too. So the cookie changes things
 only if the request comes from our own pages. From elsewhere it counts only for following a link.
@@ -25,7 +25,7 @@ _JWT = "eyJ"  # how the tokens begin that proxies for single sign-on add
 
 
 async def principal_of(parts: Parts, request: Request) -> Principal | None:
-    """Return who has sent the request; None if it proves nobody."""
+    """Return who has sent the request; None if it is not authenticated."""
     if (secret := secret_of(request)) is not None:
         return await _by_token(parts, secret)
     name = session_name(request, parts.url)
@@ -46,7 +46,7 @@ async def _by_token(parts: Parts, secret: str) -> Principal | None:
 
 
 def secret_of(request: Request) -> str | None:
-    """Return the token that the request shows. The login of a proxy in front is none."""
+    """Return the request's token. A proxy's own login does not count."""
     authorization = request.headers.get("authorization", "")
     secret = _secret_in(authorization)
     is_bearer = authorization.lower().startswith("bearer") and not secret.startswith(_JWT)
@@ -54,11 +54,11 @@ def secret_of(request: Request) -> str | None:
 
 
 def _secret_in(authorization: str) -> str:
-    scheme, _, told = authorization.partition(" ")
+    scheme, _, encoded = authorization.partition(" ")
     if scheme.lower() != "basic":
-        return told.strip() if scheme.lower() == "bearer" else ""
+        return encoded.strip() if scheme.lower() == "bearer" else ""
     try:
-        return base64.b64decode(told).decode().partition(":")[2]
+        return base64.b64decode(encoded).decode().partition(":")[2]
     except ValueError:
         return ""
 
@@ -127,9 +127,9 @@ def is_loopback(address: str) -> bool:
 
 def cookie_header(cookie: str, *, is_local: bool = False) -> dict[str, str]:
     """Return the header that sets the cookie; for "" the one that removes it."""
-    told = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
+    pair = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
     age = f"Max-Age={COOKIE_S if cookie else 0}"
-    return {"Set-Cookie": f"{told}; HttpOnly; SameSite=Lax; Path=/; {age}"}
+    return {"Set-Cookie": f"{pair}; HttpOnly; SameSite=Lax; Path=/; {age}"}
 
 
 def unknown() -> WebError:

@@ -31,7 +31,7 @@ API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
 DECODED = 4  # how many times its length a body takes, with its copies and checked values
 ID_DIGITS = 19
-WHO_MAX = 200  # characters that name the visitor and his shares in the access log
+WHO_MAX = 200  # characters that name the principal and the shares in the access log
 OPERATION_MAX = 2000  # characters up to which files are added to the log's line
 
 
@@ -86,11 +86,11 @@ class Call:
         return self.noted(await finding)
 
     def noted(self, node: Node) -> Node:
-        """Add a file, and the shares that lend it, to the access log's line. Returns the file."""
+        """Add a file, and the shares that reach it, to the access log's line. Returns the file."""
         self.note(str(node.inode), node.name)
         for right in node.rights:
-            if right.loan and right.loan not in self.request.who:
-                self.request.who = f"{self.request.who},share:{right.loan}"[:WHO_MAX]
+            if right.share_id and right.share_id not in self.request.who:
+                self.request.who = f"{self.request.who},share:{right.share_id}"[:WHO_MAX]
         return node
 
     def note(self, id: str, name: bytes) -> None:

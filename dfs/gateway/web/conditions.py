@@ -115,6 +115,6 @@ def range_of(headers: Mapping[str, str], file: Attributes) -> tuple[int, int] | 
         return None
     found = byte_range(headers.get("range", ""), size := file.size_bytes)
     if found is not None and found[0] >= size:
-        told = {"Content-Range": f"bytes */{size}"}
-        raise WebError(416, "range", f"The file has {size} bytes.", "Ask for less.", headers=told)
+        fields = {"Content-Range": f"bytes */{size}"}
+        raise WebError(416, "range", f"The file has {size} bytes.", "Ask for less.", headers=fields)
     return found

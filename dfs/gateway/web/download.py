@@ -1,4 +1,4 @@
-"""Sends a user's file so that it stays data: nothing in it runs under the gateway's origin."""
+"""Sends a user's file, with headers that keep its scripts from running in the gateway's origin."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 async def send_file(call: Call, inode: int, name: bytes, caller: Credentials) -> Response:
     """Return the answer with a file's bytes, as the request's headers and `?inline` want them.
 
-    The handler has made sure that the visitor reaches the file. Raises EACCES and EncryptedError.
+    The handler has made sure that the principal reaches the file. Raises EACCES and EncryptedError.
     """
     files = call.files(caller)
     if not stat.S_ISREG((await files.attributes(inode)).mode):

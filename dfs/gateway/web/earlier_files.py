@@ -28,7 +28,7 @@ _HOW: dict[How, Lost] = {How.REMOVED: "removed", How.REPLACED: "replaced", How.E
 
 
 class Kept(Struct):
-    """An earlier file or folder. `when` and `by` tell who has lost it; "" for a snapshot.
+    """An earlier file or folder. `when` and `by` describe its removal; "" for a snapshot.
 
     `modified_at` is when it was last written.
     """
@@ -51,7 +51,7 @@ def history_of(call: Call, folder: Node) -> History:
 
 
 async def find(call: Call, id: str) -> tuple[History, Version]:
-    """Return the earlier file with that id. Raises 404 unless the visitor may see it."""
+    """Return the earlier file with that id. Raises 404 unless the principal may see it."""
     parsed = _ID.fullmatch(id)
     if parsed is None or len(parsed[4]) % 4 == 1:
         raise not_found()
@@ -64,7 +64,7 @@ async def find(call: Call, id: str) -> tuple[History, Version]:
 
 
 async def id_of_lost(call: Call, node: Node) -> str | None:
-    """Return the id of a file that has just lost its name; None if the visitor cannot get it."""
+    """Return the id of a file that has just lost its name; None if the principal cannot get it."""
     folder = node.parent
     right = None if folder is None else right_to_history(folder)
     if folder is None or right is None:

@@ -64,7 +64,7 @@ def invalid(message: str, help: str = "See /api/v1/openapi.json.") -> WebError:
 
 
 def not_found() -> WebError:
-    """Return the error for what does not exist, or not for this visitor."""
+    """Return the error for what does not exist, or not for this principal."""
     return WebError(*_NOT_FOUND)
 
 
@@ -83,7 +83,7 @@ def of_failure(failure: Failure) -> WebError:
 
 
 def is_for_the_log(failure: Failure) -> bool:
-    """Whether the operator needs to know more than the error of `of_failure` tells."""
+    """Whether the operator needs to know more than the error of `of_failure` says."""
     return failure.code is not Code.ERRNO or failure.errno not in _OF_ERRNO
 
 
@@ -103,4 +103,4 @@ def _overloaded() -> WebError:
 
 def internal() -> WebError:
     """Return the error for what only the log explains."""
-    return WebError(500, "internal", "The server could not do it.", "Its log tells why.")
+    return WebError(500, "internal", "The server could not do it.", "Its log says why.")

@@ -1,9 +1,9 @@
 """Reads the feed of changes for all requests of one gateway. It checks no permissions.
 
-Requests that wait come to share their pages. So however many they are, the masters are asked for
-one page in `POLL_S` (more only if pages are full), and not at all while none waits.
-Places come from the masters' index and need no lease. So changes outside of the folder that a
-visitor watches do not disturb the mount that makes them.
+Requests that wait share the same pages. So however many they are, the masters are asked for one
+page in `POLL_S` (more only if pages are full), and not at all while none waits. Locations come from
+the masters' index and need no lease. So changes outside of the folder that a principal watches do
+not disturb the mount that makes them.
 """
 
 from __future__ import annotations
@@ -49,14 +49,14 @@ class Feed:
 
     async def end(self) -> Cursor:
         """Return the present cursor. The first call turns the feed on."""
-        told: Changed = await self._client.cluster_call(GetChanges())
-        self._end = Cursor(told.feed, told.number)
+        reply: Changed = await self._client.cluster_call(GetChanges())
+        self._end = Cursor(reply.feed, reply.number)
         return self._end
 
     async def wait_past(self, cursor: Cursor) -> Cursor:
         """Wait until there may be changes after the cursor. Returns from where to read them.
 
-        That is an earlier cursor if a page that is at hand has them.
+        That is an earlier cursor if a cached page has them.
         """
         while self._start_around(cursor) is None:
             await self._clock.sleep(POLL_S)
@@ -95,16 +95,16 @@ class Feed:
         return directory == top
 
     async def _read(self, cursor: Cursor) -> Page:
-        told: Changed = await self._client.cluster_call(GetChanges(*cursor))
-        changed = {(one.directory, one.name): one.inode for one in told.changes if one.name}
-        named = {one.inode for one in told.changes if one.name and not one.gone}
-        for one in told.changes:
+        reply: Changed = await self._client.cluster_call(GetChanges(*cursor))
+        changed = {(one.directory, one.name): one.inode for one in reply.changes if one.name}
+        named = {one.inode for one in reply.changes if one.name and not one.gone}
+        for one in reply.changes:
             is_named = one.inode in named and one.attributes and one.attributes.nlink == 1
             if not (one.name or one.gone or is_named):
                 changed |= dict.fromkeys(await self._names(one.inode), one.inode)
         shown = {name: inode for name, inode in changed.items() if not name[1].startswith(HIDDEN)}
-        return Page(Cursor(told.feed, told.number), told.has_more, shown)
+        return Page(Cursor(reply.feed, reply.number), reply.has_more, shown)
 
     async def _names(self, inode: int) -> tuple[Name, ...]:
-        told: Names = await self._client.cluster_call(GetNames(inode))
-        return told.names
+        reply: Names = await self._client.cluster_call(GetNames(inode))
+        return reply.names

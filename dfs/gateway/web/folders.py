@@ -1,4 +1,4 @@
-"""A folder's entries as a visitor sees them, and names for a second file of one name."""
+"""A folder's entries as a principal sees them, and names for a second file of one name."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ def must_be_folder(node: Node) -> Node:
 
 
 async def by_meant_name(call: Call, node: Node, folder: str | None) -> Node:
-    """Return a file by the one name that the visitor can mean. Hard links have the same id.
+    """Return a file by the one name that the principal can mean. Hard links have the same id.
 
-    `folder` is the id of the folder in which he has seen it. Raises 404 and 409.
+    `folder` is the id of the folder in which the client has seen it. Raises 404 and 409.
     """
     if node.is_folder or node.attributes.nlink < 2:
         return node
     found = list[Node]()
     async with aclosing(call.finder.all_by_id(node.inode)) as nodes:
         async for one in nodes:
-            if folder is None or one.way[-2].attributes.inode == number_of(folder):
+            if folder is None or one.ancestry[-2].attributes.inode == number_of(folder):
                 found.append(one)
             if len(found) > 1:
                 help = "Name its folder in `folder`, or use its path or a mount."
@@ -75,7 +75,7 @@ async def entries(
 
 
 def numbered(name: bytes, number: int) -> bytes:
-    """Return `a (2).txt` for `a.txt`. A long name is shortened to make room."""
+    """Return `a (2).txt` for `a.txt`. A long name is shortened to fit."""
     stem, ending = os.path.splitext(name)
     if len(ending) > ENDING_MAX_BYTES:
         stem, ending = name, b""

@@ -1,4 +1,4 @@
-"""Answers one request: finds its route and its visitor, calls the handler, adds the headers.
+"""Answers one request: finds its route and its principal, calls the handler, adds the headers.
 
 Every answer has the headers of `ALWAYS`, and a policy that lets nothing run unless its handler has
 chosen another one.
@@ -90,9 +90,9 @@ class Gateway:
 
 
 def refused(error: WebError) -> Response:
-    """Return the answer that tells an error."""
-    told = Error(error.code, error.message, error.help, error.file_id)
-    return json_response(told, error.status, **error.headers)
+    """Return the response for an error."""
+    body = Error(error.code, error.message, error.help, error.file_id)
+    return json_response(body, error.status, **error.headers)
 
 
 class Server(server.Server):

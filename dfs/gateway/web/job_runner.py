@@ -88,12 +88,12 @@ class Run:
             self._claim.release()
 
     def start(self) -> None:
-        """Begin. The job lasts as long as the gateway's client at most."""
+        """Begin. The job ends with the gateway's client at the latest."""
         self._call.parts.jobs.running.append(self._uid)
         self._call.parts.client.shared.nursery.start_soon(self._run)
 
     async def _run(self) -> None:
-        with memory_budget.claiming(None):  # the claim has room for the reports
+        with memory_budget.claiming(None):  # the job's claim covers the reports
             try:
                 await self._run_and_report()
             finally:
@@ -201,7 +201,9 @@ class Run:
         self._call.log_line(error.code)
 
     def _using(self, node: Node) -> Node:
-        self._share_rights |= dict.fromkeys(right.loan for right in node.rights if right.loan)
+        self._share_rights |= dict.fromkeys(
+            right.share_id for right in node.rights if right.share_id
+        )
         return node
 
     async def _do(self, work: Work, id: str) -> Result | None:

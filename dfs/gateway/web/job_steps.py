@@ -1,9 +1,9 @@
-"""Deletes, copies, moves and restores one file or tree for a visitor.
+"""Deletes, copies, moves and restores one file or tree for a principal.
 
 Whatever is removed or replaced goes to the trash. A folder may have none, so a file is replaced
 only when the new one stands whole beside it. The copy of a tree has a temporary name until it is
 whole. A move that is no rename removes its source only after the copy is durable and the source is
-found unchanged. Of the visitor's rights the first one is used that suffices for a whole tree.
+found unchanged. It uses the principal's first right that suffices for the whole tree.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from dfs.messages.operations import Keep
 from dfs.messages.trash import BringBack, BroughtBack
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
 
-NUMBERED_MAX = 1000  # files of one name that `keep_both` tells apart
+NUMBERED_MAX = 1000  # files of one name that `keep_both` numbers
 
 
 class JobTarget(NamedTuple):
@@ -114,7 +114,7 @@ class Work:
     async def restore(
         self, id: str, history: History, version: Version, to: Node | None
     ) -> Result | None:
-        """Bring an earlier file back. Who may not do that gets a copy, if he may read it."""
+        """Bring an earlier file back. A user who may only read it gets a copy."""
         to, lost = to or history.folder, version.lost if isinstance(version, InTrash) else None
         place = await self._place(to, version.name, bool(lost and stat.S_ISDIR(lost.mode)))
         if place is None:
@@ -170,7 +170,7 @@ class Work:
         """Return a free place from which `_take_over` can go on. Raises EACCES and EPERM."""
         if place.old is None:
             return place
-        await self._survey(place.old, removes=True)  # its room stays claimed for `_take_over`
+        await self._survey(place.old, removes=True)  # its memory stays claimed for `_take_over`
         return JobTarget(place.folder, await self._free_name(place.folder, place.name))
 
     async def _take_over(self, beside: JobTarget, place: JobTarget) -> None:
@@ -214,7 +214,7 @@ class Work:
     ) -> tuple[Files, list[Item]]:
         """Return a user who may do that with a whole tree, and its names. Raises EACCES, EPERM.
 
-        `again`: the tree has its room in the budget already, and the work is not to be stopped.
+        `again`: the tree is in the budget already, and the work is not to be stopped.
         """
         top, held = item_of(node), self._claim.held
         how = (Progress(),) if again else (self._progress, self._claim.add)
@@ -288,7 +288,7 @@ class Work:
         return copier.top._replace(name=place.name), copier.made
 
     async def _copy_file(self, reader: Files, source: OpenFile, place: JobTarget) -> None:
-        """Copy an open file, and close it. The copy takes after a file that it replaces."""
+        """Copy an open file, and close it. The copy inherits from a file that it replaces."""
         target = self._writer(place)
         copier = Copier(reader, target, self._progress, self._leftovers.temporary_name)
         old = None if place.old is None else place.old.attributes
@@ -302,7 +302,7 @@ class Work:
     async def _copy_over(self, history: History, version: Version, place: JobTarget) -> bool:
         """Replace the present file by a copy. Returns False without one, or if none can be made.
 
-        A copy would take another person's file away from him, unless it may be written to.
+        A copy would take a file away from its owner, unless it may be written to.
         """
         old, caller = place.old, self._writer(place).caller
         if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):
@@ -367,15 +367,15 @@ def _is_like(old: Node, is_folder: bool) -> bool:
 
 
 def _is_within(node: Node, top: Node) -> bool:
-    return any(step.attributes.inode == top.inode for step in node.way)
+    return any(step.attributes.inode == top.inode for step in node.ancestry)
 
 
 def _changers_of_both(one: Node, other: Node) -> list[Credentials]:
-    """Return the users on whose behalf the visitor may change both folders."""
+    """Return the users on whose behalf the principal may change both folders."""
     return [caller for caller in one.callers_for(CHANGE) if caller in other.callers_for(CHANGE)]
 
 
 def item_of(node: Node) -> Item:
     """Return a file as the top of a tree. The root's directory is 0."""
-    directory = node.way[-2].attributes.inode if len(node.way) > 1 else 0
+    directory = node.ancestry[-2].attributes.inode if len(node.ancestry) > 1 else 0
     return Item(directory, node.name, node.attributes)

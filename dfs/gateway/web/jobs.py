@@ -34,7 +34,7 @@ Id = Annotated[str, Meta(max_length=400)]
 class Order(Struct):
     """What a job shall do. For `restore`, `files` are kept ids. `to` is a folder.
 
-    `folder` has the files now. It tells the names of a file with hard links apart.
+    `folder` has the files now. It selects one name of a file with hard links.
     """
 
     do: Do
@@ -44,7 +44,7 @@ class Order(Struct):
     folder: Id | None = None
 
     def digest(self) -> str:
-        """Return what tells this order from others."""
+        """Return what identifies this order."""
         return hashlib.sha256(json.encode(self)).hexdigest()
 
 
@@ -71,7 +71,7 @@ class Failed(Struct):
 class Job(Struct, omit_defaults=True):
     """`done` and `of` count files and folders. `of` grows while the job looks into folders.
 
-    `more_failed` counts the failures for which `failed` has no room.
+    `more_failed` counts the failures that do not fit into `failed`.
     """
 
     state: Literal["running", "done", "stopped"]
@@ -85,7 +85,7 @@ class Job(Struct, omit_defaults=True):
 
 
 class Record(Struct):
-    """`top` is the directory to which the maker's token is limited. `at_ns`: the last news."""
+    """`top` is the directory to which the maker's token is limited. `at_ns`: the last update."""
 
     do: Do
     digest: str  # of the order
@@ -109,7 +109,7 @@ class Claim:
         self._budget, self.held = budget, 0
 
     def add(self) -> None:
-        """Take room for one more name. Raises 429."""
+        """Reserve memory for one more name. Raises 429."""
         budget = self._budget
         if self.held >= budget.small and budget.held >= budget.most:
             text = "The server is working on too many large folders."
@@ -142,7 +142,7 @@ class Jobs:
         return replace(record.job, state="stopped") if is_lost else record.job
 
     async def free_up_space(self, uid: int) -> None:
-        """Remove a user's oldest jobs if he has many. Those that run stay."""
+        """Remove a user's oldest jobs if there are many. Those that run stay."""
         records = self.of(uid)
         names, ended = await records.names(), []
         if len(names) < KEPT:

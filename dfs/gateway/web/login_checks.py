@@ -1,4 +1,4 @@
-"""Checks passwords and codes that are typed, and makes those wait who guess.
+"""Checks typed passwords and codes, and throttles failed attempts.
 
 Wrong passwords count for the name, whether it has an account or not, and for the client's network.
 Wrong codes count for the account, and wrong passwords of a link for that link. All gateways count
@@ -104,7 +104,7 @@ class LoginChecks:
         return is_right
 
     async def remember(self, account: Account, address: str) -> None:
-        """Note from where the owner has logged in, with his second factor if he has one."""
+        """Note from where the owner has logged in, with the second factor if there is one."""
         networks = tuple(dict.fromkeys((network_of(address), *account.networks)))[:NETWORKS_KEPT]
         if networks != account.networks:
             await self._accounts.set(account.uid, networks=networks)

@@ -1,6 +1,6 @@
 """Turns Markdown into a tree of harmless elements.
 
-HTML in the text stays text. A picture becomes a link, so that looking at a file tells nobody else.
+HTML in the text stays text. A picture becomes a link, so that a preview contacts no other site.
 
 A short text can swell to gigabytes, by references and by tables. So gateways run this as a process
 of its own (`COMMAND`), with limits on memory, time and output.

@@ -1,4 +1,4 @@
-"""What a move has to do besides, if it is no rename: its files get new inodes, step by step.
+"""The extra steps of a move that copies and deletes, so that its files get new inodes.
 
 Shares and tokens follow the files. While the source is removed, the copy of a folder has the
 attribute `COPY_OF` with the source's inode. It stays if the move ends halfway, also when the
@@ -48,10 +48,10 @@ async def follow(
     """
     for uid in dict.fromkeys((*uids, *(item.attributes.uid for item in items))):
         for share in await parts.shares.given(uid):
-            if (lent := await parts.share_rights.top_of(share)) in made:
-                old = next(item for item in items if item.attributes.inode == lent)
+            if (shared_inode := await parts.share_rights.top_of(share)) in made:
+                old = next(item for item in items if item.attributes.inode == shared_inode)
                 folder, name = top[:2] if old is items[0] else (made[old.directory], old.name)
-                place = made[lent], share.folder and folder, name
+                place = made[shared_inode], share.folder and folder, name
                 await parts.shares.move(share.id, *place, owner=top.attributes.uid)
         if top.is_folder:
             await _follow_tokens(parts, uid, made)

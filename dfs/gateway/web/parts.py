@@ -1,4 +1,4 @@
-"""What all requests of one gateway share."""
+"""The services that all requests of one gateway share."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ from dfs.runtime import Env
 
 
 class Parts:
-    """The client of the cluster, and what stands on it. None of it is state of the gateway."""
+    """The cluster's client, and the services built on it. They hold only caches."""
 
     def __init__(
         self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
     ) -> None:
         self.env, self.client = env, client
         self.url = url  # the public address, if the administrator has named one
-        self.ways = AncestryFinder(client)
+        self.ancestries = AncestryFinder(client)
 
         self.accounts = Accounts(env, client, machine)
         self.tokens = Tokens(env, client)
@@ -44,10 +44,10 @@ class Parts:
         self.passwords = Passwords(env)
         self.factors = Factors(env, self.accounts)
         self.invitations = Invitations(env, self.accounts)
-        self.proofs = LoginChecks(env, self.accounts, self.passwords, self.factors, client)
+        self.login_checks = LoginChecks(env, self.accounts, self.passwords, self.factors, client)
 
         self.shares = Shares(env, client)
-        self.share_rights = ShareRights(env, client, self.ways, self.accounts, self.shares)
+        self.share_rights = ShareRights(env, client, self.ancestries, self.accounts, self.shares)
         self.thumbnails = Thumbnails(env)
         self.parsing = trio.Lock()  # of Markdown: one process at a time
         self.feed = Feed(env, client)
@@ -57,12 +57,12 @@ class Parts:
         self.zips: WeakSet[Sized] = WeakSet()  # those that are being sent; each knows its entries
 
     def finder(self, principal: Principal) -> Finder:
-        """Return what finds files for the visitor."""
+        """Return what finds files for the principal."""
 
-        async def rights_on(way: Ancestry) -> Sequence[Right]:
-            return [*self._own(principal), *await self.share_rights.rights_on(principal, way)]
+        async def rights_on(ancestry: Ancestry) -> Sequence[Right]:
+            return [*self._own(principal), *await self.share_rights.rights_on(principal, ancestry)]
 
-        return Finder(self.client, self.ways, rights_on)
+        return Finder(self.client, self.ancestries, rights_on)
 
     def _own(self, principal: Principal) -> list[Right]:
         if principal.account.role == "guest":

@@ -28,7 +28,11 @@ async def run(
         gateway = Gateway(env, client, Machine(env, rules=settings.people == "system"), url)
         server = Server(env, gateway, certificate, wanted.proxies)
         parts = gateway.parts
-        chores = parts.uploads.run, parts.share_rights.replacements.run, parts.proofs.counts.run
+        chores = (
+            parts.uploads.run,
+            parts.share_rights.replacements.run,
+            parts.login_checks.counts.run,
+        )
         return Service(server, gateway.meter, chores)
 
     await serve(env, settings, "web", wanted, make, stop, task_status)

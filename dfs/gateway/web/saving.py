@@ -1,4 +1,4 @@
-"""Saves a request's body in a folder, as the visitor's rights and conditions allow.
+"""Saves a request's body in a folder, as the principal's rights and conditions allow.
 
 `dfs.files.replacing` does the writing. The file is durable before the answer.
 """
@@ -41,19 +41,19 @@ def nanoseconds(time: datetime | None) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """A folder that the visitor may change, and his wish for a file in it."""
+    """A folder that the principal may change, and the options for saving a file in it."""
 
     folder: Node
     files: Files
-    wish: SaveOptions
+    options: SaveOptions
     leftovers: Leftovers
 
     @classmethod
-    def of(cls, call: Call, folder: Node, wish: SaveOptions) -> Destination:
+    def of(cls, call: Call, folder: Node, options: SaveOptions) -> Destination:
         """Raises ENOTDIR, EACCES, and EINVAL for the name."""
         caller = must_be_folder(folder).caller_for(CHANGE)
-        check_name(wish.name)
-        return cls(folder, call.files(caller), wish, call.parts.uploads.leftovers)
+        check_name(options.name)
+        return cls(folder, call.files(caller), options, call.parts.uploads.leftovers)
 
     async def save(self, body: Body) -> tuple[Node, bool]:
         """Write the body as the file. Returns the file, and whether it has replaced one."""
@@ -77,13 +77,13 @@ class Destination:
 
     async def place(self) -> FinalName:
         """Return the name that the file would get now, and the file that it would replace."""
-        wish, (name, old) = self.wish, await self._alike(self.wish.name)
-        wish.conditions.check(old)
+        options, (name, old) = self.options, await self._alike(self.options.name)
+        options.conditions.check(old)
         if old is None:
             return FinalName(name, None)
-        if wish.on_conflict == "replace":
-            return FinalName(name, old, wish.conditions.is_of_version, self._replacer(old))
-        for number in range(2, NUMBERS_MAX if wish.on_conflict == "keep_both" else 0):
+        if options.on_conflict == "replace":
+            return FinalName(name, old, options.conditions.is_of_version, self._replacer(old))
+        for number in range(2, NUMBERS_MAX if options.on_conflict == "keep_both" else 0):
             if (await self._alike(other := numbered(name, number)))[1] is None:
                 return FinalName(other, None)
         raise os_failure(errno.EEXIST)
@@ -110,9 +110,9 @@ class Destination:
 
     async def _publish(self, new: NewFile) -> tuple[Node, bool]:
         files, inode = self.files, new.attributes.inode
-        if self.wish.modified_ns is not None:
-            await files.perform(SetAttributes(inode, ROOT, mtime_ns=self.wish.modified_ns))
+        if self.options.modified_ns is not None:
+            await files.perform(SetAttributes(inode, ROOT, mtime_ns=self.options.modified_ns))
         place = await new.publish(self.place)
         await files.commit()
         step = Step(place.name, await files.attributes(inode))
-        return Node((*self.folder.way, step), self.folder.rights), place.old is not None
+        return Node((*self.folder.ancestry, step), self.folder.rights), place.old is not None

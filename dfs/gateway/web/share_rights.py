@@ -1,8 +1,8 @@
 """Turns shares into rights (`dfs.gateway.common.rights`).
 
-A loan is used on behalf of its maker, as his account is now. So it never gives more than he has,
-and it rests while he is disabled. A token's limits hold for what is lent to its owner, too.
-A share that was made with a token for one directory rests while its file is outside of that.
+A share acts on behalf of its maker's present account. So it never grants more than the maker has,
+and is suspended while that account is disabled. A token's limits also hold for received shares. A
+share that was made with a token for one directory is suspended while its file is outside of that.
 """
 
 from __future__ import annotations
@@ -28,14 +28,24 @@ class ShareRights:
     """The rights that shares give."""
 
     def __init__(
-        self, env: Env, client: Client, ways: AncestryFinder, accounts: Accounts, shares: Shares
+        self,
+        env: Env,
+        client: Client,
+        ancestries: AncestryFinder,
+        accounts: Accounts,
+        shares: Shares,
     ) -> None:
-        self._client, self._ways, self._accounts, self._shares = client, ways, accounts, shares
+        self._client, self._ancestries, self._accounts, self._shares = (
+            client,
+            ancestries,
+            accounts,
+            shares,
+        )
         self.replacements = Replacements(env, client, accounts, shares)
 
-    async def rights_on(self, principal: Principal, way: Ancestry) -> list[Right]:
-        """Return the rights that the visitor has borrowed on that way."""
-        depths = {step.attributes.inode: depth for depth, step in enumerate(way)}
+    async def rights_on(self, principal: Principal, ancestry: Ancestry) -> list[Right]:
+        """Return the rights that the principal's shares grant on these ancestors."""
+        depths = {step.attributes.inode: depth for depth, step in enumerate(ancestry)}
         limit = principal.top or self._client.root_inode
         rights: list[Right] = []
         for share in await self._shares.received(principal.account) if limit in depths else ():
@@ -44,7 +54,7 @@ class ShareRights:
             if (
                 right is not None
                 and right.top in depths
-                and await self._is_within(share, right, way)
+                and await self._is_within(share, right, ancestry)
             ):
                 top = max(right.top, limit, key=depths.__getitem__)
                 may_change = right.may_change and principal.may_change
@@ -53,35 +63,35 @@ class ShareRights:
         return rights
 
     async def open(self, share: Share) -> tuple[Finder, Node]:
-        """Return a finder with this loan alone, and what is lent. Raises ENOENT."""
+        """Return a finder with this share alone, and the shared file. Raises ENOENT."""
         right = await self._right(share)
         if right is None:
             raise os_failure(errno.ENOENT)
 
-        async def rights_on(way: Ancestry) -> list[Right]:
-            return [right] if await self._is_within(share, right, way) else []
+        async def rights_on(ancestry: Ancestry) -> list[Right]:
+            return [right] if await self._is_within(share, right, ancestry) else []
 
-        finder = Finder(self._client, self._ways, rights_on)
+        finder = Finder(self._client, self._ancestries, rights_on)
         return finder, await finder.by_id(right.top)
 
     async def follow(self, old: Node, new: Node) -> None:
-        """Let the loans by which a visitor has replaced a file lend the new one."""
+        """Move the shares through which a file was replaced to the new file."""
         for right in old.rights:
-            if right.loan and right.top == old.inode:
+            if right.share_id and right.top == old.inode:
                 await self._shares.move(
-                    right.loan, new.inode, new.way[-2].attributes.inode, new.name
+                    right.share_id, new.inode, new.ancestry[-2].attributes.inode, new.name
                 )
 
     async def top_of(self, share: Share) -> int:
-        """Return the inode that is lent now. A file is looked for by its name first."""
+        """Return the inode that is shared now. A file is looked for by its name first."""
         return (share.folder and await self.replacements.shared_at_name(share)) or share.inode
 
-    async def _is_within(self, share: Share, right: Right, way: Ancestry) -> bool:
-        """Whether the way reaches the share's top through the directory of its token."""
+    async def _is_within(self, share: Share, right: Right, ancestry: Ancestry) -> bool:
+        """Whether the path reaches the share's top through the directory of its token."""
         token = await self._shares.tokens.by_digest(share.token) if share.token else None
         if token is None or not token.directory:
             return token is not None or not share.token
-        inodes = (step.attributes.inode for step in way)
+        inodes = (step.attributes.inode for step in ancestry)
         return next((i for i in inodes if i in (token.directory, right.top)), 0) == token.directory
 
     async def _right(self, share: Share) -> Right | None:

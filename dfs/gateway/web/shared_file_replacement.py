@@ -1,12 +1,12 @@
-"""Decides whether the file that has a lent file's name now is that file, saved anew.
+"""Decides whether the file that has a shared file's name now is that file, saved anew.
 
-Most programs save by making a new file. Such an heir is lent, too, if
+Most programs save by making a new file. Such a replacement is shared, too, if
 - it belongs to the same owner, or to the share's maker,
 - the name was never free for more than `GAP_S`, and
 - all who could have given it the name may read it.
 
-Requests only read. They learn of gaps from the trash, which forgets. So `settle` regularly notes in
-each share who the heir is, or that the name is lost.
+Requests only read. They learn of gaps from the trash, which is purged. So `record` regularly stores
+the replacement in each share, or that the name is lost.
 """
 
 from __future__ import annotations
@@ -31,65 +31,65 @@ log = logging.getLogger(__name__)
 
 GAP_S = 60  # as for the trash, a name that is free for longer begins anew
 GAP_NS = GAP_S * 10**9
-SETTLE_S = 600.0
+RECORD_S = 600.0
 STRANGER = 2**32 - 1  # nobody has this uid or gid
 
 
 class Replacements:
-    """The files that shares of single files lend now."""
+    """Finds the present file of each share of a single file."""
 
     def __init__(self, env: Env, client: Client, accounts: Accounts, shares: Shares) -> None:
         self._env, self._client, self._accounts, self._shares = env, client, accounts, shares
 
     async def shared_at_name(self, share: Share) -> int | None:
-        """Return the inode that has the share's name, if that is the lent file or its heir."""
+        """Return the inode at the share's name, if it is the shared file or its replacement."""
         try:
             found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
-            is_lent = found.inode == share.inode or await self._is_heir(share, found)
+            is_shared = found.inode == share.inode or await self._is_replacement(share, found)
         except Failure as failure:
             if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
                 return None
             raise
-        return found.inode if is_lent else None
+        return found.inode if is_shared else None
 
     async def run(self) -> NoReturn:
-        """Settle the shares regularly, until cancelled."""
+        """Call `record` regularly, until cancelled."""
         while True:
             try:
-                await self.settle()
+                await self.record()
             except Failure as failure:
                 log.warning("%s: shared files are looked for later: %s", self._env.name, failure)
-            await self._env.clock.sleep(self._env.clock.about(SETTLE_S))
+            await self._env.clock.sleep(self._env.clock.about(RECORD_S))
 
-    async def settle(self) -> None:
-        """Note the heirs, and the names that stay without one."""
+    async def record(self) -> None:
+        """Store the replacements in the shares, and which names stay without one."""
         shares = [share for share in await self._shares.all() if share.folder]
-        vacant = [one for one in shares if not await self._note_heir(one) and one.has_name]
+        vacant = [one for one in shares if not await self._record_replacement(one) and one.has_name]
         if vacant:
             await self._env.clock.sleep(GAP_S)
         for share in vacant:
-            if not await self._note_heir(share):
+            if not await self._record_replacement(share):
                 await self._shares.update(share, has_name=False, seen_ns=self._client.now_ns())
 
-    async def _note_heir(self, share: Share) -> bool:
-        """Returns whether a lent file has the name."""
+    async def _record_replacement(self, share: Share) -> bool:
+        """Returns whether a shared file has the name."""
         now_ns, inode = self._client.now_ns(), await self.shared_at_name(share)
         if inode is not None and (inode != share.inode or not share.has_name):
             await self._shares.update(share, inode=inode, seen_ns=now_ns, has_name=True)
         return inode is not None
 
-    async def _is_heir(self, share: Share, found: Attributes) -> bool:
+    async def _is_replacement(self, share: Share, found: Attributes) -> bool:
         if not stat.S_ISREG(found.mode) or found.uid not in (share.owner, share.maker):
             return False
         return not await self._is_exposed(share, found) and await self._follows(share, found)
 
     async def _follows(self, share: Share, found: Attributes) -> bool:
-        """Whether the name has passed from the lent file to this one without a gap."""
+        """Whether the name has passed from the shared file to this one without a gap."""
         asked = ListLost(share.folder, ROOT, bytes.fromhex(share.name))
-        told: LostNames = await self._client.cluster_call(asked)
-        lost = [one for one in told.lost if one.lost_ns >= share.seen_ns and not one.renamed]
+        reply: LostNames = await self._client.cluster_call(asked)
+        lost = [one for one in reply.lost if one.lost_ns >= share.seen_ns and not one.renamed]
         if not share.has_name and all(one.inode != share.inode for one in lost):
-            return False  # the lent file has not come back since
+            return False  # the shared file has not come back since
         if lost:
             return lost[-1].since_ns <= share.seen_ns + GAP_NS and _is_next(found, lost[-1])
         try:
@@ -101,13 +101,13 @@ class Replacements:
         return not old.nlink or found.btime_ns <= old.ctime_ns + GAP_NS  # it was renamed by then
 
     async def _is_exposed(self, share: Share, found: Attributes) -> bool:
-        """Others may rename a file that they may not read. That must not lend it to them."""
+        """Others may rename a file that they may not read. That must not share it with them."""
         folder = await self._client.attributes(share.folder)
         people = await self._people(folder, found)
         return any(may(folder, one, CHANGE) and not may(found, one, READ) for one in people)
 
     async def _people(self, *files: Attributes) -> list[Credentials]:
-        """Return somebody of each kind that the permissions of these files tell apart."""
+        """Return one user of each kind that the permissions of these files distinguish."""
         named = [entry for file in files for entry in acls.parse(file.acl)]
         uids = [*(one.uid for one in files), *(one.id for one in named if one.tag == acls.USER)]
         gids = [*(one.gid for one in files), *(one.id for one in named if one.tag == acls.GROUP)]

@@ -1,4 +1,4 @@
-"""Makes thumbnails with `shrinker.py`, two at a time, and keeps the latest ones in memory."""
+"""Makes thumbnails with `thumbnail_worker`, two at a time, and caches the latest ones."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TIMEOUT_S = 30.0
 PICTURE_MAX_BYTES = 64 << 20
 KEPT_BYTES = 32 << 20
 THUMBNAIL_MAX_BYTES = 8 << 20
-ENTRY_BYTES = 500  # what a kept thumbnail takes beside its bytes
+ENTRY_BYTES = 500  # what a cached thumbnail takes beside its bytes
 _REMEDIES = {
     NO_SECCOMP: "previews cannot be confined: install libseccomp2, and allow seccomp filters",
     NO_LIBHEIF: "HEIC pictures get no thumbnails: install libheif1",
@@ -39,7 +39,7 @@ _REMEDIES = {
 
 
 class Thumbnails:
-    """The thumbnails of one gateway. The caller checks that the visitor may read the file."""
+    """The thumbnails of one gateway. The caller checks that the principal may read the file."""
 
     def __init__(self, env: Env) -> None:
         self._env, self._turns = env, trio.Semaphore(AT_ONCE)
@@ -74,7 +74,7 @@ class Thumbnails:
 
 
 async def output_of(env: Env, command: Sequence[str], data: bytearray, most_bytes: int) -> bytes:
-    """Run a preview's program, and tell it where the code is. Returns b"" if it fails."""
+    """Run a preview's program with this process's import path. Returns b"" if it fails."""
     command = *command, *filter(os.path.isabs, sys.path)
     work = partial(filtered, command, cast(bytes, data), TIMEOUT_S, most_bytes)
     try:

@@ -52,7 +52,7 @@ class Upload(msgspec.Struct, frozen=True, omit_defaults=True):
     hidden: bytes
     inode: int
     size_bytes: int
-    wish: SaveOptions
+    wish: SaveOptions  # the name is part of the stored format
     hashes: dict[int, str] = {}
     state: Literal["open", "closed", "sealed"] = "open"
 
@@ -171,7 +171,7 @@ class Uploads:
         if await self.has_file(upload):
             await self._files.unlink(upload.folder, upload.hidden)
 
-    async def forget(self, id: str) -> None:
+    async def purge(self, id: str) -> None:
         """Remove an upload and its hidden file."""
         upload = await self.open.read(id)
         if upload is not None:
@@ -191,7 +191,7 @@ class Uploads:
         """Remove abandoned uploads, old answers and leftovers."""
         for id in await self._older(OPEN, IDLE_S):
             try:
-                await self.forget(id)
+                await self.purge(id)
             except Failure as failure:  # one folder that cannot be changed must not stop the rest
                 if not is_errno(failure, errno.ENOENT, errno.EPERM):
                     raise

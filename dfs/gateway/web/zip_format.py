@@ -68,8 +68,8 @@ class ZipEntry:
     def descriptor(self) -> bytes:
         """Return what follows the bytes."""
         form = "<I2Q" if self.packed_bytes >= WIDE else "<3I"
-        told = b"PK\7\x08" + struct.pack(form, self.crc, self.packed_bytes, self.size_bytes)
-        return told if self.size_bytes else b""
+        packed = b"PK\7\x08" + struct.pack(form, self.crc, self.packed_bytes, self.size_bytes)
+        return packed if self.size_bytes else b""
 
     def listed(self) -> bytes:
         """Return its record in the directory."""

@@ -2,8 +2,8 @@
 
 The folders are walked first, so the answer has a length. If one version of a file cannot be read
 with the planned size, the answer stops short of that length, and the client knows that it is
-broken. Links, special files, ciphertext, paths that are too long and what the visitor may not read
-are left out, and a note in the archive names them.
+broken. Links, special files, ciphertext, paths that are too long and what the principal may not
+read are left out, and a note in the archive names them.
 """
 
 from __future__ import annotations

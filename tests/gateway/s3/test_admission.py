@@ -152,7 +152,7 @@ def test_what_an_earlier_version_has_opened_is_closed(tmp_path: Path) -> None:
         await s.client.perform(SetXattr(top.inode, acls.ACCESS, opened, 0, ROOT))
         await s.client.set_attributes(SetAttributes(below.inode, ROOT, uid=BOB, gid=BOB))
         assert rights(await directory(s)) == {"bob": "rwx", "carol": "x"}
-        await s.parts.buckets.mend()
+        await s.parts.buckets.repair()
         assert rights(await directory(s)) == {"bob": "", "carol": ""}
         await s.do("PUT", f"{BUCKET}/bobs/k", b"new")
         await s.do("PUT", f"{BUCKET}/bobs/new", b"new")

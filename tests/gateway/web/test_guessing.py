@@ -11,7 +11,7 @@ import trio
 
 from dfs.files.documents import Documents
 from dfs.gateway.accounts import second_factor
-from dfs.gateway.accounts.failed_logins import FORGOTTEN_S, Tables
+from dfs.gateway.accounts.failed_logins import EXPIRY_S, Tables
 from dfs.gateway.accounts.login_throttle import Attempts
 from dfs.runtime import Clock
 from tests.gateway.web.site import ANN, BOB, Answer, Site, on_site
@@ -164,10 +164,10 @@ def test_stored_counts_outlive_neither_their_time_nor_a_wrong_clock(tmp_path: Pa
         assert await checked(crowd(site, 1) * 6, lambda one: one.log_in(ANN, "no")) == 5
         await shift(10**6)
         assert (await Browser(site, 1, "127.0.2.0").log_in(ANN)).status == 303
-        counts = site.gateways[0].parts.proofs.counts
+        counts = site.gateways[0].parts.login_checks.counts
         await counts.tidy()
         assert len(await stored.names()) == 2
-        await shift(-2 * FORGOTTEN_S)
+        await shift(-2 * EXPIRY_S)
         await counts.tidy()
         assert await stored.names() == []
 

@@ -113,7 +113,7 @@ def test_guessing_is_slowed_down_and_keeps_nobody_out(tmp_path: Path) -> None:
         guesser = Browser(site)
         assert [(await guesser.log_in(ANN, "no")).status for _ in range(6)] == [403] * 5 + [429]
         assert (await guesser.log_in(ANN)).headers["Retry-After"] == "1"
-        assert await site.gateways[0].parts.proofs.by_password("ann", PASSWORD, "127.0.0.2")
+        assert await site.gateways[0].parts.login_checks.by_password("ann", PASSWORD, "127.0.0.2")
         await logged_in(site, BOB)
         await site.scene.clock.sleep(1.0)
         await logged_in(site, ANN)

@@ -69,7 +69,7 @@ def test_a_share_survives_saving_but_goes_to_no_later_file(tmp_path: Path) -> No
         expected = dict.fromkeys(("saved", "kept", "vim", "git"), b"second") | {"elsewhere": b"old"}
         assert await lent(bob) == expected
 
-        await site.gateways[0].parts.share_rights.replacements.settle()
+        await site.gateways[0].parts.share_rights.replacements.record()
         await clock.sleep(1)  # the clocks of gateways and masters differ a little
         await ann.good("POST", f"kept/{kept}/restore", {})
         await site.mount.cluster_call(EmptyTrash(0, ROOT))

@@ -1,1 +1,1 @@
-"""The calls of S3: requests are parsed and answered here, and `store` does the work."""
+"""S3's operations: `routing` picks a handler in `*_calls` or `listings`; `store` does the work."""

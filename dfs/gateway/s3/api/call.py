@@ -9,7 +9,7 @@ from urllib.parse import quote
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import authorization
 from dfs.gateway.s3.auth.keys import Identity, Keys, canonical_id
-from dfs.gateway.s3.auth.policy_context import Asked, Context, of_tags, said_of_object
+from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request, number_in
@@ -62,7 +62,7 @@ class Parts:
     versions: Versions
     secrets: Documents[Secret]
     notices: Notices
-    remarks: PolicyWarnings
+    warnings: PolicyWarnings
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ class Call:
     payload: Payload
     files: Files
     _bucket: Bucket | None = field(default=None)
-    version: str | None = None  # the version of the object, if the URL does not tell it
+    version: str | None = None  # the version of the object, if the URL does not name it
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
 
     @property
@@ -113,11 +113,11 @@ class Call:
 
     def number(self, name: str, default: int | None = None) -> int:
         """A number in the query. Raises S3Error InvalidArgument if it is not a number."""
-        told = self.request.query.get(name)
-        found = default if told is None else number_in(told)
+        value = self.request.query.get(name)
+        found = default if value is None else number_in(value)
         if found is None:
             raise S3Error(
-                "InvalidArgument", f"{name} is {told!r}, and should be a number of 1 to 18 digits"
+                "InvalidArgument", f"{name} is {value!r}, and should be a number of 1 to 18 digits"
             )
         return found
 
@@ -157,7 +157,7 @@ class Call:
     def must_be_free_to_say(self) -> None:
         """Raise S3Error AccessDenied if a policy forbids what the headers ask for beside the
         object."""
-        for name in said_of_object(self.request.headers):
+        for name in object_headers(self.request.headers):
             for begin, action in _BESIDE.items():
                 if name.startswith(begin):
                     self.must_not_be_denied(action)
@@ -179,8 +179,8 @@ class Call:
         if found is None:
             if self.may("s3:ListBucket", "READ", {"s3:prefix": (self.key,)}):
                 code = "NoSuchVersion" if self.version_id else "NoSuchKey"
-                told = {"x-amz-delete-marker": "false"}
-                raise S3Error(code, f"there is no object {self.key!r}", told)
+                headers = {"x-amz-delete-marker": "false"}
+                raise S3Error(code, f"there is no object {self.key!r}", headers)
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         context = {**of_tags(found.record.tags, "existing"), **(more or {})}
         owners = self.bucket.owner, self.owner_of(found)
@@ -236,9 +236,9 @@ class Call:
         """
         if self.identity.is_anonymous or self.identity.uid != 0:
             return False
-        remarks = self.parts.remarks
-        if not remarks.has_met_root and self._verdict(action, key, more) is False:
-            remarks.root_passes(action, f"{self.bucket.name}/{key}" if key else self.bucket.name)
+        warnings = self.parts.warnings
+        if not warnings.has_met_root and self._verdict(action, key, more) is False:
+            warnings.root_passes(action, f"{self.bucket.name}/{key}" if key else self.bucket.name)
         return True
 
     def _verdict(self, action: str, key: str, more: Context | None) -> bool | None:
@@ -246,7 +246,7 @@ class Call:
         bucket = self.bucket
         if bucket.policy is None:
             return None
-        self.parts.remarks.policy_judges(self.request, bucket.policy, bucket.name)
+        self.parts.warnings.policy_judges(self.request, bucket.policy, bucket.name)
         resource = f"{bucket.name}/{key}" if key else bucket.name
         context = {**self._context(), **(more or {})}
         verdict = authorization.decide(bucket.policy, self.identity, action, resource, context)
@@ -262,7 +262,7 @@ class Call:
 
     def _context(self) -> Context:
         """The values that conditions of policies can test."""
-        said = said_of_object(self.request.headers) if self.said is None else self.said
+        said = object_headers(self.request.headers) if self.said is None else self.said
         now_ns = self.parts.env.clock.wall_ns()
         return Asked(
             self.request, self.identity, self.operation, self.version_id, now_ns, said

@@ -1,4 +1,4 @@
-"""Cross-origin requests: what web pages may do, by the bucket's rules."""
+"""Cross-origin requests (CORS): what web pages may do, by the bucket's rules."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ RULES_MAX = 100
 @xml.expected(CONFIGURATION)
 def configuration_in(body: bytes) -> dict[str, Any]:
     """The checked rules of a document. Raises S3Error MalformedXML or InvalidRequest."""
-    told = xml.read(body, CONFIGURATION)
-    rules = xml.items(told.get("CORSRule"))
+    parsed = xml.read(body, CONFIGURATION)
+    rules = xml.items(parsed.get("CORSRule"))
     if not 0 < len(rules) <= RULES_MAX:
         raise S3Error("MalformedXML", f"there are 1 to {RULES_MAX} rules")
     for rule in rules:
@@ -28,7 +28,7 @@ def configuration_in(body: bytes) -> dict[str, Any]:
             raise S3Error("MalformedXML", "a rule has an AllowedMethod and an AllowedOrigin")
         if not set(methods) <= set(METHODS):
             raise S3Error("InvalidRequest", f"methods are {', '.join(METHODS)}")
-    return told
+    return parsed
 
 
 def allowed(bucket: Bucket, request: Request, method: str, wanted: str = "") -> dict[str, str]:
@@ -49,15 +49,15 @@ def allowed(bucket: Bucket, request: Request, method: str, wanted: str = "") -> 
 
 
 def _headers(rule: dict[str, Any], origin: str, method: str, asked: list[str]) -> dict[str, str]:
-    told = {
+    headers = {
         "Access-Control-Allow-Origin": origin,
         "Access-Control-Allow-Methods": method,
         "Vary": "Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
     }
     if asked:
-        told["Access-Control-Allow-Headers"] = ", ".join(asked)
+        headers["Access-Control-Allow-Headers"] = ", ".join(asked)
     if rule.get("ExposeHeader"):
-        told["Access-Control-Expose-Headers"] = ", ".join(xml.items(rule["ExposeHeader"]))
+        headers["Access-Control-Expose-Headers"] = ", ".join(xml.items(rule["ExposeHeader"]))
     if rule.get("MaxAgeSeconds"):
-        told["Access-Control-Max-Age"] = str(rule["MaxAgeSeconds"])
-    return told
+        headers["Access-Control-Max-Age"] = str(rule["MaxAgeSeconds"])
+    return headers

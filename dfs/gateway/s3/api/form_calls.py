@@ -52,14 +52,14 @@ async def post_object(call: Call) -> Response:
 
 def _as_headers(fields: dict[str, str]) -> dict[str, str]:
     """The form's description of its object, as the headers that other uploads use."""
-    told = {name: value for name, value in fields.items() if name in _AS_HEADERS}
+    header_values = {name: value for name, value in fields.items() if name in _AS_HEADERS}
     prefixes = headers.META, encryption.HEADER
-    told |= {name: value for name, value in fields.items() if name.startswith(prefixes)}
+    header_values |= {name: value for name, value in fields.items() if name.startswith(prefixes)}
     if "acl" in fields:
-        told["x-amz-acl"] = fields["acl"]
+        header_values["x-amz-acl"] = fields["acl"]
     if fields.get("tagging"):
-        told["x-amz-tagging"] = urlencode(tags_in(fields["tagging"].encode()))
-    return told
+        header_values["x-amz-tagging"] = urlencode(tags_in(fields["tagging"].encode()))
+    return header_values
 
 
 async def _put(call: Call, form: forms.Form, allowed: forms.Allowed) -> Found:
@@ -86,16 +86,16 @@ async def _put(call: Call, form: forms.Form, allowed: forms.Allowed) -> Found:
 def _answer(call: Call, form: forms.Form, found: Found) -> Response:
     """The answer that the form asks for: a redirect, a document, or nothing."""
     fields, etag = form.fields, f'"{found.etag}"'
-    told = {"ETag": etag, "Location": call.address}
-    told |= encryption.shown(call, found.sealed)
+    header_values = {"ETag": etag, "Location": call.address}
+    header_values |= encryption.shown(call, found.sealed)
     target = fields.get("success_action_redirect") or fields.get("redirect")
     if target:
         about = urlencode({"bucket": call.bucket.name, "key": call.key, "etag": etag})
-        told["Location"] = f"{target}{'&' if '?' in target else '?'}{about}"
-        return Response(303, told)
+        header_values["Location"] = f"{target}{'&' if '?' in target else '?'}{about}"
+        return Response(303, header_values)
     status = fields.get("success_action_status", "204")
     if status == "201":
-        answer = {**told, "Bucket": call.bucket.name, "Key": call.key}
-        told["Content-Type"] = "application/xml"
-        return Response(201, told, xml.write("PostResponse", answer, namespace=False))
-    return Response(200 if status == "200" else 204, told)
+        answer = {**header_values, "Bucket": call.bucket.name, "Key": call.key}
+        header_values["Content-Type"] = "application/xml"
+        return Response(201, header_values, xml.write("PostResponse", answer, namespace=False))
+    return Response(200 if status == "200" else 204, header_values)

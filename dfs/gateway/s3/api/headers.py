@@ -129,8 +129,8 @@ def check_read(call: Call, found: Found, prefix: str = "") -> None:
 
 def is_still(call: Call, found: Found) -> bool:
     """Whether the client's part of the object is still current, by the header If-Range."""
-    told = call.header("if-range")
-    return not told or told == f'"{found.etag}"' or told == http_time(found.attributes.mtime_ns)
+    value = call.header("if-range")
+    return not value or value == f'"{found.etag}"' or value == http_time(found.attributes.mtime_ns)
 
 
 def check_write(call: Call, found: Found | None) -> None:
@@ -150,8 +150,8 @@ def has_write_condition(call: Call) -> bool:
 
 
 def _names(value: str, etag: str) -> bool:
-    told = (one.strip().removeprefix("W/").strip('"') for one in value.split(","))
-    return any(one in ("*", etag) for one in told)
+    tags = (one.strip().removeprefix("W/").strip('"') for one in value.split(","))
+    return any(one in ("*", etag) for one in tags)
 
 
 def _unmet(name: str) -> S3Error:

@@ -235,7 +235,7 @@ async def _old(call: Call, key: str, current: Found | None) -> list[Any]:
     kept: list[Any] = await call.parts.versions.of_key(call.bucket, key)
     if current is None:
         return kept
-    # It may also be kept already, because it is about to be replaced.
+    # It may also be stored as an old version already, because it is about to be replaced.
     inode = current.attributes.inode
     return [current, *(v for v in kept if v.found.attributes.inode != inode)]
 

@@ -38,14 +38,14 @@ async def get_retention(call: Call) -> Response:
     lock = (await _locked(call, "s3:GetObjectRetention")).record.lock
     if not lock.mode:
         raise S3Error("NoSuchObjectLockConfiguration", "the object has no retention")
-    told = {"Mode": lock.mode, "RetainUntilDate": iso_time(lock.until_ns)}
-    return document("Retention", told)
+    fields = {"Mode": lock.mode, "RetainUntilDate": iso_time(lock.until_ns)}
+    return document("Retention", fields)
 
 
 async def put_retention(call: Call) -> Response:
     """PutObjectRetention."""
-    told = xml.read(await call.payload.whole(DOCUMENT_MAX_BYTES), "Retention")
-    mode, until = str(told.get("Mode", "")), str(told.get("RetainUntilDate", ""))
+    parsed = xml.read(await call.payload.whole(DOCUMENT_MAX_BYTES), "Retention")
+    mode, until = str(parsed.get("Mode", "")), str(parsed.get("RetainUntilDate", ""))
     context = of_lock(call.parts.env.clock.wall_ns(), mode, until)
     found = await _locked(call, "s3:PutObjectRetention", context)
     return await _lock(call, found, lambda old: locks.retention(call, mode, until, old))

@@ -59,16 +59,16 @@ async def find(call: Call, key: str = "", version_id: str = "") -> Found | None:
     for version in await call.parts.versions.of_key(bucket, key):
         if version.id == version_id:
             if version.is_marker:
-                told = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
-                raise S3Error("MethodNotAllowed", "that version is a delete marker", told)
+                fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
+                raise S3Error("MethodNotAllowed", "that version is a delete marker", fields)
             return version.found
     return None
 
 
 def _check_marker(versions: list[Any], key: str) -> None:
     if versions and versions[0].is_marker:
-        told = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
-        raise S3Error("NoSuchKey", f"{key!r} was deleted", told)
+        fields = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
+        raise S3Error("NoSuchKey", f"{key!r} was deleted", fields)
 
 
 # -- reading
@@ -136,42 +136,42 @@ async def head_object(call: Call) -> Response:
 def described(call: Call, found: Found) -> tuple[Response, int, int]:
     """The answer without its body, and the range of bytes that belongs into it."""
     headers.check_read(call, found)
-    told = headers.shown(call, found) | lifecycle.shown_expiry(call.bucket.settings, found)
+    fields = headers.shown(call, found) | lifecycle.shown_expiry(call.bucket.settings, found)
     for name, value in call.request.query.items():
         if name in _RESPONSES:
             if call.identity.is_anonymous:
                 text = "only signed requests may say how the answer is described"
                 raise S3Error("InvalidRequest", text)
-            told[name.removeprefix("response-").title()] = value
+            fields[name.removeprefix("response-").title()] = value
     size = found.size_bytes
     part = call.query("partNumber")
-    chosen = _part(found, part, told) if part else None
+    chosen = _part(found, part, fields) if part else None
     if chosen is None and call.header("range") and headers.is_still(call, found):
         chosen = headers.range_of(call.header("range"), size)
     if chosen is None:
-        return Response(200, told, length_bytes=size), 0, size
+        return Response(200, fields, length_bytes=size), 0, size
     start, stop = chosen
     if start == stop:  # a part may be empty, a range may not
-        return Response(200, told, length_bytes=0), start, stop
+        return Response(200, fields, length_bytes=0), start, stop
     if part and found.record.part_sums[int(part) - 1 :]:
         kind = next(iter(found.record.sums))
-        told[HEADER + kind] = found.record.part_sums[int(part) - 1]
-        told[f"{HEADER}type"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
+        fields[HEADER + kind] = found.record.part_sums[int(part) - 1]
+        fields[f"{HEADER}type"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
     elif not part:
-        for name in [name for name in told if name.startswith(HEADER)]:
-            del told[name]  # that is the checksum of the whole object
-    told["Content-Range"] = f"bytes {start}-{stop - 1}/{size}"
-    return Response(206, told, length_bytes=stop - start), start, stop
+        for name in [name for name in fields if name.startswith(HEADER)]:
+            del fields[name]  # that is the checksum of the whole object
+    fields["Content-Range"] = f"bytes {start}-{stop - 1}/{size}"
+    return Response(206, fields, length_bytes=stop - start), start, stop
 
 
-def _part(found: Found, number: str, told: dict[str, str]) -> tuple[int, int] | None:
+def _part(found: Found, number: str, fields: dict[str, str]) -> tuple[int, int] | None:
     """The range of bytes that was this part of the upload."""
     count = found.record.part_count if found.is_as_written else 0
     if not 0 < (number_in(number) or 0) <= max(1, count):
         raise S3Error("InvalidPart", f"the object has {max(1, count)} parts")
     if not count:
         return None
-    told["x-amz-mp-parts-count"] = str(count)
+    fields["x-amz-mp-parts-count"] = str(count)
     return found.record.part(int(number))
 
 
@@ -193,9 +193,9 @@ async def get_attributes(call: Call) -> Response:
     }
     if not asked <= known.keys():
         raise S3Error("InvalidArgument", f"x-amz-object-attributes are {', '.join(known)}")
-    told = {"Last-Modified": http_time(found.attributes.mtime_ns)} | _version(call, found)
+    fields = {"Last-Modified": http_time(found.attributes.mtime_ns)} | _version(call, found)
     body = {name: value for name, value in known.items() if name in asked}
-    return document("GetObjectAttributesResponse", body, told)
+    return document("GetObjectAttributesResponse", body, fields)
 
 
 def _parts(call: Call, record: Record) -> dict[str, Any]:
@@ -238,9 +238,9 @@ async def put_object(call: Call) -> Response:
         return described
 
     found = await store(call, await sealed(call, described, payload.pieces()), complete, "Put")
-    told = {"ETag": f'"{found.etag}"', **headers.sums_of(found), **_version(call, found)}
-    told |= encryption.shown(call, found.sealed)
-    return Response(200, told | lifecycle.shown_expiry(call.bucket.settings, found))
+    fields = {"ETag": f'"{found.etag}"', **headers.sums_of(found), **_version(call, found)}
+    fields |= encryption.shown(call, found.sealed)
+    return Response(200, fields | lifecycle.shown_expiry(call.bucket.settings, found))
 
 
 async def describe(call: Call) -> Record:
@@ -256,7 +256,7 @@ async def describe(call: Call) -> Record:
 
 
 async def sealed(call: Call, record: Record, data: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
-    """The bytes to write for a new object. If they are encrypted, the record tells how."""
+    """The bytes to write for a new object. If they are encrypted, the record says how."""
     sealer = await encryption.for_new(call)
     if sealer is None:
         return data
@@ -282,7 +282,7 @@ async def drop_null(call: Call) -> None:
         await call.parts.versions.drop_null(call.bucket, call.key)
 
 
-class _Keeper:
+class _Archive:
     """Keeps the replaced version, by the bucket's settings at that moment."""
 
     def __init__(self, call: Call) -> None:
@@ -305,7 +305,7 @@ def rules_of(call: Call, notice: Notice) -> Rules:
     """The checks and steps before a new object replaces an old one."""
     check = partial(headers.check_write, call) if headers.has_write_condition(call) else None
     taker = call.bucket.owner if call.bucket.ownership == "BucketOwnerPreferred" else None
-    return Rules(check, _Keeper(call), notice, taker, still=call.request.still)
+    return Rules(check, _Archive(call), notice, taker, still=call.request.still)
 
 
 def _version(call: Call, found: Found) -> dict[str, str]:
@@ -314,12 +314,12 @@ def _version(call: Call, found: Found) -> dict[str, str]:
 
 async def source_of(call: Call) -> Source:
     """The source of a copy, in any bucket. Raises S3Error."""
-    told = call.header("x-amz-copy-source").partition("?")
-    path = unquote_plus(told[0], errors="surrogateescape").removeprefix("/")
+    source = call.header("x-amz-copy-source").partition("?")
+    path = unquote_plus(source[0], errors="surrogateescape").removeprefix("/")
     bucket_name, _, key = path.partition("/")
     if not bucket_name or not key:
         raise S3Error("InvalidArgument", "x-amz-copy-source is BUCKET/KEY")
-    version_id = unquote(told[2].removeprefix("versionId="))
+    version_id = unquote(source[2].removeprefix("versionId="))
     origin = Call(
         call.parts,
         call.request,
@@ -358,7 +358,7 @@ class Source:
         async with aclosing(await _plain(call, self.found, self.sealer, start, stop)) as pieces:
             async for piece in pieces:
                 yield piece
-                await call.request.still()  # clients give up after a minute without a sign
+                await call.request.still()  # clients give up after a minute of silence
 
     def is_as_good(self, new: Sealer | None) -> bool:
         """Whether its stored bytes can be used for a copy with this encryption."""
@@ -411,13 +411,13 @@ async def copy_object(call: Call) -> Response:
             await drop_null(call)
     else:
         found = await _copied_anew(call, origin, record, new, kind)
-    told = _version(call, found) | encryption.shown(call, found.sealed)
+    fields = _version(call, found) | encryption.shown(call, found.sealed)
     if source.record.id:
-        told["x-amz-copy-source-version-id"] = source.record.id
+        fields["x-amz-copy-source-version-id"] = source.record.id
     sums = {f"Checksum{kind.upper()}": value for kind, value in found.sums.items()}
     modified = iso_time(call.parts.env.clock.wall_ns())
     answer = {"LastModified": modified, "ETag": f'"{found.etag}"', **sums}
-    return document("CopyObjectResult", answer, told)
+    return document("CopyObjectResult", answer, fields)
 
 
 async def _copied_anew(
@@ -444,7 +444,7 @@ async def _copied_anew(
 
 
 def wanted_kind(call: Call) -> str:
-    """The kind of checksum that the new object should have; "" for no wish. Raises S3Error."""
+    """The kind of checksum that the new object should have; "" if none is named. Raises S3Error."""
     kind = call.header("x-amz-checksum-algorithm").lower()
     if kind and kind not in KINDS:
         raise S3Error("InvalidRequest", f"checksums are {', '.join(KINDS)}")
@@ -531,6 +531,8 @@ async def delete_tagging(call: Call) -> Response:
     return await _tag(call, found, {}, 204)
 
 
-def document(root: str, value: dict[str, Any], told: dict[str, str] | None = None) -> Response:
+def document(root: str, value: dict[str, Any], fields: dict[str, str] | None = None) -> Response:
     """An answer with a document."""
-    return Response(200, {"Content-Type": "application/xml"} | (told or {}), xml.write(root, value))
+    return Response(
+        200, {"Content-Type": "application/xml"} | (fields or {}), xml.write(root, value)
+    )

@@ -1,4 +1,4 @@
-"""The body of an upload on its way to a file: its framing is removed, and it is checked.
+"""Decodes and verifies the body of an upload while it streams to a file.
 
 SDKs send bodies as `aws-chunked`. Each chunk begins with its length in hexadecimal, and may have a
 signature. After the last one there are headers, mostly a checksum. What was announced about the
@@ -51,9 +51,9 @@ class Payload:
 
     def _length(self, request: Request) -> int | None:
         """The announced length; None if the body ends with its last chunk."""
-        told = request.headers.get("x-amz-decoded-content-length")
-        if self._is_framed and told is not None and re.fullmatch("[0-9]{1,18}", told):
-            return int(told)
+        value = request.headers.get("x-amz-decoded-content-length")
+        if self._is_framed and value is not None and re.fullmatch("[0-9]{1,18}", value):
+            return int(value)
         if self._is_framed:
             raise S3Error("MissingContentLength", "x-amz-decoded-content-length is missing")
         return request.body.length_bytes
@@ -173,13 +173,13 @@ class _Framing:
         if not len(self._buffer):
             self._buffer = await self._body.read(PIECE_BYTES)
             if not len(self._buffer):
-                raise _cut_short()
+                raise _truncated()
         view = memoryview(self._buffer)
         piece, self._buffer = view[: self._left], view[self._left :]
         self._left -= len(piece)
         if self._signer is not None:
             self._hash.update(piece)
-        # A scrap that waits to be written must not keep its whole buffer alive.
+        # A small piece that waits to be written must not keep its whole buffer alive.
         return bytes(piece) if len(piece) < SCRAP_BYTES else piece
 
     async def _next_chunk(self) -> None:
@@ -237,8 +237,8 @@ class _Framing:
             if not len(self._buffer):
                 if at_end:
                     return collected.decode("latin-1").strip()
-                raise _cut_short()
+                raise _truncated()
 
 
-def _cut_short() -> S3Error:
+def _truncated() -> S3Error:
     return S3Error("IncompleteBody", "the body ends in the middle of a chunk")

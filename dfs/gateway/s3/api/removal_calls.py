@@ -35,10 +35,10 @@ async def delete_object(call: Call) -> Response:
         "LastModifiedTime": call.header("x-amz-if-match-last-modified-time"),
     }
     id_, is_marker = await remove(call, call.key, call.version_id, _expected(about))
-    told = {"x-amz-version-id": id_} if id_ else {}
+    headers = {"x-amz-version-id": id_} if id_ else {}
     if is_marker:
-        told["x-amz-delete-marker"] = "true"
-    return Response(204, told)
+        headers["x-amz-delete-marker"] = "true"
+    return Response(204, headers)
 
 
 async def remove(
@@ -180,15 +180,15 @@ async def delete_objects(call: Call) -> Response:
             nursery.start_soon(delete_some)
     is_quiet = body.get("Quiet") == "true"
     answer = {
-        "Deleted": [] if is_quiet else [told for kind, told in results if kind == "Deleted"],
-        "Error": [told for kind, told in results if kind == "Error"],
+        "Deleted": [] if is_quiet else [entry for kind, entry in results if kind == "Deleted"],
+        "Error": [entry for kind, entry in results if kind == "Error"],
     }
     return document("DeleteResult", answer)
 
 
 async def _delete_one(call: Call, one: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     key, version_id = str(one["Key"]), str(one.get("VersionId", ""))
-    told: dict[str, Any] = {"Key": key, "VersionId": version_id or None}
+    fields: dict[str, Any] = {"Key": key, "VersionId": version_id or None}
     try:
         alone = Call(
             call.parts, call.request, call.identity, "DeleteObject", call.bucket_name, key,
@@ -200,10 +200,10 @@ async def _delete_one(call: Call, one: dict[str, Any]) -> tuple[str, dict[str, A
         id_, is_marker = await remove(alone, key, version_id, _expected(one))
     except (S3Error, Failure) as error:
         refused = error if isinstance(error, S3Error) else of_failure(error)
-        return "Error", told | {"Code": refused.code, "Message": refused.message}
+        return "Error", fields | {"Code": refused.code, "Message": refused.message}
     if is_marker:
-        told |= {"DeleteMarker": True, "DeleteMarkerVersionId": id_}
-    return "Deleted", told
+        fields |= {"DeleteMarker": True, "DeleteMarkerVersionId": id_}
+    return "Deleted", fields
 
 
 def _expected(one: dict[str, Any]) -> Check | None:

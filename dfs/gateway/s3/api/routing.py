@@ -180,7 +180,7 @@ def _unheard_of(request: Request) -> str:
     If it were ignored, the request would replace the object by an empty one, or delete it.
     """
     if request.method in ("GET", "HEAD"):
-        return ""  # a read tells too much at worst; web pages add such names to bypass caches
+        return ""  # a read returns too much at worst; web pages add such names to bypass caches
     empty = (name for name, value in request.query.items() if not value)
     return next((n for n in empty if n != "versionId" and not n.lower().startswith("x-")), "")
 
@@ -201,8 +201,8 @@ def is_in_host(request: Request, domains: tuple[str, ...]) -> bool:
 
 
 def _named_by_host(request: Request, domains: tuple[str, ...]) -> str:
-    told = request.headers.get("host", "").lower()
-    host = told.rpartition(":")[0] or told
+    address = request.headers.get("host", "").lower()
+    host = address.rpartition(":")[0] or address
     for domain in domains:
         if host.endswith(f".{domain}"):
             return host.removesuffix(f".{domain}")

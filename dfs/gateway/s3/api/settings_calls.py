@@ -1,7 +1,7 @@
 """The calls about buckets and their configurations.
 
 Most configurations are documents that are checked, stored with the bucket, and returned unchanged.
-Other modules apply them (`access`, `cors`, `lifecycle`).
+Other modules apply them (`authorization`, `cors`, `lifecycle`).
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ async def create(call: Call) -> Response:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
     region = _region_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
     uid = call.identity.uid
-    told = await acls.of_headers(call, uid, uid)
-    acl = told or authorization.canned("private", uid, uid)
+    granted = await acls.of_headers(call, uid, uid)
+    acl = granted or authorization.canned("private", uid, uid)
     has_locks = call.header("x-amz-bucket-object-lock-enabled").lower() == "true"
     ownership = call.header("x-amz-object-ownership")
     if ownership and ownership not in _OWNERSHIP:
@@ -59,8 +59,8 @@ async def create(call: Call) -> Response:
 
 def _region_in(body: bytes) -> str:
     """The region in a request; "" for none or an invalid one."""
-    told = xml.read(body, "CreateBucketConfiguration").get(_LOCATION) if body else None
-    return told if isinstance(told, str) and _REGION.fullmatch(told) else ""
+    parsed = xml.read(body, "CreateBucketConfiguration").get(_LOCATION) if body else None
+    return parsed if isinstance(parsed, str) and _REGION.fullmatch(parsed) else ""
 
 
 async def head(call: Call) -> Response:
@@ -77,7 +77,7 @@ async def delete(call: Call) -> Response:
             raise S3Error("BucketNotEmpty", f"there are old versions of {key!r}")
     if call.bucket.as_mounted:  # its directory stays
         for upload in await call.parts.uploads.all(call.bucket):
-            await call.parts.uploads.forget(call.bucket, upload)
+            await call.parts.uploads.purge(call.bucket, upload)
     await call.parts.buckets.delete(call.bucket)
     return Response(204)
 
@@ -89,8 +89,8 @@ async def location(call: Call) -> Response:
     """
     call.must("s3:GetBucketLocation")
     region = call.bucket.settings.get(_LOCATION, REGION)
-    told = "" if region == REGION else region
-    body = f'<{_LOCATION} xmlns="{xml.NAMESPACE}">{told}</{_LOCATION}>'
+    shown = "" if region == REGION else region
+    body = f'<{_LOCATION} xmlns="{xml.NAMESPACE}">{shown}</{_LOCATION}>'
     return Response(200, {"Content-Type": "application/xml"}, xml.DECLARATION + body.encode())
 
 
@@ -288,8 +288,8 @@ async def _set(call: Call, name: str, value: Any) -> None:
 
 def _block(body: bytes) -> dict[str, Any]:
     names = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
-    told = xml.read(body, "PublicAccessBlockConfiguration")
-    return {name: str(told.get(name, "false")).lower() for name in names}
+    parsed = xml.read(body, "PublicAccessBlockConfiguration")
+    return {name: str(parsed.get(name, "false")).lower() for name in names}
 
 
 @dataclass(frozen=True, slots=True)

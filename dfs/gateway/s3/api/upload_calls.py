@@ -21,7 +21,7 @@ from dfs.gateway.s3.api.object_calls import (
     wanted_kind,
 )
 from dfs.gateway.s3.auth.acls import owner_of
-from dfs.gateway.s3.auth.policy_context import said_of_object
+from dfs.gateway.s3.auth.policy_context import object_headers
 from dfs.gateway.s3.checksums import COMBINED, HEADER, KINDS
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
@@ -48,16 +48,16 @@ async def create(call: Call) -> Response:
     upload = Upload(
         call.key, call.identity.uid, now_ns, record, checksum=kind, composite=not is_whole
     )
-    upload.said = said_of_object(call.request.headers)
+    upload.said = object_headers(call.request.headers)
     id_ = await call.parts.uploads.begin(call.files, call.bucket, upload)
-    told = encryption.shown(call, record.sealed)
+    fields = encryption.shown(call, record.sealed)
     if kind:
-        told |= {
+        fields |= {
             "x-amz-checksum-algorithm": kind.upper(),
             "x-amz-checksum-type": "FULL_OBJECT" if is_whole else "COMPOSITE",
         }
     answer = {"Bucket": call.bucket.name, "Key": call.key, "UploadId": id_}
-    return document("InitiateMultipartUploadResult", answer, told)
+    return document("InitiateMultipartUploadResult", answer, fields)
 
 
 async def _upload(call: Call) -> Upload:
@@ -97,8 +97,8 @@ async def upload_part(call: Call) -> Response:
         call.bucket, upload, number, payload.pieces(), length, payload, sealer
     )
     sums = {HEADER + kind: value for kind, value in part.sums.items()}
-    told = encryption.shown(call, upload.record.sealed)
-    return Response(200, {"ETag": f'"{part.etag}"', **sums, **told})
+    fields = encryption.shown(call, upload.record.sealed)
+    return Response(200, {"ETag": f'"{part.etag}"', **sums, **fields})
 
 
 @reads_on
@@ -109,10 +109,10 @@ async def copy_part(call: Call) -> Response:
     origin = await source_of(call)
     source = origin.found
     start, stop = 0, source.size_bytes
-    told = call.header("x-amz-copy-source-range")
-    if told:
-        chosen = headers.range_of(told, source.size_bytes)
-        last = told.rpartition("-")[2]
+    given = call.header("x-amz-copy-source-range")
+    if given:
+        chosen = headers.range_of(given, source.size_bytes)
+        last = given.rpartition("-")[2]
         if chosen is None or not last.isascii() or not last.isdigit():
             raise S3Error("InvalidArgument", "x-amz-copy-source-range is bytes=FIRST-LAST")
         if int(last) >= source.size_bytes:
@@ -158,16 +158,16 @@ def _completion(call: Call, body: bytes) -> Completion:
     if not wanted:
         raise S3Error("MalformedXML", "an upload is completed with a Part at least")
     sums = {kind: call.header(HEADER + kind) for kind in KINDS if call.header(HEADER + kind)}
-    told = call.header("x-amz-mp-object-size")
-    size_bytes = number_in(told)
-    if told and size_bytes is None:
-        raise S3Error("InvalidRequest", f"x-amz-mp-object-size is {told!r}, and no number")
+    value = call.header("x-amz-mp-object-size")
+    size_bytes = number_in(value)
+    if value and size_bytes is None:
+        raise S3Error("InvalidRequest", f"x-amz-mp-object-size is {value!r}, and no number")
     return Completion(wanted, sums, size_bytes)
 
 
 def _sums_in(part: dict[str, Any]) -> dict[str, str]:
-    told = {kind: part.get(f"Checksum{kind.upper()}") for kind in KINDS}
-    return {kind: str(value) for kind, value in told.items() if value}
+    fields = {kind: part.get(f"Checksum{kind.upper()}") for kind in KINDS}
+    return {kind: str(value) for kind, value in fields.items() if value}
 
 
 async def _done(call: Call) -> Found | None:
@@ -179,15 +179,15 @@ async def _done(call: Call) -> Found | None:
 
 
 def _completed(call: Call, found: Found) -> Response:
-    told = {f"Checksum{kind.upper()}": value for kind, value in found.sums.items()}
-    if told:
-        told["ChecksumType"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
+    fields = {f"Checksum{kind.upper()}": value for kind, value in found.sums.items()}
+    if fields:
+        fields["ChecksumType"] = "COMPOSITE" if found.record.composite else "FULL_OBJECT"
     answer = {
         "Location": call.address,
         "Bucket": call.bucket.name,
         "Key": call.key,
         "ETag": f'"{found.etag}"',
-        **told,
+        **fields,
     }
     version = {"x-amz-version-id": found.record.id} if found.record.id else {}
     version |= encryption.shown(call, found.sealed)

@@ -47,14 +47,14 @@ async def of_document(call: Call, body: bytes) -> tuple[int, tuple[Grant, ...]]:
     document = xml.read(body, "AccessControlPolicy")
     with xml.expected("AccessControlPolicy"):
         owner = uid_of(str((document.get("Owner") or {}).get("ID", "")))
-        told = [
+        listed = [
             dict(grant)
             for grant in xml.items((document.get("AccessControlList") or {}).get("Grant"))
         ]
     if owner is None:
         raise S3Error("MalformedACLError", "an ACL names its owner")
     grants = []
-    for grant in told:
+    for grant in listed:
         grantee, permission = grant.get("Grantee"), grant.get("Permission")
         if not isinstance(grantee, dict) or permission not in PERMISSIONS:
             raise S3Error("MalformedACLError", "a grant has a Grantee and a Permission")

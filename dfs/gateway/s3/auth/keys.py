@@ -32,7 +32,7 @@ class Key(msgspec.Struct, omit_defaults=True):
 
 
 class User(msgspec.Struct, omit_defaults=True):
-    """The name and address that are shown for a user: a copy, if he has an account."""
+    """The name and address that are shown for a user: a copy, if there is an account."""
 
     name: str
     email: str = ""

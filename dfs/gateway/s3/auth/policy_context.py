@@ -98,14 +98,14 @@ def is_known(key: str) -> bool:
     return key in _NAMED or key in _NOBODYS or key.startswith(_WITH_TAG)
 
 
-def said_of_object(headers: Mapping[str, str]) -> dict[str, str]:
+def object_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """The headers that describe the new object. For an upload only the first request has them."""
     return {name: headers[name] for name in (*_OF_OBJECT, _TAGS) if headers.get(name)}
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A request with its circumstances. `said` has the headers from `said_of_object`."""
+    """A request with its circumstances. `said` has the headers from `object_headers`."""
 
     request: Request
     identity: Identity

@@ -26,8 +26,8 @@ class PolicyWarnings:
         """Warn if a policy judges an untrusted proxy in place of its client."""
         if self._has_met_strange_proxy or request.is_forwarded:
             return
-        told = next((n for n in (FORWARDED_FOR, FORWARDED_PROTO) if n in request.headers), "")
-        if told and asks_for(policy, _OF_CONNECTIONS):
+        header = next((n for n in (FORWARDED_FOR, FORWARDED_PROTO) if n in request.headers), "")
+        if header and asks_for(policy, _OF_CONNECTIONS):
             self._has_met_strange_proxy = True
             log.warning(
                 "%s: the policy of bucket %s judges addresses or TLS, and a request from %s has the"
@@ -37,7 +37,7 @@ class PolicyWarnings:
                 self._name,
                 bucket,
                 request.address,
-                told,
+                header,
                 request.address,
             )
 

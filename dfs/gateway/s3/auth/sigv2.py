@@ -1,4 +1,4 @@
-"""The older signatures (version 2). SDKs still use them in URLs for servers other than Amazon's.
+"""AWS Signature Version 2. SDKs still use them in URLs for servers other than Amazon's.
 
 Pure. The rules are those of "Signing and Authenticating REST Requests" in the S3 API reference.
 """
@@ -103,8 +103,8 @@ def check(request: Request, claim: Claim, secret: str, host_bucket: str, now_s: 
     if claim.expires and int(claim.expires) < now_s:
         raise S3Error("AccessDenied", "Request has expired")
     if not claim.expires:
-        told = request.headers.get("x-amz-date") or request.headers.get("date", "")
-        signed_s = seconds_of(told)
+        value = request.headers.get("x-amz-date") or request.headers.get("date", "")
+        signed_s = seconds_of(value)
         if signed_s is None:
             raise S3Error("AccessDenied", "AWS authentication requires a valid Date")
         if abs(now_s - signed_s) > SKEW_S:
@@ -139,8 +139,8 @@ def _resource(request: Request, path: str, bare: bool) -> str:
     """The resource that is signed. With `bare`, a name without a value has no = either."""
     pairs = (pair.partition("=") for pair in request.raw_query.split("&") if pair)
     # Names are decoded first, since the request is handled by the decoded name: `%61cl` is `acl`.
-    told = ((unquote_plus(name), sign, unquote(value)) for name, sign, value in pairs)
-    named = sorted(one for one in told if one[0] in _SIGNED)
+    decoded = ((unquote_plus(name), sign, unquote(value)) for name, sign, value in pairs)
+    named = sorted(one for one in decoded if one[0] in _SIGNED)
     query = "&".join(
         name if bare and not value else f"{name}{sign}{value}" for name, sign, value in named
     )

@@ -68,7 +68,7 @@ def claim_of(request: Request) -> Claim | None:
 def _of_header(request: Request, authorization: str) -> Claim:
     fields = dict(_FIELD.findall(authorization.removeprefix(ALGORITHM)))
     if len(fields) != 3:
-        text = "Credential, SignedHeaders and Signature are due in the Authorization header"
+        text = "the Authorization header needs Credential, SignedHeaders and Signature"
         raise S3Error("AuthorizationHeaderMalformed", text)
     at = request.headers.get("x-amz-date") or _iso(request.headers.get("date", ""))
     headers = tuple(fields["SignedHeaders"].split(";"))

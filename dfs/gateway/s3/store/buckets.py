@@ -2,7 +2,7 @@
 
 New buckets are made below `/s3`. Any other directory can be made a bucket, too. The user who makes
 a bucket owns it and its directory. On a mount the directory is open only to users who may read
-everything in the bucket (`admission`). It is closed before a change that takes permissions away,
+everything in the bucket (`mount_access`). It is closed before a change that takes permissions away,
 and opened after one that grants them.
 
 If the directory of a bucket is removed on a mount, the bucket is gone. If the bucket kept versions,
@@ -40,7 +40,7 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-MEND_S = 3600.0
+REPAIR_S = 3600.0
 DAY_NS = 24 * 3600 * 10**9
 TOP = b"s3"
 CLOSED = 0o700
@@ -196,7 +196,7 @@ class Buckets:
     async def _add(self, bucket: Bucket) -> Bucket:
         known = await self.documents.read(bucket.name)
         if known is not None and not known.keeps_versions and not await self._has_directory(known):
-            await self._forget(known)
+            await self._purge(known)
         bucket.born_ns = (await self._client.attributes(bucket.directory)).btime_ns
         if not await self.documents.add(bucket.name, bucket):
             raise S3Error("BucketAlreadyExists", f"there is a bucket {bucket.name!r}")
@@ -221,16 +221,16 @@ class Buckets:
         return bucket
 
     async def keep_closed(self) -> NoReturn:
-        """Call `mend` regularly. Gateways of earlier versions may still run beside this one."""
+        """Call `repair` regularly. Gateways of earlier versions may still run beside this one."""
         while True:
             try:
-                await self.mend()
+                await self.repair()
             except (Failure, S3Error) as error:
                 text = "%s: buckets may be open to more users of mounts than they should: %s"
                 log.warning(text, self._env.name, error)
-            await self._env.clock.sleep(MEND_S)
+            await self._env.clock.sleep(REPAIR_S)
 
-    async def mend(self) -> None:
+    async def repair(self) -> None:
         """Correct the permissions of all buckets' directories, and store missing birth times.
 
         Earlier versions let too many users in, and did not store the birth time.
@@ -303,9 +303,9 @@ class Buckets:
         """
         if not bucket.as_mounted:
             await self._remove_directory(bucket)
-        await self._forget(bucket)
+        await self._purge(bucket)
 
-    async def _forget(self, bucket: Bucket) -> None:
+    async def _purge(self, bucket: Bucket) -> None:
         made = bucket.directory, bucket.created_ns
         await self.documents.remove_meant(
             bucket.name, lambda found: (found.directory, found.created_ns) == made

@@ -1,7 +1,7 @@
 """Directories that objects need. They are made with the first object in them, and removed with the
 last.
 
-Each is marked in its record before it gets its name. So everybody who sees it can tell that it was
+Each is marked in its record before it gets its name. So everybody who sees it knows that it was
 made for objects. Other directories belong to users. They stay until someone deletes the key of the
 directory itself, or the bucket. For S3 a bucket without objects is empty, even if it has
 directories.

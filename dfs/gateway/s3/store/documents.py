@@ -3,7 +3,7 @@
 They are below `/.dfs-s3`, which only root may enter:
     state/secret         the secret with which objects are encrypted (`encryption`)
     state/expiry         the gateway that carries out the lifecycle rules (`expiry`)
-    state/delivery       the gateway that notifies webhooks (`notices`)
+    state/delivery       the gateway that notifies webhooks (`notifications`)
     events/TIME…         changes of which webhooks have to be notified
     webhooks/NAME        a webhook
     keys/KEY             an access key (`keys`)

@@ -87,7 +87,7 @@ def check_reader(call: Call) -> None:
 
 
 def shown(call: Call, sealed: Sealed | None) -> dict[str, str]:
-    """The headers that tell how an object is encrypted."""
+    """The headers that say how an object is encrypted."""
     if sealed is None:
         return {}
     if sealed.kind == CUSTOMER:

@@ -62,11 +62,11 @@ def quoted(key: str) -> str:
 @xml.expected(CONFIGURATION)
 def configuration_in(body: bytes) -> dict[str, Any]:
     """The checked configuration of a document; {} for no notifications. Raises S3Error."""
-    told = xml.read(body, CONFIGURATION)
-    if unknown := told.keys() - _TARGETS.keys():
+    parsed = xml.read(body, CONFIGURATION)
+    if unknown := parsed.keys() - _TARGETS.keys():
         text = f"{', '.join(sorted(unknown))}: a rule has a Queue or a Topic that is a webhook"
         raise S3Error("InvalidArgument", text)
-    rules = [(kind, rule) for kind in _TARGETS for rule in xml.items(told.get(kind))]
+    rules = [(kind, rule) for kind in _TARGETS for rule in xml.items(parsed.get(kind))]
     if len(rules) > RULES_MAX:
         raise S3Error("InvalidArgument", f"there are {RULES_MAX} rules at most")
     for number, (kind, rule) in enumerate(rules, 1):
@@ -80,7 +80,7 @@ def configuration_in(body: bytes) -> dict[str, Any]:
             raise S3Error("InvalidArgument", f"events are {', '.join(sorted(_WANTED))}")
         if not {name.lower() for name, _ in _filters(rule)} <= {"prefix", "suffix"}:
             raise S3Error("InvalidArgument", "a FilterRule has a Name, prefix or suffix, and Value")
-    return told
+    return parsed
 
 
 def webhooks_in(configuration: dict[str, Any]) -> set[str]:

@@ -1,4 +1,4 @@
-"""Carries out the lifecycle rules of all buckets. One gateway at a time does this (`turns`)."""
+"""Carries out the lifecycle rules of all buckets. One gateway at a time does this (`election`)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Expiry:
                 log.exception("%s: carrying out lifecycle rules", self._env.name)
 
     async def _is_due(self) -> bool:
-        """Whether a pass is due, and this gateway has to make it."""
+        """Whether it is time for a pass, and this gateway has to make it."""
         next_ns = await self._turn.done_ns() + self._day_s / PASSES_A_DAY * 1e9
         return next_ns <= self._env.clock.wall_ns() and await self._turn.take()
 

@@ -1,7 +1,7 @@
 """The cluster's files as the S3 gateway uses them: `dfs.files.user_files`, and objects' records.
 
 In buckets that were made through S3, the rules of S3 decide about permissions, and the mount is
-open to fewer users (`admission`). So the gateway may act for a user in directories that the user
+open to fewer users (`mount_access`). So the gateway may act for a user in directories that the user
 cannot change on a mount: those of the bucket's owner, and those made for objects. The permissions
 of the files themselves still count.
 """
@@ -15,12 +15,9 @@ from dfs.client.tree import require
 from dfs.errors import Failure, os_failure
 from dfs.files import user_files
 from dfs.files.encrypted import RECORD as RECORD
-from dfs.files.user_files import CHANGE as CHANGE
-from dfs.files.user_files import DISCARD_S as DISCARD_S
 from dfs.files.user_files import HIDDEN as HIDDEN
 from dfs.files.user_files import PAGE, listed
 from dfs.files.user_files import READ_BYTES as READ_BYTES
-from dfs.files.user_files import TOKEN_BYTES as TOKEN_BYTES
 from dfs.files.user_files import is_errno as is_errno
 from dfs.files.user_files import pieces as pieces
 from dfs.gateway.s3.store import record as records
@@ -36,7 +33,7 @@ class Files(user_files.Files):
     # The owner of the directories that are open because S3's rules have decided. None: the file
     # system decides.
     owner: int | None = None
-    replaces_in = 0  # a directory in which the user may replace a file, since he may write to it
+    replaces_in = 0  # a directory in which the user may replace a file, since that is writable
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""

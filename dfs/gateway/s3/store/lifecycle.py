@@ -20,8 +20,8 @@ _DAY_S = 24 * 3600
 @xml.expected(CONFIGURATION)
 def configuration_in(body: bytes) -> dict[str, Any]:
     """The checked rules of a document. Raises S3Error."""
-    told = xml.read(body, CONFIGURATION)
-    rules = xml.items(told.get("Rule"))
+    parsed = xml.read(body, CONFIGURATION)
+    rules = xml.items(parsed.get("Rule"))
     if not 0 < len(rules) <= RULES_MAX:
         raise S3Error("MalformedXML", f"there are 1 to {RULES_MAX} rules")
     for number, rule in enumerate(rules, 1):
@@ -110,16 +110,16 @@ def rules_of(settings: dict[str, Any]) -> list[Rule]:
     return [_rule(rule) for rule in rules if rule.get("Status") == "Enabled"]
 
 
-def _rule(told: dict[str, Any]) -> Rule:
-    chosen = told.get("Filter") or {}
+def _rule(parsed: dict[str, Any]) -> Rule:
+    chosen = parsed.get("Filter") or {}
     both = chosen.get("And") or chosen
     tags = {str(tag["Key"]): str(tag.get("Value", "")) for tag in xml.items(both.get("Tag"))}
-    expiration = told.get("Expiration") or {}
-    old = told.get("NoncurrentVersionExpiration") or {}
-    uploads = told.get("AbortIncompleteMultipartUpload") or {}
+    expiration = parsed.get("Expiration") or {}
+    old = parsed.get("NoncurrentVersionExpiration") or {}
+    uploads = parsed.get("AbortIncompleteMultipartUpload") or {}
     return Rule(
-        told["ID"],
-        str(told.get("Prefix") or both.get("Prefix") or ""),
+        parsed["ID"],
+        str(parsed.get("Prefix") or both.get("Prefix") or ""),
         tags,
         int(both.get("ObjectSizeGreaterThan", -1)),
         int(both.get("ObjectSizeLessThan", 2**63)),
@@ -132,12 +132,12 @@ def _rule(told: dict[str, Any]) -> Rule:
     )
 
 
-def _days(told: dict[str, Any], name: str) -> int | None:
-    return min(int(told[name]), DAYS_MAX) if name in told else None
+def _days(parsed: dict[str, Any], name: str) -> int | None:
+    return min(int(parsed[name]), DAYS_MAX) if name in parsed else None
 
 
 def shown_expiry(settings: dict[str, Any], found: Found) -> dict[str, str]:
-    """The header that tells when an object will be removed."""
+    """The header that says when an object will be removed."""
     if CONFIGURATION not in settings:
         return {}
     due = [

@@ -92,19 +92,19 @@ def retention(call: Call, mode: str, until: str, old: Lock) -> Lock:
 @xml.expected(CONFIGURATION)
 def configuration_in(body: bytes) -> dict[str, Any]:
     """The checked configuration of a document. Raises S3Error."""
-    told = xml.read(body, CONFIGURATION)
-    if told.get("ObjectLockEnabled") != "Enabled":
+    parsed = xml.read(body, CONFIGURATION)
+    if parsed.get("ObjectLockEnabled") != "Enabled":
         raise S3Error("MalformedXML", "ObjectLockEnabled is Enabled")
-    if "Rule" not in told:
-        return told
-    rule = (told["Rule"] or {}).get("DefaultRetention") or {}
+    if "Rule" not in parsed:
+        return parsed
+    rule = (parsed["Rule"] or {}).get("DefaultRetention") or {}
     if rule.get("Mode") not in MODES or ("Days" in rule) == ("Years" in rule):
         raise S3Error("MalformedXML", "a default retention has a Mode, and Days or Years")
     unit = "Days" if "Days" in rule else "Years"
     if not 0 < (number_in(str(rule[unit])) or 0) <= _MOST[unit]:
         text = "a retention lasts a day at least, and 100 years at most"
         raise S3Error("InvalidRetentionPeriod", text)
-    return told
+    return parsed
 
 
 def hold_in(body: bytes) -> bool:

@@ -67,7 +67,7 @@ class Notices:
     async def of(
         self, bucket: Bucket, request: Request, kind: str, key: str
     ) -> AsyncIterator[Notice]:
-        """A context for a change. The caller tells the `Notice` what has happened."""
+        """A context for a change. The caller reports the outcome to the `Notice`."""
         targets = events.targets_of(bucket.settings, kind, key)
         about = Event(
             kind,
@@ -146,13 +146,13 @@ class Delivery:
                 async for id_, _ in self._notices.events.each():
                     if not await self._turn.take():
                         break
-                    await self._tell(id_)
+                    await self._deliver(id_)
             except (Failure, S3Error) as error:
                 log.warning("%s: notifications wait: %s", self._env.name, error)
             except Exception:  # a bug here must not end the gateway
-                log.exception("%s: telling webhooks", self._env.name)
+                log.exception("%s: notifying webhooks", self._env.name)
 
-    async def _tell(self, id_: str) -> None:
+    async def _deliver(self, id_: str) -> None:
         event = await self._notices.events.read(id_)
         age_s = 0.0 if event is None else (self._env.clock.wall_ns() - event.at_ns) / 1e9
         if event is None or (not event.is_certain and age_s < UNCERTAIN_S):
@@ -163,7 +163,7 @@ class Delivery:
             if not await self._send(webhook, events.message(event, rule, id_))
         }
         if left and age_s > KEPT_S:
-            text = "%s: %s of %s/%s could not be told to %s for a week: given up"
+            text = "%s: %s of %s/%s could not be sent to %s for a week: given up"
             about = event.kind, event.bucket, event.key, ", ".join(left)
             log.error(text, self._env.name, *about)
             left = {}

@@ -63,18 +63,18 @@ class VersionArchive(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The checks and steps that are due before an object gets its name."""
+    """The checks and steps that are required before an object gets its name."""
 
     check: Check | None = None
-    keeper: VersionArchive | None = None
+    archive: VersionArchive | None = None
     notice: Notice | None = None
-    taker: int | None = None  # the user who gets the objects that grant him full control
+    taker: int | None = None  # the user who becomes the owner if granted full control
     like: Attributes | None = None  # the file whose attributes the new one gets
     still: Callable[[], Awaitable[None]] = nothing  # has the client wait during long work
 
     async def are_idle(self) -> bool:
         """Whether the object may get its name without any check."""
-        return self.check is None and (self.keeper is None or not await self.keeper.is_needed())
+        return self.check is None and (self.archive is None or not await self.archive.is_needed())
 
 
 class Objects:
@@ -131,7 +131,7 @@ class Objects:
         return await Version.of(files, file, span, takes_ciphertext=True)
 
     async def cached(self, files: Files, found: Found) -> bytes | None:
-        """All bytes of a small object if they are at hand, else None. Raises EACCES, ENOENT."""
+        """All bytes of a small object if they are cached, else None. Raises EACCES, ENOENT."""
         if found.record.is_object:
             return found.record.body
         return await files.contents(found.attributes.inode)
@@ -191,7 +191,7 @@ class Objects:
         """
         there: Attributes | None = None
         if bucket.as_mounted or self._client.known_name(directory, name) is None:
-            # Check this first: once the hidden file exists, a question to the masters waits for its
+            # Check this first: once the hidden file exists, a request to the masters waits for its
             # commit.
             there = await files.child(directory, name)
         old = there if bucket.as_mounted and there and stat.S_ISREG(there.mode) else None
@@ -209,7 +209,7 @@ class Objects:
     ) -> None:
         """Remove what is left of an object that was not put.
 
-        Its directories would be in the way of others.
+        Its directories would conflict with other keys.
         """
         if new is not None:
             await new.discard()
@@ -308,8 +308,8 @@ class Objects:
                     judged = locked.record.lock
                     if not await self.release(files, locked.attributes.inode, judged):
                         continue
-                if rules.keeper is not None and await rules.keeper.is_needed():
-                    await rules.keeper.prepare(current, new)
+                if rules.archive is not None and await rules.archive.is_needed():
+                    await rules.archive.prepare(current, new)
                 if await file.rename(place):
                     await files.commit()
                     return
@@ -405,7 +405,7 @@ class Objects:
     async def _where_the_key_leads(self, files: Files, bucket: Bucket, new: Found) -> Found:
         """Move the finished file to the directory that its key leads to now.
 
-        The directory in which it was written may have been renamed on a mount. The client is told
+        The directory in which it was written may have been renamed on a mount. The response says
         that the object is at its key, so it has to be there.
         """
         at: int | None = bucket.directory

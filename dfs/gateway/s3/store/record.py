@@ -122,8 +122,8 @@ def with_bytes_of(own: bytes, source: bytes) -> bytes:
     there, record = decode(source), decode(own)
     if there.sealed is None:
         return own
-    told = there.inode, there.version, there.mtime_ns, there.etag, there.sealed
-    record.inode, record.version, record.mtime_ns, record.etag, record.sealed = told
+    source_fields = there.inode, there.version, there.mtime_ns, there.etag, there.sealed
+    record.inode, record.version, record.mtime_ns, record.etag, record.sealed = source_fields
     return record.encode()
 
 
@@ -152,7 +152,7 @@ class Found:
         if self.record.etag and self.is_as_written:
             return self.record.etag
         made = hashlib.md5(b"%d %d" % self.stamp, usedforsecurity=False)
-        return f"{made.hexdigest()}-1"  # the dash tells that it is not the MD5 of the bytes
+        return f"{made.hexdigest()}-1"  # the dash shows that it is not the MD5 of the bytes
 
     @property
     def sums(self) -> dict[str, str]:
@@ -165,7 +165,7 @@ class Found:
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether only the bytes can tell if the file is encrypted as the record says."""
+        """Whether only the bytes show whether the file is encrypted as the record says."""
         record = self.record
         if record.sealed is None or record.is_object:
             return False

@@ -1,6 +1,6 @@
 """Encrypted objects whose files were copied on a mount, restored from a backup, or written to.
 
-Their extended attribute tells how S3 has encrypted the original bytes. It is not always known
+Their extended attribute says how S3 has encrypted the original bytes. It is not always known
 whether the file still has these bytes (`Found.is_doubtful`). Then the bytes are examined:
     the first bytes differ from S3's            a mount has written the file anew: not encrypted
     decrypted, it has the ETag from S3          it is the object; its record is updated

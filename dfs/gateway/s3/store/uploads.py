@@ -1,10 +1,10 @@
 """Multipart uploads. Parts may arrive in any order, through any gateway, over days.
 
-All parts go to one hidden file in the directory of the object. The first part to arrive tells how
-long parts are. So each part has its place in the file, and to complete the upload the file only
-gets its name. Before a request writes to a place it has to claim it. A part that is sent again, or
-after the upload was completed, goes to a file of its own. The object is then copied together into a
-new file. This also happens if parts have other lengths, or if a claim is left without a part.
+All parts go to one hidden file in the directory of the object. The first part to arrive sets the
+part length. So each part has its place in the file, and to complete the upload the file only gets
+its name. Before a request writes to a place it has to claim it. A part that is sent again, or after
+the upload was completed, goes to a file of its own. The object is then copied together into a new
+file. This also happens if parts have other lengths, or if a claim is left without a part.
 
 The state of an upload is stored beside the bucket's document: `meta`; for each part `part-NUMBER`,
 an empty file with the details in its extended attribute, so that one request lists a thousand
@@ -55,7 +55,7 @@ ID_BYTES, SALT_BYTES = 12, 7
 COMPLETING = b"completing"
 TERM_S = 30.0  # seconds for which a request has the upload to complete it, unless it renews that
 ATTEMPTS = 5  # attempts to copy parts together that are sent again meanwhile
-BUCKETS_KEPT = 100  # buckets whose uploads are remembered
+BUCKETS_KEPT = 100  # buckets whose uploads are cached
 KEPT_BYTES = 512 << 10  # for the uploads of each
 PART_BYTES = 1500  # of memory for one part
 WAIT_S = 0.25  # seconds between two looks whether another request has completed the upload
@@ -119,7 +119,7 @@ class Uploads:
         self._env, self._client = env, client
         self._buckets, self._objects = buckets, objects
         self._files = Files(env, client, ROOT, lasts=True)
-        # bucket name -> documents, which remember what they have read
+        # bucket name -> documents, each with its cache
         self._of_buckets: dict[str, Documents[Upload]] = {}
 
     def _documents(self, bucket: Bucket) -> Documents[Upload]:
@@ -291,7 +291,7 @@ class Uploads:
                 if isinstance(error, Failure) and is_errno(error, errno.ESTALE):
                     continue  # a part was just sent again, and is in another file now
                 raise
-            await self.forget(bucket, held)
+            await self.purge(bucket, held)
             return named
         raise S3Error("OperationAborted", "parts are sent again and again; try again")
 
@@ -306,7 +306,7 @@ class Uploads:
         there = {part.number: part for part in await self.parts(bucket, upload)}
         numbers = [part.number for part in wanted.parts]
         if numbers != sorted(set(numbers)) or not numbers:
-            raise S3Error("InvalidPartOrder", "parts are due in rising order, each once")
+            raise S3Error("InvalidPartOrder", "parts must be in ascending order, each once")
         chosen = [_chosen(there, part) for part in wanted.parts]
         if any(part.size_bytes < PART_MIN_BYTES for part in chosen[:-1]):
             text = f"all parts but the last have {PART_MIN_BYTES} bytes at least"
@@ -353,7 +353,7 @@ class Uploads:
             raise _is_over()
         held = msgspec.structs.replace(known, id=upload.id)
         if await self._is_named(held):
-            await self.forget(bucket, held)
+            await self.purge(bucket, held)
             raise _is_over()
         return held
 
@@ -449,7 +449,7 @@ class Uploads:
         name, target = new.temporary, new.file
         try:
             await self._hold_on(bucket, upload, name.decode())
-            if upload.joined:  # another request may still believe that it can name the old file
+            if upload.joined:  # another request may still try to name the old file
                 await self._files.unlink(upload.directory, upload.joined.encode())
             at, looked_s = 0, self._env.clock.monotonic()
             async for piece in self._of_parts(upload, parts):
@@ -492,9 +492,9 @@ class Uploads:
         me = self._env.random.token(ID_BYTES).hex()
         ended = await self._documents(bucket).change(upload.id, lambda u: self._held_by(u, me))
         if ended is not None:
-            await self.forget(bucket, msgspec.structs.replace(ended, id=upload.id))
+            await self.purge(bucket, msgspec.structs.replace(ended, id=upload.id))
 
-    async def forget(self, bucket: Bucket, upload: Upload) -> None:
+    async def purge(self, bucket: Bucket, upload: Upload) -> None:
         """Remove what is left of an upload: its parts, and its file unless that has become the
         object."""
         parts = await self.parts(bucket, upload)

@@ -76,7 +76,7 @@ class Versions:
         if not id_ and bucket.versioning == "Suspended":
             return  # there is only one null version, and this object is it
         files = self._files.anew()
-        name = self._name(id_, b"o") if id_ else await self._make_way_for_null(bucket, found)
+        name = self._name(id_, b"o") if id_ else await self._drop_old_null(bucket, found)
         directory = await self._node(bucket, found.key, make=True)
         assert directory is not None
         try:
@@ -89,7 +89,7 @@ class Versions:
                 raise
         await files.commit()
 
-    async def _make_way_for_null(self, bucket: Bucket, found: Found) -> bytes:
+    async def _drop_old_null(self, bucket: Bucket, found: Found) -> bytes:
         """Remove the old null version, and return the name for the new one.
 
         The new one has to sort first, although its file may have any time. Other requests that keep
@@ -149,12 +149,12 @@ class Versions:
                 is_free = lock == judged or not lock.holds(now_ns)
                 # Another link to the current file; the file itself stays.
                 is_free = is_free or inode == current.attributes.inode
-                if not is_free or await self._forget(version) is None:
+                if not is_free or await self._purge(version) is None:
                     stays = True
         await self._tidy(bucket, current.key)
         return not stays
 
-    async def _forget(self, version: Version) -> bool | None:
+    async def _purge(self, version: Version) -> bool | None:
         """Remove a version. Returns whether it existed; None if its lock has changed."""
         found = version.found
         inode, judged = found.attributes.inode, found.record.lock
@@ -227,7 +227,7 @@ class Versions:
         key = version.found.key
         if version.is_marker and (await self.of_key(bucket, key))[:1] == [version]:
             await self.bring_back(bucket, key, None, version)
-        is_gone = await self._forget(version)
+        is_gone = await self._purge(version)
         await self._tidy(bucket, key)
         await self._client.commit()
         return is_gone is True
@@ -280,7 +280,7 @@ class Versions:
         Returns False if other clients have removed the version.
         """
         for _ in range(ATTEMPTS):
-            is_gone = await self._forget(old)
+            is_gone = await self._purge(old)
             if is_gone is not None:
                 return is_gone
             raw = await self._files.record(old.found.attributes.inode)

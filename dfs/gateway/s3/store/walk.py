@@ -1,7 +1,7 @@
 """The keys of a bucket in S3's order, read from directories page by page.
 
 Keys are sorted by their bytes, including `/`. So `a-b` comes before `a/x`, although the name `a`
-comes before `a-b`. A directory is therefore held back until its name with a `/` is due. Only the
+comes before `a-b`. A directory is therefore held back until its name with a `/` is next. Only the
 entries of the present page have to be sorted.
 
 A listing may begin at any key. Directories whose name is the beginning of that key may then still
@@ -32,7 +32,7 @@ def text(key: bytes) -> str:
 
 
 class Walk:
-    """One listing. `enters` tells for the key of a directory whether to list its contents."""
+    """One listing. `enters` decides for the key of a directory whether to list its contents."""
 
     def __init__(self, files: Files, enters: Callable[[bytes], bool], page: int = PAGE) -> None:
         self._files, self._enters, self._page = files, enters, min(page + 1, PAGE)

@@ -18,7 +18,7 @@ from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError, invalid
 
 TOKENS_MAX = 100  # of one person
-ID_LENGTH = 16  # the end of a document's name, which tells nothing about the secret
+ID_LENGTH = 16  # the end of a document's name, which reveals nothing of the secret
 LAST_YEAR = 2200
 
 
@@ -32,7 +32,7 @@ class NewToken(Struct, forbid_unknown_fields=True):
 
 
 class Token(Struct):
-    """A token. Its secret, `token`, is told only when it is made.
+    """A token. Its secret, `token`, is returned only when it is made.
 
     `made_by` is the id of the token that has made it, and with which it ends.
     """
@@ -48,7 +48,7 @@ class Token(Struct):
 
 
 class Tokens(Struct):
-    """All of the visitor's tokens."""
+    """All of the user's tokens."""
 
     tokens: list[Token]
 
@@ -65,7 +65,7 @@ class Session(Struct):
 
 
 class Sessions(Struct):
-    """All of the visitor's sessions."""
+    """All of the user's sessions."""
 
     sessions: list[Session]
 
@@ -96,7 +96,7 @@ async def post_token(call: Call) -> Token:
 
 
 async def make_token(call: Call, wanted: NewToken) -> Token:
-    """Make a token for the visitor."""
+    """Make a token for the principal."""
     uid, now_ns = _owner(call).uid, call.parts.env.clock.wall_ns()
     folder = None if wanted.folder_id is None else await call.node(wanted.folder_id)
     if folder is not None and not folder.is_folder:

@@ -31,13 +31,13 @@ class Options(msgspec.Struct):
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Options:
         """Empty parameters count as missing. Raises 400."""
-        told = {name: query[name] for name in cls.__struct_fields__ if query.get(name)}
+        given = {name: query[name] for name in cls.__struct_fields__ if query.get(name)}
         try:
-            return msgspec.convert(told, cls)
+            return msgspec.convert(given, cls)
         except (msgspec.ValidationError, UnicodeError) as error:
             raise invalid(f"The query is not as expected: {error}.") from None
 
-    def wish(self, call: Call, name: bytes, default: OnConflict = "fail") -> SaveOptions:
+    def for_saving(self, call: Call, name: bytes, default: OnConflict = "fail") -> SaveOptions:
         """Return how to save a file. Whoever sends If-Match means to replace one."""
         conditions = Conditions.of(call.request.headers)
         on_conflict = self.on_conflict or ("replace" if conditions.match else default)
@@ -52,10 +52,10 @@ async def send(call: Call, node: Node) -> Response:
     return await send_file(call, node.inode, node.name, node.caller_for(READ))
 
 
-async def receive(call: Call, folder: Node, wish: SaveOptions, body: Body) -> Response:
+async def receive(call: Call, folder: Node, options: SaveOptions, body: Body) -> Response:
     """Save a body as a file. The answer has the status 201, or 200 if a file was replaced."""
-    node, has_replaced = await Destination.of(call, folder, wish).save(body)
-    call.parts.ways.remember(node.inode, folder.inode, node.name)
+    node, has_replaced = await Destination.of(call, folder, options).save(body)
+    call.parts.ancestries.remember(node.inode, folder.inode, node.name)
     file = await described(call, call.noted(node))
     return json_response(file, 200 if has_replaced else 201, ETag=file.etag)
 
@@ -69,20 +69,20 @@ async def get_path(call: Call) -> Response:
 
 
 async def put_child(call: Call) -> Response:
-    wish = save_options_of(call, bytes_of(call.segments["file_name"]), "fail")
-    return await receive(call, await call.node(), wish, call.request.body)
+    options = save_options_of(call, bytes_of(call.segments["file_name"]), "fail")
+    return await receive(call, await call.node(), options, call.request.body)
 
 
 async def put_path(call: Call) -> Response:
     above, _, name = bytes_of(call.segments["path"]).rpartition(b"/")
-    wish = save_options_of(call, name, "replace")
-    return await receive(call, await call.finder.by_path(above), wish, call.request.body)
+    options = save_options_of(call, name, "replace")
+    return await receive(call, await call.finder.by_path(above), options, call.request.body)
 
 
 def save_options_of(call: Call, name: bytes, default: OnConflict) -> SaveOptions:
     if "content-range" in call.request.headers:  # the part would replace the whole file
         raise invalid("A PUT takes a whole file.", "Send pieces through /files/upload/initiate.")
-    return Options.of(call.request.query).wish(call, name, default)
+    return Options.of(call.request.query).for_saving(call, name, default)
 
 
 INLINE = {"inline": str}

@@ -1,4 +1,4 @@
-"""Files and folders: what they are, what is in them, their names and places."""
+"""The calls that describe, list, create, rename and move files and folders."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FILE = API + "/files/{file_id}"
 
 
 class Ancestors(Struct):
-    """The folders above a file, from the highest one that the visitor reaches."""
+    """The folders above a file, from the highest one that the principal reaches."""
 
     folders: list[File]
 
@@ -87,7 +87,7 @@ async def children(call: Call) -> Children:
     limit = max(1, call.number("limit", LIMIT, LIMIT_MAX))
     found, ends = await folders.page(call, folder, after, limit)
     for node in found:
-        call.parts.ways.remember(node.inode, folder.inode, node.name)
+        call.parts.ancestries.remember(node.inode, folder.inode, node.name)
     following = None if ends else quote(found[-1].name, safe="")
     return Children(await all_described(call, found), following)
 
@@ -101,8 +101,10 @@ async def make_folder(call: Call) -> File:
     made = await files.make_directory(folder.inode, bytes_of(name))
     await files.commit()
     call.note(str(made.inode), bytes_of(name))
-    call.parts.ways.remember(made.inode, folder.inode, bytes_of(name))
-    return await described(call, Node((*folder.way, Step(bytes_of(name), made)), folder.rights))
+    call.parts.ancestries.remember(made.inode, folder.inode, bytes_of(name))
+    return await described(
+        call, Node((*folder.ancestry, Step(bytes_of(name), made)), folder.rights)
+    )
 
 
 async def change(call: Call) -> File:
@@ -140,11 +142,11 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
             raise os_failure(errno.EEXIST)
         await files.give_name(source.inode, node.name, target.inode, name, exclusive=True)
         call.note(str(node.inode), name)
-        call.parts.ways.remember(node.inode, target.inode, name)
+        call.parts.ancestries.remember(node.inode, target.inode, name)
 
 
 def _mover(source: Node, target: Node) -> Credentials:
-    """Return one user on whose behalf the visitor may change both folders."""
+    """Return one user on whose behalf the principal may change both folders."""
     target.caller_for(CHANGE)
     for caller in _changers(source):
         if caller in _changers(target):
@@ -158,7 +160,7 @@ def _changers(folder: Node) -> list[Credentials]:
     return [caller for caller in callers if may(folder.attributes, caller, CHANGE)]
 
 
-IN = {"folder": str}  # tells the names of a file with hard links apart
+IN = {"folder": str}  # selects one name of a file with hard links
 _PAGE = {"after": str, "limit": int}
 ROUTES = (
     Route("GET", f"{API}/files", by_path, "The file at a path", File, query={"path": str}),

@@ -82,7 +82,7 @@ async def _record(call: Call) -> Record:
     """A token that is limited to a folder sees only jobs with the same limit."""
     record = await call.parts.jobs.of(call.principal.account.uid).read(_name(call))
     if record is None or call.principal.top not in (0, record.top):
-        raise WebError(404, "not_found", "There is no such job.", "Old jobs are forgotten.")
+        raise WebError(404, "not_found", "There is no such job.", "Old jobs are removed.")
     return record
 
 

@@ -1,4 +1,4 @@
-"""Who the visitor is, and with whom he can share."""
+"""The calls for one's own account, and for finding people and groups to share with."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Space(Struct):
 
 
 class Me(Struct):
-    """The visitor. For a token that is limited to a directory, the home is that directory.
+    """The calling user. For a token that is limited to a directory, the home is that directory.
 
     `public_url` is the gateway's address, if the administrator has named one.
     """

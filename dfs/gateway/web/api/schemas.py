@@ -1,4 +1,4 @@
-"""The JSON of files and errors, which all calls share. Other shapes stand with their calls.
+"""The JSON of files and errors, which all calls share. Other schemas are with their calls.
 
 Ids are strings. Times are RFC 3339 in UTC. A name that is not UTF-8 is shown with U+FFFD; its file
 is reached by id, or by a percent-encoded path.
@@ -37,7 +37,7 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Error(Struct, omit_defaults=True):
-    """Why a request was refused. `code` is for programs. `file_id` is told with `replaced`."""
+    """Why a request was refused. `code` is for programs. `file_id` comes with `replaced`."""
 
     code: str
     message: str
@@ -46,7 +46,7 @@ class Error(Struct, omit_defaults=True):
 
 
 class File(Struct):
-    """A file or a folder. `path` begins with a slash, unless the file is only lent to the visitor.
+    """A file or a folder. `path` begins with a slash, unless only a share reaches the file.
 
     A folder's `etag` also says when it was seen, so it differs in each answer.
     `may`: read it; write to it, or into the folder; rename or remove it; share it.
@@ -79,7 +79,7 @@ def time_of(time_ns: int) -> datetime:
 def etag_of(attributes: Attributes, now_ns: int = 0) -> str:
     """Return what changes with a file's bytes, with the quotes of the header ETag.
 
-    No attribute of a folder tells of changes deep inside it. So its tag has the time at which it
+    No attribute of a folder reflects changes deep inside it. So its tag has the time at which it
     was seen, `now_ns`, and its own ctime (`dfs.gateway.web.conditions`).
     """
     if stat.S_ISDIR(attributes.mode):
@@ -130,6 +130,6 @@ def _may(node: Node, parent: Node | None) -> list[May]:
         "read": reads,
         "write": node.right_to(CHANGE if node.is_folder else WRITE),
         "remove": parent and parent.right_to(CHANGE),
-        "share": reads and not reads.loan and reads.may_change,
+        "share": reads and not reads.share_id and reads.may_change,
     }
     return [what for what, is_allowed in allowed.items() if is_allowed]

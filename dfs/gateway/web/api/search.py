@@ -78,15 +78,15 @@ async def _entries(call: Call, folder: Node) -> AsyncIterator[Node]:
 
 
 async def _tops(call: Call) -> list[Node]:
-    """Return the folder that is named; else the visitor's home and what is lent to him."""
+    """Return the folder that is named; else the principal's home and received shares."""
     principal, finder = call.principal, call.finder
     if call.request.query.get("under"):
         return [await call.node(call.request.query["under"])]
     if principal.top:
         return [await finder.by_id(principal.top)]
-    lent = await call.parts.shares.received(principal.account)
+    received = await call.parts.shares.received(principal.account)
     tops = [await reached(finder.by_path(bytes_of(principal.account.home)))]
-    tops += [await reached(finder.by_id(share.inode)) for share in lent]
+    tops += [await reached(finder.by_id(share.inode)) for share in received]
     return list({top.inode: top for top in tops if top is not None}.values())
 
 

@@ -1,7 +1,7 @@
-"""Giving, listing and ending shares, and editing a lent file.
+"""The calls that create, list and end shares, and that edit a shared file.
 
-Nobody can lend what is only lent to him. Whoever may read a file may lend it, so its owner sees
-and ends the shares that others have made. An administrator sees and ends all.
+A share cannot be shared on. Whoever may read a file may share it, so its owner sees and ends the
+shares that others have made. An administrator sees and ends all.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class NewShares(Struct, forbid_unknown_fields=True):
 
 
 class Share(Struct):
-    """A loan. A link's `url` is told only once, when it is made."""
+    """A share. A link's `url` is returned only once, when it is made."""
 
     share_id: str
     file: File
@@ -75,7 +75,7 @@ class Made(Struct):
 
 
 class Shares(Struct, omit_defaults=True):
-    """The shares of a person. `by_others`, if there are any, lend his files and lack messages."""
+    """The shares of a person. `by_others` are shares of their files, and lack messages."""
 
     given: list[Share]
     received: list[Share]
@@ -84,7 +84,7 @@ class Shares(Struct, omit_defaults=True):
 
 async def give(call: Call) -> Made:
     node = await call.node()
-    _must_lend(node)
+    _must_be_shareable(node)
     wanted, shares = await call.json(NewShares), call.parts.shares
     model = _model(call, node, wanted)
     new = [(one, "") for one in await _for_people(call, model, wanted)]
@@ -98,9 +98,9 @@ async def give(call: Call) -> Made:
     return Made([await _shown(call, one, file, token) for one, token in new])
 
 
-def _must_lend(node: Node) -> None:
+def _must_be_shareable(node: Node) -> None:
     right = node.right_to(READ | EXECUTE if node.is_folder else READ)
-    if right is None or right.loan or not right.may_change:
+    if right is None or right.share_id or not right.may_change:
         raise os_failure(errno.EACCES)
     if not (node.is_folder or stat.S_ISREG(node.attributes.mode)):
         raise invalid("Only files and folders can be shared.", "Share what it leads to.")
@@ -110,7 +110,7 @@ async def _must_allow_link(call: Call, node: Node) -> None:
     if not await call.parts.shares.allows_links():
         text = "The administrator has turned off public links."
         raise WebError(403, "forbidden", text, "Share with people or groups.")
-    names, home = [step.name for step in node.way[1:]], call.principal.account.home.split("/")
+    names, home = [step.name for step in node.ancestry[1:]], call.principal.account.home.split("/")
     above_home = [bytes_of(name) for name in home if name][:-1]
     if names == above_home[: len(names)]:
         text = "A link to this folder would publish the homes in it, yours included."
@@ -118,7 +118,7 @@ async def _must_allow_link(call: Call, node: Node) -> None:
 
 
 def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
-    """Return what all new shares have in common. None lasts longer than the token would."""
+    """Return what all new shares have in common. None outlives the token."""
     end = wanted.expires_at
     expires_ns = 0 if end is None else min(int(end.timestamp()) * 10**9, LATEST_NS)
     if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
@@ -127,7 +127,7 @@ def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     model = stored.Share("", call.principal.account.uid, node.inode, name=node.name.hex())
     model = replace(model, token=call.principal.token)
     if not node.is_folder:
-        folder, now_ns = node.way[-2].attributes.inode, call.parts.client.now_ns()
+        folder, now_ns = node.ancestry[-2].attributes.inode, call.parts.client.now_ns()
         model = replace(model, folder=folder, owner=node.attributes.uid, seen_ns=now_ns)
     may_change = wanted.permission == "edit"
     return replace(model, may_change=may_change, expires_ns=expires_ns, message=wanted.message)
@@ -200,25 +200,25 @@ def _is_administrator(call: Call) -> bool:
 async def _of_own_file(
     call: Call, share: stored.Share, node: Node | None, *, of_any: bool = False
 ) -> Node | None:
-    """Return what a share lends, if the visitor owns that, or owns `node` and it is lent with it.
+    """Return a share's file, if the principal owns that, or owns `node` and the share covers it.
 
-    `of_any`: he need not own `node`.
+    `of_any`: `node` may belong to anybody.
     """
     account, top = call.principal.account, await call.parts.share_rights.top_of(share)
     if node is None:
         is_owner = await _owner_of(call, top) == account.uid and account.role != "guest"
         return await reached(call.finder.by_id(top)) if is_owner else None
     is_owner = node.attributes.uid == account.uid and account.role != "guest"
-    if not (is_owner or of_any) or all(step.attributes.inode != top for step in node.way):
+    if not (is_owner or of_any) or all(step.attributes.inode != top for step in node.ancestry):
         return None
     if top != node.inode:
-        lent = await reached(_lent_with(call, share, node))
-        if lent is None or lent.right_to(EXECUTE if lent.is_folder else READ) is None:
+        shared = await reached(_shared_with(call, share, node))
+        if shared is None or shared.right_to(EXECUTE if shared.is_folder else READ) is None:
             return None
     return await reached(call.finder.by_id(top))
 
 
-async def _lent_with(call: Call, share: stored.Share, node: Node) -> Node:
+async def _shared_with(call: Call, share: stored.Share, node: Node) -> Node:
     finder, _ = await call.parts.share_rights.open(share)
     return await finder.by_id(node.inode)
 
@@ -233,7 +233,7 @@ async def _owner_of(call: Call, inode: int) -> int | None:
 
 
 async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[Share]:
-    """Return the shares whose files the visitor reaches; with `only`, those of that inode."""
+    """Return the shares whose files the principal reaches; with `only`, those of that inode."""
     found = []
     for share in shares:
         top = await call.parts.share_rights.top_of(share)
@@ -254,7 +254,7 @@ def _missing(share: stored.Share) -> File:
 
 async def end(call: Call) -> None:
     id, principal = call.request.query.get("file_id"), call.principal
-    node = await call.node(id) if id else None  # first, so that no answer tells of others' shares
+    node = await call.node(id) if id else None  # first, so that no answer reveals others' shares
     share = await call.parts.shares.find(call.segments["share_id"])
     if share is None or not await _may_end(call, share, node):
         raise WebError(404, "not_found", "There is no such share.", "It may have ended.")
@@ -264,9 +264,9 @@ async def end(call: Call) -> None:
 
 
 async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
-    """Its maker and its receiver may, an administrator, and the owner of what it lends.
+    """Its maker and its receiver may, an administrator, and the owner of the shared file.
 
-    For the share of a folder above his file, the owner names that file, `node`. He cannot end
+    For the share of a folder above a file, its owner names that file, `node`, but cannot end
     what the folder's own owner has shared.
     """
     principal = call.principal
@@ -299,19 +299,19 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
 
 
 async def replace_content(call: Call) -> File:
-    """Replace a file by its id. So a file that is lent without its folder can be edited."""
+    """Replace a file by its id. So a file that is shared without its folder can be edited."""
     node = await call.node()
     if node.right_to(WRITE) is None:
         raise os_failure(errno.EACCES)
     if not stat.S_ISREG(node.attributes.mode):
         raise os_failure(errno.EISDIR if node.is_folder else errno.EINVAL)
-    wish = replace(save_options_of(call, node.name, "replace"), on_conflict="replace")
-    to = Destination.of(call, Node(node.way[:-1], node.rights), wish)
+    options = replace(save_options_of(call, node.name, "replace"), on_conflict="replace")
+    to = Destination.of(call, Node(node.ancestry[:-1], node.rights), options)
     new, _ = await to.save(call.request.body)
     call.note(str(new.inode), new.name)
     await call.parts.share_rights.follow(node, new)
     moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
-    return await described(call, Node(new.way, tuple(moved)))
+    return await described(call, Node(new.ancestry, tuple(moved)))
 
 
 ROUTES = (

@@ -23,12 +23,12 @@ async def _node(call: Call) -> Node:
     raise invalid("No file is named.", "Add ?file_id= or ?path=.")
 
 
-async def _folder(call: Call, told: Mapping[str, str]) -> Node:
-    if "parent_folder_id" in told:
-        return await call.node(told["parent_folder_id"])
-    if "folder" not in told and call.principal.top:
+async def _folder(call: Call, params: Mapping[str, str]) -> Node:
+    if "parent_folder_id" in params:
+        return await call.node(params["parent_folder_id"])
+    if "folder" not in params and call.principal.top:
         return await call.node(str(call.principal.top))
-    path = told.get("folder", call.principal.account.home)
+    path = params.get("folder", call.principal.account.home)
     if not path:
         raise invalid("No folder is named.", "Add ?parent_folder_id= or ?folder=.")
     return await call.finder.by_path(bytes_of(path))
@@ -43,15 +43,15 @@ async def download(call: Call) -> Response:
 
 
 async def upload(call: Call) -> Response:
-    body, told = call.request.body, call.request.query
+    body, params = call.request.body, call.request.query
     kind = call.request.headers.get("content-type", "")
     if kind.lower().startswith("multipart/form-data"):
         body = form = Form(body, kind)
-        told = await form.begin() | told
-    if "file_name" not in told:
+        params = await form.begin() | params
+    if "file_name" not in params:
         raise invalid("The file has no name.", "Add ?file_name=, or send a form with a file.")
-    wish = content.Options.of(told).wish(call, bytes_of(told["file_name"]))
-    return await content.receive(call, await _folder(call, told), wish, body)
+    options = content.Options.of(params).for_saving(call, bytes_of(params["file_name"]))
+    return await content.receive(call, await _folder(call, params), options, body)
 
 
 _FILE = {"file_id": str, "path": str}

@@ -1,7 +1,7 @@
-"""Tells a visitor what has changed in the folders that he may list, and waits for news.
+"""The long poll for changes in the folders that a principal may list.
 
-A cursor is a place in the feed. After a part of a page it also has the number of the changes that
-were told, and a checksum of them all: a page that has changed meanwhile is told again.
+A cursor is a position in the feed. After a part of a page it also has the number of the changes
+that were sent, and a checksum of them all: a page that has changed meanwhile is sent again.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Change(Struct):
 
 
 class Delta(Struct):
-    """Changes. One may be told twice. With `has_more`, ask again at once."""
+    """Changes. One may be sent twice. With `has_more`, ask again at once."""
 
     changes: list[Change]
     next_cursor: str
@@ -109,7 +109,7 @@ async def _page(call: Call, cursor: Cursor) -> Page:
 
 
 async def _visible(call: Call, page: Page, top: int) -> list[tuple[Node, bytes, int]]:
-    """Return folder, name and inode of the page's changes that are the visitor's business."""
+    """Return folder, name and inode of the page's changes that the principal may see."""
     folders: dict[int, Node | None] = {}
     for directory, _ in page.changed:
         if directory not in folders:

@@ -34,7 +34,7 @@ LOST_PAGE_BYTES = 1 << 20  # of memory for one answer of the masters
 
 
 class Deleted(Struct):
-    """`kept_id` is null if the folder keeps nothing, or the visitor may not see its trash."""
+    """`kept_id` is null if the folder keeps nothing, or the principal may not see its trash."""
 
     kept_id: str | None
 
@@ -101,8 +101,8 @@ async def trash(call: Call) -> Trash:
         complete = is_whole
     newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
     memory_budget.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
-    told = [await kept.described(call, *one) for one in newest]
-    return Trash(told, complete and len(found) <= limit)
+    shown = [await kept.described(call, *one) for one in newest]
+    return Trash(shown, complete and len(found) <= limit)
 
 
 async def _top(call: Call) -> Node | None:
@@ -123,7 +123,7 @@ async def _collect(
     found: list[tuple[Node, InTrash]],
     by: int | None = None,
 ) -> bool:
-    """Add the names that were removed in these folders, as far as the visitor may see them.
+    """Add the names that were removed in these folders, as far as the principal may see them.
 
     Returns whether these are all.
     """
@@ -173,8 +173,8 @@ async def versions(call: Call) -> Versions:
     history = kept.history_of(call, folder)
     lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
     memory_budget.take(claimed_for(node.path) * (len(lost) + len(frozen)))
-    told = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
-    earlier = [one for one in told if one.kind == "file"]
+    shown = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
+    earlier = [one for one in shown if one.kind == "file"]
     return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
 
 

@@ -71,10 +71,10 @@ class UploadState(Struct):
 
 async def initiate(call: Call) -> UploadState:
     new, uploads = await call.json(NewUpload), call.parts.uploads
-    wish = Options(new.on_conflict, new.modified_at).wish(call, bytes_of(new.file_name))
-    to = Destination.of(call, await call.node(new.parent_folder_id), wish)
+    options = Options(new.on_conflict, new.modified_at).for_saving(call, bytes_of(new.file_name))
+    to = Destination.of(call, await call.node(new.parent_folder_id), options)
     upload = Upload(
-        uploads.new_id(call.principal.account.uid), to.folder.inode, b"", 0, new.file_size, wish
+        uploads.new_id(call.principal.account.uid), to.folder.inode, b"", 0, new.file_size, options
     )
     hashes = _hashes(upload, new.chunks)
     await to.place()
@@ -92,7 +92,7 @@ def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
     for chunk in chunks:
         start, stop = upload.span(chunk.index)
         if chunk.size != stop - start:
-            help = f"Cut this file into pieces of {upload.chunk_bytes} bytes, counted from 0."
+            help = f"Split this file into pieces of {upload.chunk_bytes} bytes, counted from 0."
             raise invalid(f"The file has no piece {chunk.index} of that size.", help)
     return {chunk.index: chunk.hash.lower() for chunk in chunks}
 
@@ -107,7 +107,7 @@ async def _require_space(call: Call, upload: Upload) -> None:
 
 
 async def _take_from_present(call: Call, upload: Upload, to: Destination) -> None:
-    """Copy the pieces that the replaced file has, if the visitor may read it."""
+    """Copy the pieces that the replaced file has, if the principal may read it."""
     old = (await to.place()).old if upload.hashes else None
     if old is None or not may(old, to.files.caller, READ):
         return
@@ -161,7 +161,7 @@ async def state(call: Call) -> UploadState:
 
 
 async def give_up(call: Call) -> None:
-    await call.parts.uploads.forget((await _find(call))[0].id)
+    await call.parts.uploads.purge((await _find(call))[0].id)
 
 
 async def put_piece(call: Call) -> None:
@@ -218,17 +218,17 @@ async def complete(call: Call) -> File:
             if file is None:
                 raise
     call.note(file.file_id, bytes_of(file.file_name))
-    await call.parts.uploads.forget(upload.id)
+    await call.parts.uploads.purge(upload.id)
     return file
 
 
 def _as_asked(call: Call, to: Destination) -> Destination:
-    """The request may settle a conflict that has come up since the beginning."""
-    on_conflict = Options.of(call.request.query).on_conflict or to.wish.on_conflict
+    """The request may resolve a conflict that has come up since the beginning."""
+    on_conflict = Options.of(call.request.query).on_conflict or to.options.on_conflict
     conditions = Conditions.of(call.request.headers)
-    conditions = to.wish.conditions if conditions == Conditions() else conditions
-    wish = replace(to.wish, on_conflict=on_conflict, conditions=conditions)
-    return Destination(to.folder, to.files, wish, to.leftovers)
+    conditions = to.options.conditions if conditions == Conditions() else conditions
+    options = replace(to.options, on_conflict=on_conflict, conditions=conditions)
+    return Destination(to.folder, to.files, options, to.leftovers)
 
 
 async def _complete(call: Call, upload: Upload, to: Destination) -> File:

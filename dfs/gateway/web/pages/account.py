@@ -88,7 +88,7 @@ async def _posted(action: Action, call: Call) -> Response:
 
 
 async def _proven(call: Call, form: Form) -> Account:
-    account = await call.parts.proofs.again(call.principal.account, form["password"])
+    account = await call.parts.login_checks.again(call.principal.account, form["password"])
     if account is None:
         raise WebError(403, "wrong", "Your present password is wrong.", "Try again.")
     return account
@@ -119,7 +119,7 @@ async def confirm_factor(call: Call, form: Form) -> Response:
     account = call.principal.account
     if not account.factor_offered:
         return redirect("/account")
-    codes = await call.parts.proofs.confirm(account, form["code"])
+    codes = await call.parts.login_checks.confirm(account, form["code"])
     if not codes:
         return render("factor.html", 403, problem="That code is wrong. Type the next one.")
     await call.parts.sessions.end_all(account.uid, but=call.principal.session)
@@ -137,14 +137,14 @@ async def end_session(call: Call, _form: Form) -> Response:
 
 
 async def make_token(call: Call, form: Form) -> Response:
-    told: dict[str, object] = {"name": form["name"], "scope": form["scope"]}
+    fields: dict[str, object] = {"name": form["name"], "scope": form["scope"]}
     if form["folder"]:
-        told["folder_id"] = str((await call.finder.by_path(bytes_of(form["folder"]))).inode)
+        fields["folder_id"] = str((await call.finder.by_path(bytes_of(form["folder"]))).inode)
     if form["days"] != "never":
         days = int(form["days"] if form["days"] in _DAYS else _DAYS[0])
-        told["expires_at"] = time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
+        fields["expires_at"] = time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
     try:
-        wanted = msgspec.convert(told, access.NewToken)
+        wanted = msgspec.convert(fields, access.NewToken)
     except msgspec.ValidationError:
         raise invalid("The token lacks a name or a scope.", "Fill in the form.") from None
     return await _page(call, made=await access.make_token(call, wanted))

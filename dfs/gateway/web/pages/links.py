@@ -1,4 +1,4 @@
-"""Public links: `/s/TOKEN`, and paths below it. The visitor's own login plays no part.
+"""Public links: `/s/TOKEN`, and paths below it. The principal's own login plays no part.
 
 Whatever is not there for the link gets the same page. A link with a password needs its cookie: a
 time of ending, signed with the token and the password's hash. Only the gateways know both.
@@ -68,15 +68,15 @@ async def _answer(call: Call) -> Response:
     if share.password and not _is_unlocked(call, share):
         problem = NEEDS_HTTPS if "insecure" in call.request.query else ""
         return render("link_password.html", action=_top_url(call), problem=problem)
-    way = [top]
+    ancestry = [top]
     for name in filter(None, bytes_of(call.segments.get("path", "")).split(b"/")):
-        node = await finder.child(folders.must_be_folder(way[-1]), name)
+        node = await finder.child(folders.must_be_folder(ancestry[-1]), name)
         if node is None or not _is_shown(node):
             raise os_failure(errno.ENOENT)
-        way.append(node)
+        ancestry.append(node)
     if call.request.query.keys() & {"download", "inline"}:
-        return await send(call, way[-1])
-    return await _page(call, share, way)
+        return await send(call, ancestry[-1])
+    return await _page(call, share, ancestry)
 
 
 def _is_shown(node: Node) -> bool:
@@ -87,10 +87,10 @@ def _top_url(call: Call) -> str:
     return f"/s/{call.segments['token']}"
 
 
-async def _page(call: Call, share: Share, way: list[Node]) -> Response:
-    node, steps = way[-1], [_row(way[0], _top_url(call))]
+async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
+    node, steps = ancestry[-1], [_row(ancestry[0], _top_url(call))]
     node.caller_for(READ)
-    for step in way[1:]:
+    for step in ancestry[1:]:
         steps.append(_row_in(steps[-1], step))
     after = bytes_of(call.request.query.get("after", ""))
     found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
@@ -127,7 +127,7 @@ async def _unlock(call: Call, share: Share) -> Response:
     if not share.password:
         return redirect(url)
     try:
-        is_right = await call.parts.proofs.of_link(share, password, call.request.address)
+        is_right = await call.parts.login_checks.of_link(share, password, call.request.address)
     except WebError as error:
         problem = f"{error.message} {error.help}"
         page = render("link_password.html", error.status, action=url, problem=problem)
@@ -138,10 +138,10 @@ async def _unlock(call: Call, share: Share) -> Response:
         return render("link_password.html", 403, action=url, problem=problem)
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
     is_local = authentication.is_local_page(call.request)
-    told = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
+    pair = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
     terms = f"HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
     to = f"{url}?insecure" if authentication.drops_cookies(call.request) else url
-    return redirect(to, {"Set-Cookie": f"{told}; {terms}"})
+    return redirect(to, {"Set-Cookie": f"{pair}; {terms}"})
 
 
 def _cookie(call: Call, share: Share, ends_s: int) -> str:
@@ -150,9 +150,9 @@ def _cookie(call: Call, share: Share, ends_s: int) -> str:
 
 
 def _is_unlocked(call: Call, share: Share) -> bool:
-    told = authentication.cookie_in(call.request, COOKIE, LOCAL_COOKIE)
-    ends_s = number_in(told.partition(".")[0]) or 0
-    is_right = told.isascii() and hmac.compare_digest(told, _cookie(call, share, ends_s))
+    value = authentication.cookie_in(call.request, COOKIE, LOCAL_COOKIE)
+    ends_s = number_in(value.partition(".")[0]) or 0
+    is_right = value.isascii() and hmac.compare_digest(value, _cookie(call, share, ends_s))
     return is_right and ends_s * 10**9 > call.parts.env.clock.wall_ns()
 
 

@@ -1,7 +1,7 @@
 """Logging in and out, and accepting an invitation.
 
-After the password, an account with a second factor has half a session, which opens nothing. The
-code replaces it by a whole one with a new cookie.
+After the password, an account with a second factor has a pending session, which opens nothing. The
+code replaces it by a full one with a new cookie.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ async def show(call: Call) -> Response:
 async def log_in(call: Call) -> Response:
     form, address = await form_of(call), call.request.address
     try:
-        account = await call.parts.proofs.by_password(
+        account = await call.parts.login_checks.by_password(
             form["name"].strip(), form["password"], address
         )
         if account is None:
@@ -72,7 +72,7 @@ async def _begin(call: Call, account: Account, *, is_half: bool) -> Response:
     request.who, device = str(account.uid), _device(request.headers.get("user-agent", ""))
     cookie = await call.parts.sessions.begin(account.uid, device, request.address, is_half=is_half)
     if not is_half:
-        await call.parts.proofs.remember(account, request.address)
+        await call.parts.login_checks.remember(account, request.address)
     to = f"/login/code{_query(call)}" if is_half else _next(call)
     if authentication.drops_cookies(request):  # the form says so, unless the cookie does come back
         to = f"/login?insecure&next={quote(to, safe='')}"
@@ -110,7 +110,7 @@ async def take_code(call: Call) -> Response:
     if account is None:
         return redirect(f"/login{_query(call)}")
     try:
-        if not await call.parts.proofs.by_code(account, form["code"], call.request.address):
+        if not await call.parts.login_checks.by_code(account, form["code"], call.request.address):
             raise WebError(403, "wrong", "That code is wrong or used.", "Wait for the next one.")
     except WebError as error:
         return _page(call, "code.html", error)

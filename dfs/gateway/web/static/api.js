@@ -12,19 +12,19 @@ const PAGE = 5000;
 export const session = { me: /** @type {any} */ (null), uploads: 0 };
 
 /** What a status means if the answer is not the gateway's. @type {Record<number, string>} */
-const UNTOLD = {
+const DEFAULT_MESSAGES = {
   0: "The server cannot be reached. Check the network.",
   413: "The proxy in front of the server does not take that much at once. Ask the administrator to raise its limit (client_max_body_size in nginx).",
 };
 
 /** A refused request. Status 0 stands for a lost network. */
 export class Refusal extends Error {
-  /** @param {number} status @param {{code?: string, message?: string, help?: string}|null} [told] */
-  constructor(status, told) {
-    const plain = UNTOLD[status] ?? `The server answered with status ${status}.`;
-    super(told?.message ? `${told.message} ${told.help ?? ""}` : plain);
+  /** @param {number} status @param {{code?: string, message?: string, help?: string}|null} [body] */
+  constructor(status, body) {
+    const plain = DEFAULT_MESSAGES[status] ?? `The server answered with status ${status}.`;
+    super(body?.message ? `${body.message} ${body.help ?? ""}` : plain);
     this.status = status;
-    this.code = told?.code;
+    this.code = body?.code;
     this.isPassing = [0, 401, 408, 429, 502, 503, 504].includes(status);
   }
 }

@@ -7,12 +7,12 @@ export const byId = (id) => document.getElementById(id);
  * the ending of a name. Downloads replace the same ones. @param {string} text */
 export const printable = (text) => text.replace(/[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, "_");
 
-/** Return an element. `on…` attributes are listeners, and the user is told of their errors.
+/** Return an element. `on…` attributes are listeners, and their errors are shown to the user.
  * @param {string} tag @param {Record<string, any>} attributes @param {...any} children @returns {any} */
 export function h(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith("on")) element.addEventListener(name.slice(2), telling(value));
+    if (name.startsWith("on")) element.addEventListener(name.slice(2), showingErrors(value));
     else if (["title", "aria-label", "alt"].includes(name)) element.setAttribute(name, printable(value));
     else if (value !== false && value != null) element.setAttribute(name, value === true ? "" : value);
   }
@@ -31,16 +31,16 @@ export function fill(element, ...children) {
 export const button = (text, onclick, more = {}) => h("button", { type: "button", onclick, ...more }, text);
 
 /** @type {(act: Function) => (...values: any[]) => Promise<void>} */
-export const telling = (act) => async (...values) => {
+export const showingErrors = (act) => async (...values) => {
   try {
     await act(...values);
   } catch (error) {
-    tell(error);
+    showError(error);
   }
 };
 
 /** Show an error: in the open dialog, which hides the notes, or else as a note. @param {any} error */
-export function tell(error) {
+export function showError(error) {
   if (error.name === "AbortError") return;
   const place = [...document.querySelectorAll("dialog[open] > .error")].at(-1);
   if (place) fill(place, error.message);
@@ -145,7 +145,7 @@ const TIMES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyl
 const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 const CLOCKS = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
-/** Return the day, and the time of day, for which a phone has no room. @param {string} time */
+/** Return the day, and the time of day, which does not fit on a phone. @param {string} time */
 export const timeParts = (time) => [DAYS.format(new Date(time)), h("span", { class: "clock" }, `, ${CLOCKS.format(new Date(time))}`)];
 
 /** @type {(time?: string|null) => string} */

@@ -1,7 +1,7 @@
 // The views of files: a folder and the results of a search, with their actions.
 
 import { API, call, children, folderName, get, query, session, trail } from "./api.js";
-import { askName, byId, h, save, telling } from "./dom.js";
+import { askName, byId, h, save, showingErrors } from "./dom.js";
 import { showVersions } from "./history.js";
 import { copy, move, remove, zip } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
@@ -126,7 +126,7 @@ function loader(id, signal) {
   return load;
 }
 
-/** A reading that is under way may be older than the news, so it begins again.
+/** A listing in progress may be older than the change, so it begins again.
  * @param {string} id @param {any[]} changes @param {ReturnType<typeof loader>} load */
 async function apply(id, changes, load) {
   const ours = changes.filter((change) => change.parent_folder_id === id);
@@ -152,7 +152,7 @@ export async function showSearch(under, q, signal) {
     list.set(rows, complete ? "" : "There may be more. Search in a smaller folder.");
   };
   const [kind, age] = Object.entries({ Kind: KINDS, Modified: AGES }).map(([name, options]) =>
-    h("select", { "aria-label": name, onchange: telling(reload) }, Object.entries(options).map(([value, text]) => h("option", { value }, text))));
+    h("select", { "aria-label": name, onchange: showingErrors(reload) }, Object.entries(options).map(([value, text]) => h("option", { value }, text))));
   const above = under ? [{ text: folderName(await get(`/files/${under}`, signal)), href: `#/folder/${under}` }] : [];
   showCrumbs([...above, { text: `Search for “${q}”` }]);
   byId("narrow").append(kind, age);

@@ -1,7 +1,7 @@
 // Copy, move, delete, restore and zip: the jobs, their progress, and how each is undone.
 
 import { call, folderName, get, homeId, session, sleep, subfolders, trail } from "./api.js";
-import { Note, ask, askConflict, button, closer, counted, dialog, failures, fill, footer, h, save, telling } from "./dom.js";
+import { Note, ask, askConflict, button, closer, counted, dialog, failures, fill, footer, h, save, showingErrors } from "./dom.js";
 import { list } from "./list.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
@@ -57,7 +57,7 @@ const QUESTIONS = {
 
 /** Run a job, and then once more for the names that exist, as the user decides.
  * @param {Order} order @param {Note} note */
-async function settled(order, note) {
+async function runToEnd(order, note) {
   let job = await inParts(order, note);
   const first = /** @type {any[]} */ (order.on_conflict === "replace" ? [] : job.failed);
   for (const [code, question] of Object.entries(QUESTIONS)) {
@@ -83,10 +83,10 @@ async function rename(job, names, folder) {
 /** @type {(failed: {file_name: string, code?: string, message: string}) => string} */
 const failureText = ({ file_name, code, message }) => `${file_name}: ${message}${code === "source_stays" ? " Compare the two before you delete the old one." : ""}`;
 
-/** Run a job and tell its end. @param {Order} order @param {Extras} extras */
+/** Run a job and report its end. @param {Order} order @param {Extras} extras */
 async function run(order, { undoing, what, names } = {}) {
   const note = new Note();
-  const job = await settled(order, note).catch((error) => (note.close(), Promise.reject(error)));
+  const job = await runToEnd(order, note).catch((error) => (note.close(), Promise.reject(error)));
   if (names) await rename(job, names, order.to);
   const back = undoing && !job.hasReplaced ? undoing(job.results) : [];
   const undo = async () => {
@@ -104,7 +104,7 @@ async function run(order, { undoing, what, names } = {}) {
 /** @type {(items: any[], field?: string) => string[]} */
 const ids = (items, field = "file_id") => items.map((item) => item[field]).filter(Boolean);
 
-/** Return the folder that has all these files, if one does. It tells the names of hard links apart. @param {Entry[]} files */
+/** Return the folder that has all these files, if one does. It selects among the names of hard links. @param {Entry[]} files */
 const folderOf = (files) => (files.every((file) => file.parent_folder_id === files[0].parent_folder_id) && files[0]?.parent_folder_id) || undefined;
 
 /** Return the step of an undoing that runs this job; none if it has no files.
@@ -201,11 +201,11 @@ async function pickFolder(verb, files, use) {
   };
   const goShared = async () => {
     [wanted, confirm.disabled] = ["", true];
-    const lent = /** @type {Entry[]} */ ((await get("/shares")).received.map((/** @type {any} */ share) => share.file));
-    if (!wanted) show([], [...new Map(lent.filter((file) => file.kind === "folder").map((file) => [file.file_id, file])).values()]);
+    const received = /** @type {Entry[]} */ ((await get("/shares")).received.map((/** @type {any} */ share) => share.file));
+    if (!wanted) show([], [...new Map(received.filter((file) => file.kind === "folder").map((file) => [file.file_id, file])).values()]);
   };
   const places = h("div", { class: "line" }, session.me.home_folder_id && button("My files", () => go(session.me.home_folder_id)), button("Shared", goShared));
   const box = dialog(`${verb} ${named(files)}`, places, path, choices, footer(closer(), confirm));
   const first = files[0].parent_folder_id ?? (session.me.role === "guest" && !session.me.home_folder_id ? null : await homeId());
-  await (first ? telling(go)(first) : telling(goShared)());
+  await (first ? showingErrors(go)(first) : showingErrors(goShared)());
 }

@@ -1,7 +1,7 @@
 // The one list: its rows, their order, the filter, the selection and the line of actions.
 // Only the visible rows are in the document.
 
-import { button, byId, counted, fill, h, printable, sizeText, telling, timeParts } from "./dom.js";
+import { button, byId, counted, fill, h, printable, sizeText, showingErrors, timeParts } from "./dom.js";
 import { comparing, orderOf, sortedByWorker } from "./order.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
@@ -41,7 +41,7 @@ class List {
   constructor() {
     this.#grid.append(this.#head, this.#body);
     this.#grid.addEventListener("scroll", () => this.#draw());
-    this.#grid.addEventListener("keydown", telling((/** @type {KeyboardEvent} */ event) => this.#key(event)));
+    this.#grid.addEventListener("keydown", showingErrors((/** @type {KeyboardEvent} */ event) => this.#key(event)));
     this.#body.addEventListener("pointerleave", () => this.#isHeld && this.arrange());
     byId("filter").addEventListener("input", () => this.#rearrange(false));
     new ResizeObserver(() => this.#draw()).observe(this.#grid);
@@ -123,7 +123,7 @@ class List {
     if (this.#isSorting && this.rows.size > SORTED_HERE) return;
     const rows = this.#ordered.filter((row) => this.rows.get(row.key) === row);
     const inOrder = this.#orderedBy === this.#sort ? rows.length : 0;
-    if (this.rows.size - inOrder > SORTED_HERE) return void telling(() => this.#reorderByWorker())();
+    if (this.rows.size - inOrder > SORTED_HERE) return void showingErrors(() => this.#reorderByWorker())();
     const known = new Set(rows);
     for (const row of this.rows.values()) if (!known.has(row)) rows.push(Object.assign(row, { order: orderOf(row.name) }));
     [this.#ordered, this.#orderedBy] = [rows.sort(comparing(this.#sort)), this.#sort];

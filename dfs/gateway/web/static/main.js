@@ -1,7 +1,7 @@
 // Starts the page, chooses the view by the address, and takes what is dropped, picked or typed.
 
 import { get, homeId, session } from "./api.js";
-import { byId, fill, sizeText, telling } from "./dom.js";
+import { byId, fill, sizeText, showingErrors } from "./dom.js";
 import { here, open, showFolder, showSearch } from "./folder.js";
 import { showTrash } from "./history.js";
 import { list, showCrumbs } from "./list.js";
@@ -13,7 +13,7 @@ let visit = new AbortController();
 let under;
 
 /** @type {(target: EventTarget, name: string, act: (event: any) => any) => void} */
-const on = (target, name, act) => target.addEventListener(name, telling(act));
+const on = (target, name, act) => target.addEventListener(name, showingErrors(act));
 
 /** Addresses: #/, #/folder/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID and #/shared. */
 async function route() {
@@ -101,4 +101,4 @@ async function start() {
   await route();
 }
 
-telling(start)();
+showingErrors(start)();

@@ -1,7 +1,7 @@
 // Sharing: the dialog of one file, and the view of all shares.
 
 import { API, call, get, query, session } from "./api.js";
-import { button, byId, closer, dialog, fill, footer, h, save, telling, timeText } from "./dom.js";
+import { button, byId, closer, dialog, fill, footer, h, save, showingErrors, timeText } from "./dom.js";
 import { list, showCrumbs } from "./list.js";
 import { upload } from "./upload.js";
 import { saveFile } from "./viewer.js";
@@ -33,7 +33,7 @@ function whoField() {
   return [input, options];
 }
 
-/** Return a new link, which the server tells only once. Behind a proxy the page knows the address better. @param {string} url */
+/** Return a new link, which the server returns only once. Behind a proxy the page knows the address better. @param {string} url */
 function newLink(url) {
   const input = h("input", { readonly: true, value: (session.me.public_url ?? location.origin) + url.slice(url.lastIndexOf("/s/")), "aria-label": "Link", onfocus: () => input.select() });
   const copy = button("Copy link", async () => {
@@ -91,10 +91,10 @@ export async function showShare(file) {
   await refresh();
 }
 
-/** Ask for the file that replaces one which is lent without its folder. @param {Entry} old */
+/** Ask for the file that replaces one which is shared without its folder. @param {Entry} old */
 function pickVersion(old) {
   const input = byId("pick-version");
-  input.onchange = telling(() => {
+  input.onchange = showingErrors(() => {
     const items = [...input.files].map((file) => ({ folders: [], file, replaces: old.file_id }));
     input.value = "";
     return upload("", items);

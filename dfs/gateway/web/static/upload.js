@@ -66,7 +66,7 @@ async function walk(entry, above, items) {
   }
 }
 
-/** Return the id of the unfinished upload of a file. With `id`, note it first; null forgets it.
+/** Return the id of the unfinished upload of a file. With `id`, note it first; null removes the note.
  * @param {string} key @param {string|null} [id] @returns {string|undefined} */
 function remembered(key, id) {
   try {
@@ -86,7 +86,7 @@ const modified = (file) => new Date(file.lastModified).toISOString();
 /** @type {(entry: import("./api.js").Entry, file: File) => boolean} */
 const isLike = (entry, file) => entry.size === file.size && Date.parse(entry.modified_at) === file.lastModified;
 
-/** Return whether a folder has this file, as far as size and time tell. With `numbered`, "a (2).txt" counts for "a.txt".
+/** Return whether a folder has this file, judging by size and time. With `numbered`, "a (2).txt" counts for "a.txt".
  * @param {string} folder @param {File} file @param {boolean} numbered */
 async function hasArrived(folder, file, numbered) {
   const start = numbered ? `${file.name.replace(/(.)\.[^.]*$/, "$1")} (` : file.name;
@@ -181,7 +181,7 @@ class Batch {
     this.#show();
   }
 
-  /** Repeat a step until the network and the user let it through. The step is told whether it is repeated.
+  /** Repeat a step until the network and the user let it through. Its argument says whether it is a retry.
    * @param {(isRepeated: boolean) => Promise<any>} step */
   async #patiently(step) {
     for (let isRepeated = false; ; isRepeated = true) {
@@ -262,7 +262,7 @@ class Batch {
     });
   }
 
-  /** The pieces outlast an error that can be mended, and the next attempt goes on with them.
+  /** The pieces outlast an error that can be fixed, and the next attempt goes on with them.
    * @param {string} folder @param {File} file @param {string} on_conflict */
   async #inPieces(folder, file, on_conflict) {
     const plan = await this.#plan(folder, file, on_conflict);
@@ -270,7 +270,7 @@ class Batch {
     try {
       await this.#sendPieces(path, file, plan);
       await this.#patiently(() => call("POST", `${path}/complete?${query({ on_conflict })}`));
-      this.#forget(file);
+      this.#dropUploadId(file);
     } catch (/** @type {any} */ error) {
       if (error.status === 404 || error instanceof Unreadable) this.#giveUp(file);
       throw error;
@@ -291,7 +291,7 @@ class Batch {
   }
 
   /** @param {File} file */
-  #forget(file) {
+  #dropUploadId(file) {
     const known = this.#unfinished.get(file);
     if (known) remembered(known.key, null);
     this.#unfinished.delete(file);
@@ -300,7 +300,7 @@ class Batch {
 
   /** @param {File} file */
   #giveUp(file) {
-    const id = this.#forget(file);
+    const id = this.#dropUploadId(file);
     if (id) call("DELETE", `/files/upload/${id}`).catch(() => {}); // otherwise the server ends it after a while
   }
 
@@ -320,7 +320,7 @@ class Batch {
     }
   }
 
-  /** Send bytes; `fetch` would tell no progress. A file that cannot be read looks like a lost
+  /** Send bytes; `fetch` reports no progress. A file that cannot be read looks like a lost
    * network to the request, so that is tried first.
    * @param {string} path @param {Blob} data @param {File} file @param {number} before */
   async #put(path, data, file, before) {

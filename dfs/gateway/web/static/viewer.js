@@ -20,7 +20,7 @@ addEventListener("popstate", () => {
   left = viewerEntry();
 });
 
-/** Download a file. The browser would not tell why the server refuses it. @param {string} href */
+/** Download a file. The browser would not show why the server refuses it. @param {string} href */
 export async function saveFile(href) {
   const response = await fetch(href, { headers: { Range: "bytes=0-0" }, cache: "no-store" }).catch(() => Promise.reject(new Refusal(0)));
   if (!response.ok && response.status !== 416) throw new Refusal(response.status, await response.json().catch(() => null));
