@@ -1,4 +1,4 @@
-# Alerts for a dfs cluster, a rules file of Prometheus. docs/operate/monitoring.md tells for each what to do.
+# Alerts for a dfs cluster, a rules file of Prometheus. docs/operate/monitoring.md says for each what to do.
 # The scrape jobs are expected to be named dfs-masters, dfs-chunkservers and dfs-mounts.
 groups:
   - name: dfs-data

@@ -47,8 +47,7 @@ SHOWN = ("default_permissions", "user_id=", "group_id=", "max_read=")
 ALL = "x-dfs.all"
 # Options of other file systems -> why dfs does not have them.
 REFUSED = {
-    name: f"{name}= is for file systems without owners: use chown or setfacl, "
-    "see docs/use/sftp-smb-nfs.md"
+    name: f"{name}= is for file systems without owners: use chown or setfacl, see docs/use/mount.md"
     for name in ("uid", "gid", "umask", "fmask", "dmask")
 }
 ATIME = {policy.value: policy for policy in Policy} | {"atime": Policy.RELATIVE}

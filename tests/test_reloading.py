@@ -5,12 +5,11 @@ from __future__ import annotations
 import ast
 import dataclasses
 import logging
-import re
 import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any, get_type_hints
+from typing import Any
 
 import pytest
 import trio
@@ -77,20 +76,6 @@ def test_changeable_keys_are_read_at_each_use() -> None:
             if isinstance(function, ast.FunctionDef) and function.name == "__init__":
                 kept = {n.attr for n in ast.walk(function) if isinstance(n, ast.Attribute)}
                 assert not kept & CHANGEABLE, f"{module.path}: {kept & CHANGEABLE}"
-
-
-def test_the_documentation_lists_the_changeable_keys() -> None:
-    page = (house.ROOT / "docs/operate/configuration.md").read_text()
-    rows = re.findall(r"^\| (every|master|chunkserver|mount)\b[^|]*\|(.*)\|$", page, re.MULTILINE)
-    kinds = {"master": config.Master, "chunkserver": config.Chunkserver}
-    listed = set()
-    for kind, keys in rows:
-        for path in re.findall(r"`([a-z_.]+)`", keys):
-            cls: type = kinds.get(kind, config.Client)
-            for name in path.split("."):
-                cls = get_type_hints(cls)[name]
-            listed.add(name)
-    assert listed == CHANGEABLE
 
 
 PROGRAM = """

@@ -10,7 +10,7 @@ DOORS = (ROOT / "docs/use/sftp-smb-nfs.md").read_text()
 USER, GROUP = "games", "games"  # of every Debian; nobody works as this user
 BLOCKS: list[str] = re.findall(r"(?ms)^```\n(.*?)^```$", DOORS)
 (POLICY,) = [block for block in BLOCKS if block.startswith("{")]  # of a bucket
-KEYS = "/etc/ssh/doors/anna"
+KEYS = "/etc/ssh/sftp/anna"
 
 
 def shown(path: str, **changes: str) -> str:
@@ -24,7 +24,7 @@ def shown(path: str, **changes: str) -> str:
 
 def sshd(**changes: str) -> str:
     """The settings of the SFTP door, for `USER`."""
-    return shown("/etc/ssh/sshd_config.d/doors.conf", laptops=GROUP, **changes)
+    return shown("/etc/ssh/sshd_config.d/sftp.conf", laptops=GROUP, **changes)
 
 
 def samba(**changes: str) -> str:

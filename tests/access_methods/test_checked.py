@@ -37,7 +37,7 @@ def test_sshd_confines_who_matches_and_nobody_else(tmp_path: Path) -> None:
         match = f"user={user},host=laptop,addr=127.0.0.1"
         told[user] = run("/usr/sbin/sshd", "-T", "-C", match, "-f", config).stdout.splitlines()
     assert "forcecommand internal-sftp -d /projects" in told[USER]
-    assert "chrootdirectory /srv/doors/%u" in told[USER]
+    assert "chrootdirectory /srv/sftp/%u" in told[USER]
     assert "disableforwarding yes" in told[USER]
     assert "chrootdirectory none" in told["root"]
 

@@ -129,8 +129,8 @@ def sftp_door(place: Path, projects: Path, options: str, settings: str) -> Itera
     public = (place / "laptop.pub").read_text().split()
     line = shown(KEYS).splitlines()[1].split()
     (place / USER).write_text(f"{line[0]} {' '.join(public)}\n")
-    settings = settings.replace("/srv/doors/", f"{place}/doors/").replace(
-        "/etc/ssh/doors/", f"{place}/"
+    settings = settings.replace("/srv/sftp/", f"{place}/doors/").replace(
+        "/etc/ssh/sftp/", f"{place}/"
     )
     port = free_port()
     head = f"ListenAddress 127.0.0.1:{port}\nHostKey {place}/host\nPidFile none\n"

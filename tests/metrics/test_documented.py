@@ -7,6 +7,7 @@ import re
 from tests.house import ROOT
 
 MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
+METRICS = (ROOT / "docs/reference/metrics.md").read_text()
 ALERTS = (ROOT / "docs/alerts.yml").read_text()
 NAME = re.compile(r"\b(?:dfs|process)_[a-z_]+\b")
 SUFFIXES = ("_bucket", "_count", "_sum")  # of a histogram's samples
@@ -14,8 +15,7 @@ SUFFIXES = ("_bucket", "_count", "_sum")  # of a histogram's samples
 
 def documented() -> list[str]:
     """The names in the first cells of the tables of metrics."""
-    tables = MONITORING.partition("\n## Metrics\n")[2].partition("\n## Alerts\n")[0]
-    cells = [line.split("|")[1] for line in tables.splitlines() if line.startswith("| `")]
+    cells = [line.split("|")[1] for line in METRICS.splitlines() if line.startswith("| `")]
     return [name for cell in cells for name in re.findall(r"`([^`]+)`", cell)]
 
 

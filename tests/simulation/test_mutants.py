@@ -15,7 +15,7 @@ from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.table import table
 from tests.simulation.runner import Job, Result, run_here
 
-DOCUMENT = Path(__file__).parents[2] / "docs/internals/simulation.md"
+DOCUMENT = Path(__file__).parents[2] / "docs/internals/mutants.md"
 AT_LEAST = 25
 # Found by seed 0 within a few virtual seconds, each by another rule or another workload.
 QUICK = (

@@ -1,6 +1,6 @@
 """The catalogue as a table for people: `python -m tests.simulation.mutants.table` prints it.
 
-`docs/internals/simulation.md` has it; `test_mutants` compares the two.
+`docs/internals/mutants.md` has it; `test_mutants` compares the two.
 """
 
 from __future__ import annotations
