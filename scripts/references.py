@@ -53,6 +53,12 @@ def for_mkdocs(text: str) -> str:
     return "\n".join(lines)
 
 
+def docstring(kind: type) -> str:
+    """Return a class's own docstring, and not the signature that dataclasses put in its place."""
+    text = inspect.cleandoc(kind.__doc__ or "")
+    return "" if text.startswith(f"{kind.__name__}(") else text
+
+
 # -- Configuration
 
 
@@ -64,11 +70,11 @@ def configuration() -> Iterator[str]:
         yield keys(kind)
         for name, table in tables(kind).items():
             if name not in common:
-                yield from (f"### `[{name}]` in {file}", inspect.getdoc(table) or "", keys(table))
+                yield from (f"### `[{name}]` in {file}", docstring(table), keys(table))
     yield "## Tables of every file"
     for name in common:
         table = tables(config.Client)[name]
-        yield from (f"### `[{name}]`", inspect.getdoc(table) or "", keys(table))
+        yield from (f"### `[{name}]`", docstring(table), keys(table))
 
 
 def tables(kind: type) -> dict[str, type]:
@@ -170,12 +176,13 @@ def describe(function: Any, owner: str = "") -> Iterator[str]:
     else:
         keyword = "async " * inspect.iscoroutinefunction(function)
         line = f"{keyword}{owner}{function.__name__}{inspect.signature(function)}"
+    line = re.sub(r"\(self(, )?", "(", line)
     yield "**`{}`**".format(re.sub(r"(: | -> )'([^']*)'", r"\1\2", line))
     yield inspect.getdoc(function) or ""
 
 
 def describe_class(kind: type) -> Iterator[str]:
-    yield inspect.cleandoc(kind.__doc__ or "")
+    yield docstring(kind)
     own = [base for base in reversed(kind.__mro__) if base.__module__.startswith("dfs")]
     fields = {name: of for base in own for name, of in inspect.get_annotations(base).items()}
     if issubclass(kind, enum.Enum):
