@@ -237,19 +237,52 @@ NAMES = {
     "dfs.cli.operators.watch": "Memory=StateFile StateFile.told=load",
     "dfs.cli.target": "Session=CommandSession",
     "dfs.client.chunks.holes": "told_data_map=reported_data_map",
-    "dfs.client.chunks.local_reads": "Neighbours=LocalChunks",
-    "dfs.client.chunks.preallocation": "Places=ChunkPreallocator",
+    "dfs.client.chunks.local_reads": "Neighbours=LocalChunks LocalChunks.forget=invalidate",
+    "dfs.client.chunks.locations": (
+        "ChunkLocations.forget=invalidate ChunkLocations.cut_done=truncation_done "
+        "ChunkLocations.cuts_done=truncations_done "
+        "ChunkLocations.cuts_reported=truncations_reported"
+    ),
+    "dfs.client.chunks.preallocation": (
+        "Places=ChunkPreallocator ChunkPreallocator.forget=invalidate"
+    ),
     "dfs.client.chunks.stalls": "TOLD_AFTER_S=LOG_AFTER_S TOLD_EVERY_S=LOG_EVERY_S",
-    "dfs.client.file.deferred_size": "OpenEnd=DeferredSize",
-    "dfs.client.masters.leader": "TOLD_AFTER_S=LOG_AFTER_S",
+    "dfs.client.chunks.writer": "MEND_AGAIN_S=REPAIR_AGAIN_S",
+    "dfs.client.file.data_cache": "KnownFile.forget_chunks=invalidate_chunks",
+    "dfs.client.file.deferred_size": (
+        "OpenEnd=DeferredSize DeferredSize.may_tell=may_send_end DeferredSize.tell=attach_end"
+    ),
+    "dfs.client.file.dirty": "UNTOLD=UNKNOWN_WRITE Uncommitted.cut=truncate",
+    "dfs.client.file.inline_data": "SmallFile.forget=invalidate",
+    "dfs.client.file.modification": "ROOM_BEHIND_BYTES=ALLOCATED_END_BYTES",
+    "dfs.client.file.read_cache": "ReadCache.cut_out=evict",
+    "dfs.client.file.reader": "MOST_CUT_OUT=MOST_EVICTED FileReader.forget=invalidate",
+    "dfs.client.file.write_back": "WriteBack.carry_out_cuts=finish_truncations",
+    "dfs.client.file.write_errors": (
+        "WriteErrors.tell_who_relies_on_it=raise_unreported WriteErrors.told=reported"
+    ),
+    "dfs.client.files": (
+        "Files.forget_chunks=invalidate_chunks Files.log_untold=log_unreported_errors"
+    ),
+    "dfs.client.masters.commit_queue": "Loss.untold=unreported CommitQueue.room=wait_for_space",
+    "dfs.client.masters.leader": (
+        "TOLD_AFTER_S=LOG_AFTER_S Leader.forget_introduction=reset_introduction"
+    ),
     "dfs.client.masters.session": (
-        "Place=PreallocatedChunk Room=QuotaReservation Session=ClientSession"
+        "Place=PreallocatedChunk Room=QuotaReservation Session=ClientSession Opens.tell=report "
+        "Opens.tell_all=report_all ClientSession.rooms=reservations"
+    ),
+    "dfs.client.rows.cache": (
+        "Names.forget=invalidate HeldRows.forget=invalidate HeldRows.forget_contents=evict_contents"
     ),
     "dfs.client.rows.dependent_caches": (
         "Attempt.is_in_the_way=conflicts Caches.forget=invalidate Caches.forget_all=invalidate_all "
         "NoCaches.forget=invalidate NoCaches.forget_all=invalidate_all"
     ),
-    "dfs.client.rows.quotas": "QuotaRoom=QuotaReservations",
+    "dfs.client.rows.inode_state": "InodeState.cuts=truncations InodeState.forgetting=invalidating",
+    "dfs.client.rows.quotas": "QuotaRoom=QuotaReservations QuotaReservations.settle=release",
+    "dfs.client.shared": "OpenFiles.forget_chunks=invalidate_chunks",
+    "dfs.client.snapshot_pause": "Pause.told=answered",
     "dfs.errors": "refusal=unknown_format",
     "dfs.files.copying": "S3_RECORD=dfs.files.encrypted:RECORD",
     "dfs.files.trees": "item_of=dfs.gateway.web.job_steps: PAGE=dfs.files.user_files:",
@@ -314,16 +347,22 @@ NAMES = {
     "dfs.local.up": "Wish=UpOptions Tell=Report",
     "dfs.namespace.acls": "Entry=AclEntry",
     "dfs.namespace.directories": "Entry=DirectoryEntry",
+    "dfs.namespace.extents": "finish_cuts=finish_truncations",
     "dfs.namespace.locks": "first_in_the_way=first_conflict",
+    "dfs.namespace.quotas": "is_untold=is_unassigned",
+    "dfs.namespace.rows": "Rows.forget_inode=delete_inode",
     "dfs.retired": (
         "Form=CacheEntry Program=CacheEntry Known=CacheEntry form_of=not_cached "
         "stamps=dfs.gateway.s3.gateway:"
     ),
+    "dfs.rpc.outbox": "Outbox.room=wait_for_space",
     "dfs.runtime.broadcast": "News=Broadcast Broadcast.tell=notify_all",
     "dfs.runtime.real.sd_notify": "tell=notify",
     "dfs.runtime.shielding": "see_through=run_shielded",
+    "dfs.upgrade.chunkservers": "Tell=Progress",
     "dfs.upgrade.directories": "check_way_back=check_can_undo",
-    "dfs.upgrade.masters": "Place=LogPosition",
+    "dfs.upgrade.levels": "UNTOLD=UNREPORTED",
+    "dfs.upgrade.masters": "Place=LogPosition Tell=Progress",
     "fuse.command": "FORCED_TIMES=fuse.unmounting: SILENT_S=fuse.unmounting:",
     "fuse.invalidation": (
         "ForgetInode=InvalidateInode ForgetName=InvalidateName ForgetPages=InvalidatePages"

@@ -27,7 +27,7 @@ RECOVERY_JUMP = 2**40  # added to numbers and versions by a recovery of the mast
 
 
 def block_pieces(offset: int, length_bytes: int) -> Iterator[tuple[int, int]]:
-    """Cut a range of a chunk at block borders. Yields (offset in the chunk, length)."""
+    """Split a range of a chunk at block borders. Yields (offset in the chunk, length)."""
     end = offset + length_bytes
     while offset < end:
         length = min(BLOCK_BYTES - offset % BLOCK_BYTES, end - offset)

@@ -120,17 +120,20 @@ def test_a_directory_is_given_once(tmp_path: Path) -> None:
         ),
         (CLIENT.replace("cluster", "#"), "'cluster' is missing"),
         (CLIENT.replace('"key"', '""'), "key_file: it is empty"),
-        (CLIENT.replace('"c"', "5"), "cluster: text in quotes is due, not a whole number"),
+        (CLIENT.replace('"c"', "5"), "cluster: expected text in quotes, not a whole number"),
         (
             CLIENT.replace('["127.0.0.1:1"]', '"127.0.0.1:1"'),
-            "masters: a list in [] is due, not text in quotes",
+            "masters: expected a list in [], not text in quotes",
         ),
-        (CLIENT.replace('"c"', "2026-01-31"), "cluster: text in quotes is due, not a date or time"),
+        (
+            CLIENT.replace('"c"', "2026-01-31"),
+            "cluster: expected text in quotes, not a date or time",
+        ),
         (
             CLIENT.replace('["127.0.0.1:1"]', "[1]"),
-            "masters: text in quotes is due, not a whole number",
+            "masters: expected text in quotes, not a whole number",
         ),
-        (CLIENT.replace('["127.0.0.1:1"]', "[]"), "masters: at least one is due"),
+        (CLIENT.replace('["127.0.0.1:1"]', "[]"), "masters: expected at least one"),
         (CLIENT.replace("127.0.0.1:1", "127.0.0.1"), "masters: '127.0.0.1' is not host:port"),
         (CLIENT.replace("127.0.0.1:1", "h:99999"), "masters: 'h:99999' is not host:port"),
         (CLIENT.replace("127.0.0.1:1", "h:" + "9" * 5000), "is not host:port"),
@@ -139,9 +142,9 @@ def test_a_directory_is_given_once(tmp_path: Path) -> None:
         (CLIENT + "[limits]\nparallel_files = 0\n", "parallel_files: 0 is too small"),
         (
             CLIENT + "[limits]\nparallel_files = true\n",
-            "parallel_files: a whole number is due, not true or false",
+            "parallel_files: expected a whole number, not true or false",
         ),
-        (CLIENT + "limits = 3\n", "limits: a table is due"),
+        (CLIENT + "limits = 3\n", "limits: expected a table"),
         (CLIENT + 'metrics_listen = ":x"\n', "metrics_listen: ':x' is not host:port"),
         (CLIENT + 'log_format = "xml"\n', "log_format: 'xml' is none of text, json"),
         (CLIENT + 'log_level = "loud"\n', "'loud' is none of debug, info, warning, error"),
@@ -184,7 +187,7 @@ def test_a_key_must_be_long_enough_and_is_stripped(tmp_path: Path) -> None:
     path.write_bytes(b"0123456789abcdef\n")
     assert config.load_key(str(path)) == b"0123456789abcdef"
     path.write_bytes(b"short\n")
-    with pytest.raises(Failure, match="16 bytes at least are due"):
+    with pytest.raises(Failure, match="expected at least 16 bytes"):
         config.load_key(str(path))
     with pytest.raises(Failure, match="No such file"):
         config.load_key(str(tmp_path / "none"))

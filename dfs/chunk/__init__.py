@@ -1,1 +1,1 @@
-"""What clients, masters and chunkservers all know about a chunk: checksums and redundancy. Pure."""
+"""What all nodes know about a chunk, without I/O: its `checksums` and its `redundancy`."""

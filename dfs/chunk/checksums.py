@@ -1,8 +1,8 @@
 """Block checksums (C5): the xxh3_64 hash of each piece of a range.
 
-A range of a chunk is cut at block borders. Each piece, whole block or not, has its own checksum. In
-packed form, checksums have 8 bytes each, big-endian, in order. The writer computes them once from
-its own memory, and every receiver verifies them.
+A range of a chunk is split at block borders. Each piece, whole block or not, has its own checksum.
+In packed form, checksums have 8 bytes each, big-endian, in order. The writer computes them once
+from its own memory, and every receiver verifies them.
 """
 
 from __future__ import annotations

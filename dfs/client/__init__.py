@@ -1,10 +1,11 @@
-"""The client library, used alike by the mount and by the command line.
+"""The cluster client that mounts, gateways and commands use: inodes, leases, sessions.
 
-Owns the session with the masters (`masters`), what is cached and buffered of each open file
-(`file`), and the bytes' way to and from the chunkservers (`chunks`). A failover of masters or
-chunkservers shows as a stall, never as an error, within the bounds of `dfs.config.ClientLimits`.
-Leaves to its users: kernel caches, umask, and (but for `tree`) the permission checks of lookups and
-opens.
+Owns the session with the masters (`masters`), the cached metadata (`rows`), what is cached and
+buffered of each open file (`file`), and the transfer of data to and from the chunkservers
+(`chunks`). `tree`, `trash`, `restore`, `versions`, `snapshots`, `diff` and `feed` are built on
+`Client`. A failover of masters or chunkservers shows as a stall, never as an error, within the
+bounds of `dfs.config.ClientLimits`. Leaves to its users: kernel caches, umask, and (but for `tree`)
+the permission checks of lookups and opens.
 """
 
 from dfs.client.client import Client, open_client

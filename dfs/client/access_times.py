@@ -1,6 +1,6 @@
-"""Access times: when programs here have read files and directories.
+"""Tracks access times, and reports them to the masters in batches.
 
-A new time is shown here at once. The masters are told some seconds later, of many inodes together.
+A new time is shown here at once. The masters get it some seconds later, for many inodes together.
 No lease is asked for: other clients may show an older time until they learn the row anew, and the
 time of an inode that another client owns is dropped.
 
@@ -55,10 +55,10 @@ class AccessTimes:
         self._leader, self._leases = leader, leases
         self.policy = Policy.NONE  # a mount sets it
         self.of_directories = True
-        # By inode: when it was read, and its ctime then. Times stay after the masters were told,
-        # because the row that is held here does not have them.
+        # By inode: when it was read, and its ctime then. Times stay after they were reported,
+        # because the row that is cached here does not have them.
         self._noted: OrderedDict[int, tuple[int, int]] = OrderedDict()
-        self._untold: dict[int, None] = {}
+        self._unreported: dict[int, None] = {}
 
     def note(self, inode: int) -> None:
         """Note that a program has read the inode, if its row is known here."""
@@ -72,10 +72,10 @@ class AccessTimes:
             return
         self._noted[inode] = now_ns, row.ctime_ns
         self._noted.move_to_end(inode)
-        self._untold[inode] = None
+        self._unreported[inode] = None
         if len(self._noted) > self._limits.noted_accesses:
-            forgotten, _ = self._noted.popitem(last=False)
-            self._untold.pop(forgotten, None)
+            evicted, _ = self._noted.popitem(last=False)
+            self._unreported.pop(evicted, None)
 
     def shown(self, row: Attributes) -> Attributes:
         """The row with the time at which it was last read here."""
@@ -89,15 +89,15 @@ class AccessTimes:
         return are_now(self._env.clock.wall_ns(), times_ns)
 
     async def run(self) -> None:
-        """Tell the masters now and then, until cancelled."""
+        """Report to the masters periodically, until cancelled."""
         while True:
             await self._env.clock.sleep(self._limits.access_report_s)
             await self.report()
 
     async def report(self) -> None:
-        """Tell the masters now. If that fails, the times are dropped: they are only hints."""
-        untold, self._untold = self._untold, {}
-        noted = ((inode, self._noted[inode]) for inode in untold if inode in self._noted)
+        """Report to the masters now. If that fails, the times are dropped: they are only hints."""
+        unreported, self._unreported = self._unreported, {}
+        noted = ((inode, self._noted[inode]) for inode in unreported if inode in self._noted)
         accesses = tuple(number for inode, times in noted for number in (inode, *times))
         if not accesses:
             return

@@ -1,7 +1,7 @@
-"""The client of one cluster, as a mount, a gateway or a command uses it: typed calls on files.
+"""`Client` and `open_client`: the file system calls of mounts, gateways and commands.
 
 Every call is repeated over failovers for `limits.retry_for_s`. Calls of a hard client that write or
-sync are repeated without end. `Files`, the base class, knows the files.
+sync are repeated without end. `Files`, the base class, tracks the open files.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ class Client(Files):
     ) -> tuple[list[queries.Listed], bool]:
         """Entries of a directory in the order of their names' bytes, with one extended attribute.
 
-        They begin behind the name `after`, b"" for all. The second value tells whether these are
+        They begin behind the name `after`, b"" for all. The second value says whether these are
         the last ones: there may be fewer than `limit`, and more to come.
         """
 
@@ -214,7 +214,7 @@ class Client(Files):
         """Space and inodes of the whole file system, or of the quota that the inode is under.
 
         Some programs ask before each file that they make. So the answer for an inode without a
-        quota may be `SPACE_S` old. Chunkservers tell the masters no more often.
+        quota may be `SPACE_S` old. Chunkservers report to the masters no more often.
         """
         quota = (await self.attributes(inode)).quota if inode else 0
         if quota:  # data written here counts as used, but a silent server must not stop this call
@@ -302,7 +302,7 @@ class Client(Files):
         if isinstance(operation, MakeLink) and operation.first:
             known = self._history_of(inode)
             if known is not None:
-                known.errors.tell_who_relies_on_it()
+                known.errors.raise_unreported()
 
     async def _inode_at(self, directory: int, name: bytes) -> int:
         """The inode that the name leads to, 0 for none."""
@@ -442,7 +442,7 @@ class Client(Files):
                     raise
 
     def _newest(self, answer: Attributes) -> Attributes:
-        """Return the leader's answer to a change, or the row held here, which may be newer.
+        """Return the leader's answer to a change, or the row cached here, which may be newer.
 
         A cache may keep the result for as long as that row is good.
         """
@@ -452,8 +452,8 @@ class Client(Files):
 def _is_of_nameless(operation: Operation) -> bool:
     """Whether the operation makes a file without a name, or gives it one.
 
-    Such a file ends with its last handle. Only the leader is told of that, so it has to know the
-    file's name before.
+    Such a file ends with its last handle. Only the leader is notified of that, so it has to know
+    the file's name before.
     """
     if type(operation) is Create:
         return operation.nameless
@@ -477,15 +477,15 @@ async def open_client(
     With `sync`, each change is committed before its call returns. Without it, the caller commits
     when it needs to, by `commit` or by fsync of a file. `writes_behind` is an older name for that.
 
-    A `hard` client keeps written data while servers are away, and fsync waits for them. Other
-    clients give the data up after `limits.retry_for_s`.
+    A `hard` client keeps written data while servers are unavailable, and fsync waits for them.
+    Other clients give the data up after `limits.retry_for_s`.
 
     With `begin_after_s`, a client begins after that time although no master answers yet. Its calls
     then wait for the first answer, however long that takes.
 
     With `follows_sizes`, other clients announce new sizes of the files that are open here.
 
-    `description` tells people at the master who this is (host, pid, mount point). Raises Failure
+    `description` identifies the client to operators (host, pid, mount point). Raises Failure
     when no master can be reached or the key is wrong. Unclosed files are flushed at exit within
     `limits.close_timeout_s`, but their errors are only logged: close files before.
     """

@@ -1,7 +1,7 @@
-"""The paths that differ between two snapshots, or between one and the present.
+"""Finds the paths that differ between two snapshots, or between one and the present.
 
 The result is that of comparing two walks of the whole tree. But only what has changed is read: the
-leader tells which entries and inodes differ (`master.history.snapshots.diff`), and this module
+leader returns which entries and inodes differ (`master.history.snapshots.diff`), and this module
 finds their paths. A directory's name is looked for in its parent. Nothing leads from a file to its
 names, so files that were changed in place are looked for in all entries, a page at a time.
 """

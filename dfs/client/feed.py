@@ -1,13 +1,14 @@
-"""Follows the feed of changes below one path, the *top*, and tells the changes with their paths.
+"""Follows the feed of changes below one path, the *top*, and yields the changes with their paths.
 
-The feed tells inodes and names in directories (`dfs.messages.feed`), each where it changed last. A
+The feed lists inodes and names in directories (`dfs.messages.feed`), each where it changed last. A
 walk sees each directory at another time. So a `Follower` works in rounds. It reads the feed to its
 end, lists the directories of which it lacks names, and repeats both until it lacks none. Then it
-has the tree as it was at one moment, that of its cursor, and tells what has changed.
+has the tree as it was at one moment, that of its cursor, and reports what has changed.
 
 A directory that moves within the top is one name that is gone and one that is new. A directory that
-comes from outside is told with all that is below it. A follower that begins at a cursor cannot know
-where a directory came from, and takes it to be from outside, unless the top is the cluster's root.
+comes from outside is reported with all that is below it. A follower that begins at a cursor cannot
+know where a directory came from, and takes it to be from outside, unless the top is the cluster's
+root.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _GONE = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 
 
 class Cursor(NamedTuple):
-    """A place in a feed."""
+    """A position in a feed."""
 
     feed: int
     number: int
@@ -72,7 +73,7 @@ _TOP: Name = (0, b"")
 
 @contextmanager
 def _unless_gone() -> Iterator[None]:
-    """Pass over what has gone meanwhile. The feed will tell of it."""
+    """Pass over what has gone meanwhile. The feed will report it."""
     try:
         yield
     except Failure as failure:
@@ -131,8 +132,8 @@ class _Known:
                 del self.entries[name[0]]
         return inode
 
-    def forget(self, inodes: Iterable[int]) -> None:
-        """Forget those of the inodes that have no name, and what is below them."""
+    def prune(self, inodes: Iterable[int]) -> None:
+        """Drop those of the inodes that have no name, and what is below them."""
         pending = list(inodes)
         while pending:
             inode = pending.pop()
@@ -143,7 +144,7 @@ class _Known:
 
 
 class Follower:
-    """All names at and below a path, as the feed tells them. The path need not exist.
+    """All names at and below a path, as the feed reports them. The path need not exist.
 
     After a failure it is of no more use: a new one goes on from the last cursor.
     """
@@ -152,10 +153,10 @@ class Follower:
         self._client, self._top = client, posixpath.normpath(b"/" + top.lstrip(b"/"))
         self._known = _Known(self._top)
         self._route: list[Name] = []  # the names that lead to the top, as far as they exist
-        self.cursor = Cursor(0, 0)  # all changes up to here are told
+        self.cursor = Cursor(0, 0)  # all changes up to here are reported
         # Of this round:
-        self._names: dict[Name, int] = {}  # to be told, with the inodes that they last led to
-        self._inodes: dict[int, None] = {}  # to be told under all their names
+        self._names: dict[Name, int] = {}  # to be reported, with the inodes that they last led to
+        self._inodes: dict[int, None] = {}  # to be reported under all their names
         self._displaced: dict[int, None] = {}  # inodes that may have lost their last name
         self._counts: dict[int, int] = {}  # how many names directories have
 
@@ -164,8 +165,8 @@ class Follower:
 
         Raises STALE_VERSION for a cursor that is too old.
         """
-        told: Changed = await self._client.cluster_call(GetChanges(*cursor or ()))
-        start = cursor or Cursor(told.feed, told.number)
+        answer: Changed = await self._client.cluster_call(GetChanges(*cursor or ()))
+        start = cursor or Cursor(answer.feed, answer.number)
         await self._find_top()
         await self._complete([_TOP])
         if cursor is not None:
@@ -198,9 +199,9 @@ class Follower:
         """Read the feed to its end. Returns that, and whether a name of the route has changed."""
         is_top_changed, has_more = False, True
         while has_more:
-            told: Changed = await self._client.cluster_call(GetChanges(*cursor))
-            cursor, has_more = Cursor(told.feed, told.number), told.has_more
-            for one in told.changes:
+            answer: Changed = await self._client.cluster_call(GetChanges(*cursor))
+            cursor, has_more = Cursor(answer.feed, answer.number), answer.has_more
+            for one in answer.changes:
                 self._take(one)
                 is_top_changed |= (one.directory, one.name) in self._route
         return cursor, is_top_changed
@@ -265,7 +266,7 @@ class Follower:
                     if entry.name not in (b".", b".."):
                         self._set((directory, entry.name), entry.attributes)
 
-    # -- telling
+    # -- reporting
 
     def _within(self) -> list[Name]:
         """Return the names of this round that are at or below the top."""
@@ -279,13 +280,13 @@ class Follower:
                     pending.append(name)
 
     def _end_round(self) -> list[Change]:
-        """Return the round's changes, removals first, and forget what is not below the top."""
+        """Return the round's changes, removals first, and drop what is not below the top."""
         known = self._known
         others = {name: 0 for inode in self._inodes for name in known.names.get(inode, ())}
         paths = {name: known.path(name) for name in others | self._names}
         changes = [self._change(name, path) for name, path in paths.items() if path]
         outside = [known.leave(name) for name, path in paths.items() if not path]
-        known.forget(filter(None, [*outside, *self._inodes, *self._displaced]))
+        known.prune(filter(None, [*outside, *self._inodes, *self._displaced]))
         self._names, self._inodes, self._displaced, self._counts = {}, {}, {}, {}
         return sorted(changes, key=lambda change: (change.attributes is not None, change.path))
 

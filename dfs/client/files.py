@@ -2,10 +2,10 @@
 
 A file's `History` outlives its handles: the data version, so that caches survive a reopening; the
 chunks that were written and not synced, since fsync covers what earlier handles have written; and
-the write errors that no program has been told of.
+the write errors that were not reported to any program.
 
 Of `limits.remembered_files` closed files the history is kept. Older files are synced if they need
-it, and forgotten.
+it, and evicted.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ class Files:
     ) -> None:
         self._files: dict[int, FileState] = {}
         self._remembered: OrderedDict[int, History] = OrderedDict()
-        self._leaving: dict[int, History] = {}  # files that are synced before they are forgotten
-        self._leaving_room = trio.CapacityLimiter(config.limits.max_in_flight)
-        self._forgotten = History()  # has the untold errors of all forgotten files
+        self._leaving: dict[int, History] = {}  # files that are synced before they are evicted
+        self._leaving_slots = trio.CapacityLimiter(config.limits.max_in_flight)
+        self._evicted = History()  # has the unreported errors of all evicted files
         self.gives_up = False  # the client ends without writing out what is left
         self.shared = Shared(env, config, endpoint, nursery, description, self)
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
@@ -80,7 +80,7 @@ class Files:
             return self.access_times.shown(row)
         return file.shown(self.access_times.shown(self.shared.leases.attributes(row.inode) or row))
 
-    # -- from opening to forgetting
+    # -- from opening to eviction
 
     def _opened(
         self, row: Attributes, caller: Credentials, *, write: bool, created: bool = False
@@ -104,7 +104,7 @@ class Files:
         if self._files.get(file.inode) is not file:
             return
         del self._files[file.inode]
-        if not self.shared.leases.knows(file.inode):  # nobody will tell us when it changes
+        if not self.shared.leases.knows(file.inode):  # changes will go unreported
             file.history.version = None
         self._remembered[file.inode] = file.history
         while len(self._remembered) > self.shared.limits.remembered_files:
@@ -113,27 +113,27 @@ class Files:
                 self._leaving[inode] = history
                 self.shared.nursery.start_soon(self._sync_leaving, inode, history)
             else:
-                self._forget(history)
+                self._evict(history)
 
     async def _sync_leaving(self, inode: int, history: History) -> None:
         try:
-            async with self._leaving_room:
+            async with self._leaving_slots:
                 await self._sync_closed(inode, history)
         finally:
             if self._leaving.get(inode) is history:
                 del self._leaving[inode]
-                self._forget(history)
+                self._evict(history)
 
     async def _until_few_leave(self) -> None:
         """Wait if files are written faster than they can be synced, or there would be ever more."""
         if len(self._leaving) > self.shared.limits.max_in_flight:
-            async with self._leaving_room:
+            async with self._leaving_slots:
                 pass
 
-    def _forget(self, history: History) -> None:
-        """Forget a file, but not its untold errors: `sync_all` reports them."""
-        if history.errors.told < history.errors.count:
-            self._forgotten.errors.add(history.errors.newest())
+    def _evict(self, history: History) -> None:
+        """Evict a file, but keep its unreported errors: `sync_all` reports them."""
+        if history.errors.reported < history.errors.count:
+            self._evicted.errors.add(history.errors.newest())
 
     def _history_of(self, inode: int) -> History | None:
         """Return what is known of a file that is open here, or was."""
@@ -171,7 +171,7 @@ class Files:
         self.shared.sessions.commits.send_now()
 
     def others_may_write(self, inode: int) -> None:
-        """Note that other clients may write: one may die before the file's version tells of it."""
+        """Note that other clients may write: one may die before the file's version shows it."""
         history = self._history_of(inode)
         if history is not None:
             history.version, history.others_synced = None, False
@@ -188,29 +188,30 @@ class Files:
         return files_are_clean and not self.shared.sessions.commits.uncommitted
 
     async def _commit_all(self) -> None:
+        await self._flush_files()
+        await self.shared.sessions.commits.drained(math.inf)
+
+    async def _flush_files(self) -> None:
         async with trio.open_nursery() as nursery:
             for file in list(self._files.values()):
                 nursery.start_soon(file.flush)
-        await self.shared.sessions.commits.drained(math.inf)
 
-    def forget_chunks(self) -> None:
-        """All chunks that exist, or have a place, are frozen now."""
-        self.shared.places.forget()
+    def invalidate_chunks(self) -> None:
+        """All chunks that exist, or are preallocated, are frozen now."""
+        self.shared.places.invalidate()
         for file in self._files.values():
-            file.forget_chunks()
+            file.invalidate_chunks()
 
     # -- writing out and syncing
 
     def send_all(self) -> None:
-        """Send all written data now: a writer waits for room."""
+        """Send all written data now: a writer waits for buffer space."""
         for file in list(self._files.values()):
             file.send_all()
 
     async def flush_all(self) -> None:
         """Return when nothing is left to be written, or cannot be."""
-        async with trio.open_nursery() as nursery:
-            for file in list(self._files.values()):
-                nursery.start_soon(file.flush)
+        await self._flush_files()
         try:
             await self.shared.commit()
         except Failure as failure:
@@ -224,25 +225,25 @@ class Files:
         """
         await self.shared.commit()
         failures: list[Failure] = []
-        due = [(f.history, f.sync_own) for f in self._files.values()]
-        due += [
+        pending = [(f.history, f.sync_own) for f in self._files.values()]
+        pending += [
             (h, partial(self._sync_closed, inode, h))
             for inode, h in (*self._remembered.items(), *self._leaving.items())
-            if h.unsynced or h.errors.told < h.errors.count
+            if h.unsynced or h.errors.reported < h.errors.count
         ]
-        due.append((self._forgotten, trio.lowlevel.checkpoint))
-        following = iter(due)
+        pending.append((self._evicted, trio.lowlevel.checkpoint))
+        following = iter(pending)
 
         async def sync_some() -> None:
             for history, sync in following:
                 await sync()
                 try:
-                    history.errors.tell_who_relies_on_it()
+                    history.errors.raise_unreported()
                 except Failure as failure:
                     failures.append(failure)
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(len(due), self.shared.limits.max_in_flight)):
+            for _ in range(min(len(pending), self.shared.limits.max_in_flight)):
                 nursery.start_soon(sync_some)
         await self.shared.commit()  # the sizes that go with the data
         if failures:
@@ -263,7 +264,7 @@ class Files:
         elif history is not None and history.unsynced:
             await self._sync_closed(inode, history)
         if history is not None:
-            history.errors.tell_who_relies_on_it()
+            history.errors.raise_unreported()
         if history is None or history.version is None or not history.others_synced:
             await self._sync_of_others(inode)
 
@@ -281,7 +282,7 @@ class Files:
         chunks = await chunks_with_data(self.shared, row)
         history, locations = History(), ChunkLocations(self.shared, inode, row.size_bytes)
         await WriteBack(self.shared, inode, locations, history).sync(chunks)
-        history.errors.tell_who_relies_on_it()
+        history.errors.raise_unreported()
 
     # -- the end of the client
 
@@ -295,10 +296,10 @@ class Files:
         if scope.cancelled_caught:
             text = "%s: not everything written could be flushed in time; lost: %s"
             log.error(text, env.name, self.unwritten() or "nothing, as far as is known")
-        self.log_untold()
+        self.log_unreported_errors()
         if not scope.cancelled_caught:
             # Else the masters end the session once it is silent. They first have chunkservers
-            # refuse its data that is still on its way: it would replace what others write.
+            # refuse its data that is still in flight: it would replace what others write.
             await shared.sessions.end()
 
     def give_up(self) -> None:
@@ -313,10 +314,10 @@ class Files:
         found = found * bool(files) + [f"{changes} changes of names and attributes"] * bool(changes)
         return " and ".join(found)
 
-    def log_untold(self) -> None:
-        """Log the errors that no program was told of."""
+    def log_unreported_errors(self) -> None:
+        """Log the errors that were not reported to any program."""
         known = [file.history for file in self._files.values()]
-        for history in (*known, *self._remembered.values(), self._forgotten):
+        for history in (*known, *self._remembered.values(), self._evicted):
             errors = history.errors
             if errors.raised < errors.count:
                 text = errors.newest().message

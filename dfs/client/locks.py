@@ -2,9 +2,9 @@
 
 Owns the locks that programs hold and wait for. Invariants:
 
-- One message about a file is under way at a time, and it lists all locks that are held.
-- A lock is removed here before the leader is told, and added here after the leader has given it. So
-  the client never claims a lock that the leader does not know of.
+- One message about a file is in flight at a time, and it lists all locks that are held.
+- A lock is removed here before the leader is notified, and added here after the leader has granted
+  it. So the client never claims a lock that the leader does not know of.
 """
 
 from __future__ import annotations
@@ -56,11 +56,12 @@ class _File:
     waiting: list[Lock] = field(default_factory=list)
     kept: bool = False  # this client decides on them alone
     lost: bool = False  # with the session
-    told: bool = False  # the leader knows of `waiting`
-    number: int = 0  # of the last message; one higher once the leader has given something in answer
+    reported: bool = False  # the leader knows of `waiting`
+    # Of the last message; one higher once the leader has granted something in answer.
+    number: int = 0
     users: int = 0  # tasks that use this record: no other record of the inode is made meanwhile
     turn: Turn = field(default_factory=Turn)  # held by the task that may ask the leader
-    free: Broadcast = field(default_factory=Broadcast)  # told when it makes sense to ask again
+    free: Broadcast = field(default_factory=Broadcast)  # notified when a retry makes sense
 
 
 class FileLocking:
@@ -115,7 +116,7 @@ class FileLocking:
                 raise os_failure(errno.EAGAIN, f"inode {inode} is locked")
 
     def _require_space(self, inode: int) -> None:
-        """Raise ENOLCK if programs hold so many locks that a new leader could not be told of them.
+        """Raise ENOLCK if programs hold more locks than could be reported to a new leader.
 
         A new lock may split another one, so it counts as two. The locks are counted anew only when
         there may be too many.
@@ -128,33 +129,35 @@ class FileLocking:
                 raise os_failure(errno.ENOLCK, f"inode {inode}: programs here hold {held} locks")
 
     async def _wait_for(self, file: _File, lock: Lock) -> None:
-        had = is_told = False
+        had = is_reported = False
         try:
             while not had:
                 free = file.free.next()
-                had = await self._try(file, lock, waits=True, is_told=is_told)
+                had = await self._try(file, lock, waits=True, is_reported=is_reported)
                 if not had:
                     came = await self._env.clock.wait(free, self._limits.lock_retry_s)
-                    is_told = came and file.told
+                    is_reported = came and file.reported
         finally:
             if not had and lock in file.waiting:
                 file.waiting.remove(lock)
                 # The leader hears of it before this program goes on. Otherwise it might see a
                 # deadlock where nobody waits any more.
                 with trio.CancelScope(shield=True):
-                    await self._until_told(self._tell_later(file))
+                    await self._until_reported(self._report_later(file))
 
-    async def _until_told(self, told: trio.Event) -> None:
-        """Wait until the leader knows, but not for long: `_tell_later` goes on in any case."""
-        await self._env.clock.wait(told, self._limits.metadata_timeout_s)
+    async def _until_reported(self, reported: trio.Event) -> None:
+        """Wait until the leader knows, but not for long: `_report_later` goes on in any case."""
+        await self._env.clock.wait(reported, self._limits.metadata_timeout_s)
 
-    async def _try(self, file: _File, lock: Lock, *, waits: bool, is_told: bool = False) -> bool:
-        """Return whether the lock was taken. `is_told`: the leader knows that a program waits."""
+    async def _try(
+        self, file: _File, lock: Lock, *, waits: bool, is_reported: bool = False
+    ) -> bool:
+        """Return whether the lock was taken. `is_reported`: the leader knows of the waiter."""
 
         async def work() -> bool:
             if waits and lock not in file.waiting:
                 file.waiting.append(lock)
-            had = await self._get(file, lock, waits=waits, is_told=is_told)
+            had = await self._get(file, lock, waits=waits, is_reported=is_reported)
             if had and lock in file.waiting:
                 file.waiting.remove(lock)
             return had
@@ -173,19 +176,19 @@ class FileLocking:
         await file.turn.acquire()
         return await run_shielded(self._nursery, run, waits=True)
 
-    async def _get(self, file: _File, lock: Lock, *, waits: bool, is_told: bool) -> bool:
+    async def _get(self, file: _File, lock: Lock, *, waits: bool, is_reported: bool) -> bool:
         before, file.held = file.held, _before(file.held, lock)
         if first_conflict(lock, file.held) is not None:
-            if is_told or not waits:
+            if is_reported or not waits:
                 if file.held != before and not file.kept:
-                    await self._tell(file)
+                    await self._report(file)
                 return False
         elif file.kept:
             await self._until_valid(file)
             if file.kept:
                 file.held = with_lock(file.held, lock)
                 return True
-        return (await self._tell(file, lock, waits=waits)).in_the_way is None
+        return (await self._report(file, lock, waits=waits)).in_the_way is None
 
     async def _until_valid(self, file: _File) -> None:
         patience_s = self._limits.retry_for_s
@@ -196,14 +199,14 @@ class FileLocking:
             raise Failure(Code.UNAVAILABLE, text)
 
     async def find(self, inode: int, lock: Lock) -> Lock | None:
-        """Return a lock that is in the way of this one: F_GETLK."""
+        """Return a lock that conflicts with this one: F_GETLK."""
         with self._using(inode) as file:
 
             async def work() -> Lock | None:
                 found = first_conflict(lock, file.held)
                 if found is not None or (file.kept and self._leases.valid()):
                     return found
-                return (await self._tell(file, lock, asks=True)).in_the_way
+                return (await self._report(file, lock, asks=True)).in_the_way
 
             return await self._in_turn(file, work)
 
@@ -226,11 +229,11 @@ class FileLocking:
         file.held = held
         if file.kept and not file.turn.locked():
             return None
-        return partial(self._until_told, self._tell_later(file))
+        return partial(self._until_reported, self._report_later(file))
 
     # -- the leader
 
-    async def _tell(
+    async def _report(
         self,
         file: _File,
         wanted: Lock | None = None,
@@ -240,13 +243,13 @@ class FileLocking:
         keeps: bool = True,
         patience_s: float | None = None,
     ) -> LocksChanged:
-        """Tell the leader what is held and wanted. Only in turn.
+        """Report to the leader what is held and wanted. Only in turn.
 
-        A lock that the leader gives counts from the moment when the answer arrives. It does not
-        count if a leader was told anew what is held meanwhile: that did not contain the lock.
+        A lock that the leader grants counts from the moment when the answer arrives. It does not
+        count if the held locks were reported anew meanwhile: that report did not contain the lock.
 
-        With `patience_s` the caller repeats a call that fails. Otherwise the leader is told later
-        what is held, because it may have given a lock that nobody has.
+        With `patience_s` the caller repeats a call that fails. Otherwise the held locks are
+        reported later, because the leader may have granted a lock that nobody has.
         """
         counts = False
 
@@ -266,7 +269,7 @@ class FileLocking:
             if not counts:
                 return
             had = wanted is not None and answer.in_the_way is None and not asks
-            file.kept, file.told = answer.kept, True
+            file.kept, file.reported = answer.kept, True
             file.number += had or answer.kept
             if wanted is not None and had:
                 file.held = with_lock(file.held, wanted)
@@ -281,39 +284,39 @@ class FileLocking:
             if failure.code is Code.NO_SESSION and not file.lost:
                 self._session_is_over()  # the current one, or the file would be lost
             if failure.retryable and patience_s is None:
-                self._tell_later(file)
+                self._report_later(file)
             raise
         return answer
 
-    def _tell_later(self, file: _File, *, keeps: bool = True) -> trio.Event:
-        """Tell the leader what is held, however long that takes. The event is set when it knows."""
-        told = trio.Event()
+    def _report_later(self, file: _File, *, keeps: bool = True) -> trio.Event:
+        """Report the held locks, however long that takes. The event is set when it knows."""
+        reported = trio.Event()
 
-        async def tell() -> None:
+        async def report() -> None:
             try:
-                while not await self._tell_once(file, keeps=keeps):
+                while not await self._report_once(file, keeps=keeps):
                     await self._env.clock.sleep(self._limits.lock_retry_s)
             finally:
-                told.set()
+                reported.set()
                 self._release(file)
 
         if file.lost:
-            told.set()
+            reported.set()
         else:
             file.users += 1
-            self._nursery.start_soon(tell)
-        return told
+            self._nursery.start_soon(report)
+        return reported
 
-    async def _tell_once(self, file: _File, *, keeps: bool) -> bool:
-        """Return whether nothing is left to be told. Others have their turn between two calls."""
+    async def _report_once(self, file: _File, *, keeps: bool) -> bool:
+        """Return whether nothing is left to report. Others have their turn between two calls."""
         async with file.turn:
             if file.lost or (file.kept and keeps):
                 return True
             try:
                 patience_s = self._limits.metadata_timeout_s
-                await self._tell(file, keeps=keeps, patience_s=patience_s)
+                await self._report(file, keeps=keeps, patience_s=patience_s)
             except Failure as failure:
-                log.debug("locks of inode %d: not told: %s", file.inode, failure.message)
+                log.debug("locks of inode %d: not reported: %s", file.inode, failure.message)
                 return not failure.retryable
             return True
 
@@ -325,8 +328,8 @@ class FileLocking:
         message: RecallLocks = request.message
         with self._using(message.inode) as file:
             await self.up_to_date()
-            if request.connection is not self._connection:  # a leader is told anew
-                text = f"inode {message.inode}: the leader is to be told first what is held"
+            if request.connection is not self._connection:  # the locks are being reported anew
+                text = f"inode {message.inode}: the held locks must be reported to the leader first"
                 raise Failure(Code.UNAVAILABLE, text)
             file.kept = False
             return LocksReturned(file.number, file.held, tuple(file.waiting))
@@ -342,7 +345,7 @@ class FileLocking:
         """Return what a new leader has to know first. Its answers count after `introduced`."""
         self._connection = None
         for file in self._files.values():
-            file.told = False
+            file.reported = False
         files = self._files.values()
         return tuple(FileLocks(f.inode, f.kept, f.held) for f in files if f.kept or f.held)
 
@@ -377,7 +380,7 @@ class FileLocking:
         self._tidy(file)
 
     def _tidy(self, file: _File) -> None:
-        """Forget a file without locks. Of too many files, give the decision on the oldest back."""
+        """Drop a file without locks. Of too many files, give the decision on the oldest back."""
         if file.lost or file.users:
             return
         if not (file.held or file.waiting or file.kept):
@@ -386,7 +389,7 @@ class FileLocking:
             oldest = next(iter(self._files.values()))
             self._files.move_to_end(oldest.inode)
             if oldest.kept and not oldest.held:
-                self._tell_later(oldest, keeps=False)
+                self._report_later(oldest, keeps=False)
 
 
 def _before(held: Locks, lock: Lock) -> Locks:

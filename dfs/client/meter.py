@@ -21,10 +21,10 @@ class ClientMeter:
     failed_reads: int = 0  # attempts, each at one replica
     failed_writes: int = 0  # attempts, each at one chain
     dropped_replicas: int = 0  # taken out of their chunk's set because they failed a write
-    write_errors: int = 0  # that callers are told of
+    write_errors: int = 0  # reported to callers
     master_retries: int = 0
     lost_sessions: int = 0
-    recalls: int = 0  # of rows held here
+    recalls: int = 0  # of rows cached here
     row_hits: int = 0  # questions answered from them
     row_misses: int = 0  # questions that the leader was asked
     operations: TimingsByName = field(default_factory=TimingsByName)

@@ -10,7 +10,7 @@ from dfs.client.client import Client
 from dfs.client.shared import Shared
 from dfs.metrics.families import counter, gauge, histogram
 
-# An election may take as long (C6) without anybody being told.
+# An election may take as long (C6) without the client counting as unready.
 UNREADY_AFTER_S = 3.0
 
 PREFIX = "dfs_client_"
@@ -25,7 +25,7 @@ COUNTERS = {
     "recalls": "Times the leader wanted leased rows back.",
     "checksum_mismatches": "Answers of chunkservers that did not match their checksums.",
     "dropped_replicas": "Replicas taken out of their chunk's set because they failed a write.",
-    "write_errors": "Writes that failed for good; programs are told by write, fsync or close.",
+    "write_errors": "Writes that failed for good; write, fsync or close reports them.",
     "lost_sessions": "Sessions that expired; files that were open are lost.",
 }
 
@@ -59,12 +59,12 @@ class ClientMetrics:
         yield "open_files", self._client.open_count, "Inodes open."
         yield "dirty_bytes", budget.taken_bytes, "Written data that is not on its replicas yet."
         yield "dirty_limit_bytes", budget.limit_bytes, "The dirty bytes at which writers wait."
-        yield "in_flight_bytes", meter.in_flight_bytes, "Dirty data on its way to chunkservers."
+        yield "in_flight_bytes", meter.in_flight_bytes, "Dirty data in flight to chunkservers."
         yield "in_flight_packets", meter.in_flight_packets, "The same in packets."
         yield "cache_bytes", shared.cache.used_bytes, "Data kept of what was read."
         yield "leased_inodes", len(shared.leases.held), "Inodes known here."
         yield "uncommitted_changes", changes, "Changes of names and attributes not committed yet."
-        about = "For how long written data has waited for servers that are away; 0 if none does."
+        about = "For how long written data has waited for unavailable servers; 0 if none does."
         yield "stalled_seconds", shared.stalls.seconds, about
         yield "session", int(bool(shared.sessions.id)), "1 while it has a session."
         about = "For how long every request to the masters has failed; 0 if the last one did not."

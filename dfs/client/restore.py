@@ -150,15 +150,15 @@ class Restore:
 
     async def _run(self, path: bytes, first: RestoreStep) -> None:
         """Take a step, and all that follow from it. Merges wait until the others are done."""
-        due = [(path, first)]
-        while due:
+        ready = [(path, first)]
+        while ready:
             try:
                 async with trio.open_nursery() as nursery:
-                    for one in due:
+                    for one in ready:
                         nursery.start_soon(self._follow, nursery, *one)
             except* Failure as group:
                 raise first_failure(group) from None
-            due = [merge for merge in self._merges.values() if merge is not None]
+            ready = [merge for merge in self._merges.values() if merge is not None]
             self._merges = dict.fromkeys(self._merges)
 
     async def _follow(self, nursery: trio.Nursery, path: bytes, step: RestoreStep) -> None:

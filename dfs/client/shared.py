@@ -45,7 +45,7 @@ class OpenFiles(Protocol):
     def others_may_write(self, inode: int) -> None: ...
     def lose_files(self, changed: Collection[int]) -> None: ...
     async def hand_over(self) -> bool: ...
-    def forget_chunks(self) -> None: ...
+    def invalidate_chunks(self) -> None: ...
 
 
 class Shared:
@@ -63,7 +63,7 @@ class Shared:
         limits, rpc, meter = config.limits, config.rpc, ClientMeter()
         self.env, self.limits, self.rpc, self.meter = env, limits, rpc, meter
         self.nursery = nursery
-        self.hard = False  # written data is kept while servers are away, for however long
+        self.hard = False  # written data is kept while servers are unavailable, for however long
         self.sync = True  # changes are committed before they are answered
         self.leases = Leases(
             env,
@@ -89,7 +89,9 @@ class Shared:
             nursery,
             files.lose_files,
         )
-        sessions.pause = Pause(self.leases, files.hand_over, files.forget_chunks, sessions.keep_now)
+        sessions.pause = Pause(
+            self.leases, files.hand_over, files.invalidate_chunks, sessions.keep_now
+        )
         handlers.update(sessions.pause.handlers())
         self.locking = sessions.locking
         handlers.update(self.locking.handlers())

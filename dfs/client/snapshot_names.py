@@ -1,4 +1,4 @@
-"""The name `.snapshots`: what it leads to, and where the links in it lead.
+"""Resolves the name `.snapshots`, and the links in such a directory.
 
 The name is in no listing, and `Client.lookup` does not know it. Only mounts and `Tree` ask for it
 here, after they have found that the directory has no such entry. So S3 gateways never see it.
@@ -68,7 +68,7 @@ async def _is_taken(inodes: Inodes, name: bytes) -> bool:
 
 
 async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
-    """Return the way from a directory's list of snapshots to the same path in one of them.
+    """Return the path from a directory's list of snapshots to the same path in one of them.
 
     It goes up from the directory as getcwd(3) does. Raises ENOENT and ENAMETOOLONG.
     """

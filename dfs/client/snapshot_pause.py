@@ -1,14 +1,14 @@
-"""The client's part in a snapshot: it hands over what it has, and stops writing for a moment.
+"""The client's part in a snapshot: it commits what it has, and stops writing for a moment.
 
 `master.history.snapshots.taking` has the protocol. During a pause no write begins, and the leader
 carries out all other changes. So once the client has answered, the masters know all that it has
 done.
 
 Invariants:
-- Only the answer to a sign of life that was sent after the pause began ends it. So it does not
+- Only the answer to a heartbeat that was sent after the pause began ends it. So it does not
   matter which leader answers, or whether the snapshot was taken.
-- That answer tells how many snapshots there have been. If there is a new one, the client forgets
-  where its files' chunks are, and its places for new ones, before it writes again.
+- That answer says how many snapshots there have been. If there is a new one, the client drops its
+  cached chunk locations and its preallocated chunks before it writes again.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ class Pause:
     """Pauses one client. The functions are the rest of it:
 
     - `hand_over` commits everything, and returns whether nothing is left.
-    - `forget_chunks` forgets all locations of chunks, and all places.
-    - `ask_now` has a sign of life sent at once.
+    - `invalidate_chunks` drops all cached chunk locations and preallocated chunks.
+    - `ask_now` has a heartbeat sent at once.
     """
 
     def __init__(
         self,
         leases: Leases,
         hand_over: Callable[[], Awaitable[bool]],
-        forget_chunks: Callable[[], None],
+        invalidate_chunks: Callable[[], None],
         ask_now: Callable[[], None],
     ) -> None:
         self._leases, self._hand_over = leases, hand_over
-        self._forget_chunks, self._ask_now = forget_chunks, ask_now
+        self._invalidate_chunks, self._ask_now = invalidate_chunks, ask_now
         self._turns = count(1)
-        self._newest = 0  # the turn of the last news about the pause
+        self._newest = 0  # the turn of the last message about the pause
         self._snapshots = 0
 
     def handlers(self) -> Handlers:
@@ -67,15 +67,15 @@ class Pause:
         return Done()
 
     def asking(self) -> int:
-        """A sign of life is sent now. Returns its turn, for `told`."""
+        """A heartbeat is sent now. Returns its turn, for `answered`."""
         return next(self._turns)
 
-    def told(self, registered: Registered, turn: int) -> None:
-        """Take the answer to a sign of life, unless there is later news."""
+    def answered(self, registered: Registered, turn: int) -> None:
+        """Take the answer to a heartbeat, unless a later message has come."""
         if turn < self._newest:
             return
         self._newest = turn
         if registered.snapshots != self._snapshots:
             self._snapshots = registered.snapshots
-            self._forget_chunks()
+            self._invalidate_chunks()
         self._leases.hold_writes(registered.paused)

@@ -67,7 +67,7 @@ def named(found: Snapshots, name: bytes) -> Snapshot:
 
 
 async def remove(client: Client, snapshot: Snapshot) -> None:
-    """Remove a snapshot. Its room is freed later."""
+    """Remove a snapshot. Its space is freed later."""
     await _change(client, RemoveSnapshot(snapshot.number))
 
 

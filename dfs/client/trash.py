@@ -1,4 +1,4 @@
-"""What was lost under a path. The masters keep it (`master.state.trash`).
+"""Lists, restores and purges what the trash has under a path (`master.state.trash`).
 
 A path means all directories that have had it: the one that is there, and those that were removed.
 `dfs.client.restore` brings whole trees back.
@@ -173,17 +173,17 @@ class TrashCan:
             return answer
 
     async def empty(self, path: bytes | None) -> BroughtBack:
-        """Forget what was lost in a directory for good; None: all that the trash has."""
+        """Purge what was lost in a directory; None: the whole trash."""
         directories = [0] if path is None else [d.inode for d in await self._directories_at(path)]
-        forgotten = 0
+        purged = 0
         for directory in directories:
             with (
                 naming(path or b"/"),
                 nullcontext() if directory == directories[0] else _unless_closed(),
             ):
                 asked = EmptyTrash(directory, self._caller)
-                forgotten += (await self._client.cluster_call(asked, may_last=True)).names
-        return BroughtBack(forgotten)
+                purged += (await self._client.cluster_call(asked, may_last=True)).names
+        return BroughtBack(purged)
 
     async def keep(self, path: bytes, days: int | None = None) -> Kept:
         """Return for how long names of a directory are kept. `days` changes that first."""

@@ -1,4 +1,4 @@
-"""Paths of the cluster, as one user may follow them: to an inode, or to a directory's entries.
+"""Resolves paths to inodes and lists directories, with the permissions of one user.
 
 A path is bytes and starts at the cluster's root, with or without a leading slash. Symlinks are
 followed here; an absolute target starts at the cluster's root, too. Search permission is checked on

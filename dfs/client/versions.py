@@ -1,4 +1,4 @@
-"""The earlier states of a file that snapshots have. `dfs.client.trash` has the other ones.
+"""Finds the earlier versions of a file in snapshots. `dfs.client.trash` has the other ones.
 
 A file is looked for by its path. If a snapshot has none there, the file or a directory above it may
 have been renamed since, and it is looked for by its inode. That passes over the permissions of the
@@ -77,8 +77,10 @@ async def in_snapshot(
     path: bytes,
     trails: Iterable[Trail] = (),
 ) -> Frozen | None:
-    """Return the regular file at that path, if the caller could reach it then; or else his own at
-    one of the `trails`."""
+    """Return the regular file at that path, if the caller could reach it then.
+
+    Otherwise return a file that the caller owns at one of the `trails`.
+    """
     found = await _file(Tree(client, caller, snapshot.root), path)
     return (
         await by_trails(client, caller, snapshot, trails)

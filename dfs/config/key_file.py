@@ -106,7 +106,7 @@ def _read(path: str) -> bytes:
     except OSError as error:
         raise Failure(Code.CONFIG, f"key file {path}: {error.strerror}") from None
     if len(content.strip()) < KEY_MIN_BYTES:
-        raise Failure(Code.CONFIG, f"key file {path}: {KEY_MIN_BYTES} bytes at least are due")
+        raise Failure(Code.CONFIG, f"key file {path}: expected at least {KEY_MIN_BYTES} bytes")
     return content
 
 

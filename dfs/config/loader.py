@@ -1,6 +1,6 @@
 """Reads configuration files into the dataclasses of `dfs.config`, and refuses every mistake.
 
-`toml_text` parses the file, `config_keys` handles unknown and renamed keys, and `units` converts
+`toml_text` parses the file, `unknown_keys` handles unknown and renamed keys, and `units` converts
 values in quotes. This module checks each value against the type of its field. An error is one line
 (`Failure` CONFIG) that names the file, the key, and what would be right.
 """
@@ -126,7 +126,7 @@ def from_table(cls: type[C], table: dict[str, Any], about: str) -> C:
 def _value(hint: Any, value: Any, about: str) -> Any:
     if dataclasses.is_dataclass(hint) and isinstance(hint, type):
         if not isinstance(value, dict):
-            raise Failure(Code.CONFIG, f"{about}: a table is due")
+            raise Failure(Code.CONFIG, f"{about}: expected a table")
         return from_table(hint, value, about)
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if origin is tuple:
@@ -178,20 +178,21 @@ def _check_number(value: float, about: str) -> None:
 def _of_type(hint: Any, value: Any, about: str) -> Any:
     if isinstance(hint, types.GenericAlias) or type(value) is not hint:
         found = _CALLED.get(type(value), "a date or time")
-        raise Failure(Code.CONFIG, f"{about}: {_CALLED[hint]} is due, not {found}")
+        raise Failure(Code.CONFIG, f"{about}: expected {_CALLED[hint]}, not {found}")
     return value
 
 
 def _check_addresses(made: object, about: str) -> None:
     masters = getattr(made, "masters", ())
     if not masters:
-        raise Failure(Code.CONFIG, f"{about}: masters: at least one is due")
-    addresses = [("masters", a) for a in (masters.values() if _is_table(masters) else masters)]
+        raise Failure(Code.CONFIG, f"{about}: masters: expected at least one")
+    is_table = isinstance(masters, dict)
+    addresses = [("masters", a) for a in (masters.values() if is_table else masters)]
     own = ("listen", "advertise", "metrics_listen")
     addresses += [(n, getattr(made, n)) for n in own if getattr(made, n, "")]
     for name, address in addresses:
         check_address(address, f"{about}: {name}")
-    if _is_table(masters):
+    if is_table:
         _check_master_ids(masters, getattr(made, "id", 0), about)
 
 
@@ -228,10 +229,6 @@ def _check_directories(paths: tuple[str, ...], about: str) -> None:
             text = f"{about}: data_dirs: {seen[identity]} and {path} are the same directory"
             raise Failure(Code.CONFIG, text)
         seen[identity] = path
-
-
-def _is_table(value: object) -> bool:
-    return isinstance(value, dict)
 
 
 def _check_master_ids(masters: dict[str, str], own: int, about: str) -> None:

@@ -1,4 +1,4 @@
-"""Unknown and renamed keys in configuration files.
+"""Handles unknown and renamed keys in configuration files.
 
 Files that were written for an earlier release keep working. Renamed keys are read under their new
 names, and the log names these. An unknown key is refused with its likely cause: a misspelling, or a

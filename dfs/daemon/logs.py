@@ -112,7 +112,7 @@ class Repeats:
             seen = self._seen[kind] = _Seen(record.created, record)
         seen.count += 1
         if len(self._seen) > self._limits.max_kinds:
-            due += _told(self._seen.popitem(last=False)[1], self._limits)
+            due += _summary(self._seen.popitem(last=False)[1], self._limits)
         if seen.count <= self._limits.similar_lines:
             return [*due, record]
         if seen.count == self._limits.similar_lines + 1:
@@ -122,7 +122,7 @@ class Repeats:
     def rest(self) -> list[logging.LogRecord]:
         """Return the counts that were not written yet. Called at the end of the process."""
         seen, self._seen = self._seen, OrderedDict()
-        return [line for each in seen.values() for line in _told(each, self._limits)]
+        return [line for each in seen.values() for line in _summary(each, self._limits)]
 
     def _ended(self, now: float) -> list[logging.LogRecord]:
         """End the intervals that are over.
@@ -135,7 +135,7 @@ class Repeats:
             if 0 <= now - seen.since < self._limits.similar_interval_s:
                 break
             del self._seen[kind]
-            due += _told(seen, self._limits)
+            due += _summary(seen, self._limits)
         return due
 
     def _announcement(self, record: logging.LogRecord) -> logging.LogRecord:
@@ -153,7 +153,7 @@ def _kind(record: logging.LogRecord) -> Kind | None:
     return None
 
 
-def _told(seen: _Seen, limits: Log) -> list[logging.LogRecord]:
+def _summary(seen: _Seen, limits: Log) -> list[logging.LogRecord]:
     suppressed = seen.count - limits.similar_lines
     if suppressed <= 0:
         return []

@@ -3,7 +3,7 @@
 Connections, requests and jobs each have a `Claim`. Whatever a client can make larger is claimed
 before it is held over an `await`: heads, bodies, pages of listings, documents, pieces of downloads,
 answers. The sizes are estimates of what Python takes. A claim that does not fit raises
-`OverloadedError`; nothing waits, so nobody holds memory while he waits for more.
+`OverloadedError`; nothing waits, so no task holds memory while it waits for more.
 
 Large claims leave an eighth of the budget to small ones. Once half of it is in use, they are
 granted only to owners who have less than an eighth. So one client cannot lock the others out.
@@ -28,7 +28,7 @@ ENTRY_BYTES = 800  # of one name with its attributes, besides the lengths of the
 
 
 class OverloadedError(Failure):
-    """The budget has no room for the request just now."""
+    """The budget has no memory left for the request just now."""
 
     def __init__(self) -> None:
         super().__init__(Code.OVERLOADED, "the gateway's memory for requests is used up")
@@ -68,7 +68,7 @@ class Budget:
 
 
 class Claim:
-    """The memory of one connection, request or job. `owner` tells whose it is, as far as known.
+    """The memory of one connection, request or job. `owner` returns whose it is, as far as known.
 
     `free_bytes` are covered by another claim.
     """

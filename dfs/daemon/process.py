@@ -2,7 +2,7 @@
 
 A process logs to standard error, one line per event (`dfs.daemon.logs` has their forms). SIGTERM
 and SIGINT set the stop event. The process then finishes its outstanding work and exits with 0. That
-may take long, so a second signal some time later tells the process to stop at once. On SIGHUP the
+may take long, so a second signal some time later makes it stop at once. On SIGHUP the
 process reads its configuration again (`dfs.daemon.reloading`); this signal never ends it. A
 `Failure` at the start is reported in one line. The exit code is 2 for a wrong configuration, and 1
 otherwise.
@@ -138,16 +138,16 @@ async def _until_signalled(
 
 
 async def _watch_signals(stop: trio.Event, hurry: trio.Event | None) -> None:
-    clock, told_at = RealClock(), math.inf
+    clock, signalled_at = RealClock(), math.inf
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
             name, now = signal.Signals(number).name, clock.monotonic()
-            if hurry is not None and now - told_at >= AGAIN_S:
+            if hurry is not None and now - signalled_at >= AGAIN_S:
                 log.info("%s again: stopping at once", name)
                 hurry.set()
             elif not stop.is_set():
                 log.info("%s: stopping", name)
-                told_at = now
+                signalled_at = now
                 sd_notify.notify(sd_notify.STOPPING)
                 stop.set()
 

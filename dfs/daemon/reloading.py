@@ -1,6 +1,6 @@
 """On SIGHUP a running process reads its configuration again, and reopens its log file.
 
-A process has one configuration object for its whole life, and all modules refer to its parts. Only
+A process has one configuration object as long as it runs, and all modules refer to its parts. Only
 this module changes values in it. A change takes effect if the code reads the value at each use.
 `CHANGEABLE` has exactly the keys for which this is true. If other keys differ, a log line names
 them, because they need a restart. A file with a mistake changes nothing.

@@ -1,4 +1,4 @@
-"""Finds out what a server tells operators about its own key file and address (`Setup`)."""
+"""Finds out what a server reports about its own key file and address (`Setup`)."""
 
 from __future__ import annotations
 

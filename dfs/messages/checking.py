@@ -36,7 +36,7 @@ class StartCheck(Message, tag=195):
 
 
 class FollowCheck(Message, tag=196):
-    """Answers CheckProgress, with the findings above the number `after`, once there is news."""
+    """Answers CheckProgress, with the findings above the number `after`, once there is progress."""
 
     check: int
     after: int = 0

@@ -5,10 +5,10 @@ of the remaining servers. Each server applies and forwards a write at the same t
 it and all servers after it have applied the write. A write may be repeated without harm, so a
 client sends unacknowledged writes again. Every request names the chunk's version; a replica with
 another version refuses it with STALE_VERSION. Changes also name the generation; a replica with
-another generation refuses them, because a pending cut has to be carried out first. Reads name no
-generation: the reader hides the data beyond the cut.
+another generation refuses them, because a pending truncation has to be carried out first. Reads
+name no generation: the reader hides the data beyond the truncation point.
 
-**Settling** makes all replicas of a chunk equal. It is needed when the replica set changes, when a
+**A resync** makes all replicas of a chunk equal. It is needed when the replica set changes, when a
 replica returns after a crash, and when a block is damaged. The master raises the chunk's version
 and chooses one replica as the source. The source fences the others (`FenceReplica`): they take the
 new version and serve nobody. It compares their checksum tables with its own and sends the blocks
@@ -36,7 +36,7 @@ class WriteChunk(Message, tag=110):
     `sync` the answer comes only once the data is durable on every server (fsync in the same round
     trip). `session` is the client's session, and 0 between chunkservers.
 
-    From level 2 on (`dfs.upgrade.levels`): with a `note` other than 0, `end_bytes` tells where the
+    From level 2 on (`dfs.upgrade.levels`): with a `note` other than 0, `end_bytes` says where the
     file ends in this chunk. `dfs.client.file.deferred_size` explains this.
 
     With `runs` the payload has several parts of the chunk: `runs` are the offset and the length of
@@ -111,11 +111,12 @@ class SyncChunk(Message, tag=111):
 
 
 class CutChunk(Message, tag=112):
-    """Cut every replica to `length_bytes` and raise its generation to `generation`.
+    """Truncate every replica to `length_bytes` and raise its generation to `generation`.
 
-    A replica that has that generation, or a higher one, stays as it is, because the cut may arrive
-    when the file has another owner already. Answers Done when the cut is durable. `create` makes an
-    empty replica when it is missing (the chunk is fresh). `session`: as in WriteChunk.
+    A replica that has that generation, or a higher one, stays as it is, because the request may
+    arrive when the file has another owner already. Answers Done when the truncation is durable.
+    `create` makes an empty replica when it is missing (the chunk is fresh). `session`: as in
+    WriteChunk.
     """
 
     handle: int
@@ -130,7 +131,7 @@ class CutChunk(Message, tag=112):
 class FenceSession(Message, tag=126):
     """From the leader: accept no more changes from that session.
 
-    Answers Done once none is under way.
+    Answers Done once none is in progress.
     """
 
     session: int
@@ -174,7 +175,7 @@ class ReplicaInfo(Message, tag=116):
     state: int = 0  # a ReplicaState
 
 
-# -- settling: from the source to the other replicas
+# -- resync: from the source to the other replicas
 
 
 class ReplicaState(enum.IntEnum):
@@ -233,7 +234,7 @@ class SettleBlocks(Message, tag=119):
 
 
 class EndSettling(Message, tag=120):
-    """Cut to the source's length, take its generation, sync, and serve again. Answers Done.
+    """Truncate to the source's length, take its generation, sync, serve again. Answers Done.
 
     `damaged` is a bitmap of the blocks of which no replica has good data. The payload has their
     checksums, packed. This server refuses to read them from now on. CORRUPT when the replica's

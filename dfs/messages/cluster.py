@@ -97,7 +97,7 @@ class Registered(Message, tag=142):
     the group that it replaces; the replaced group then gets no chunkservers any more. `born_ns` is
     when the cluster was created; founding the masters anew with its state does not change it.
     `old`: the data directories that are old copies, each with the epoch that it had already
-    reached. The server must not trust their replicas before they are settled.
+    reached. The server must not trust their replicas before they are resynced.
     """
 
     heartbeat_s: float
@@ -155,7 +155,7 @@ class ReportAnswer(Message, tag=145):
 
 
 class Heartbeat(Message, tag=146):
-    """A chunkserver's sign of life. Answers Done.
+    """A chunkserver reports that it is alive. Answers Done.
 
     `stalled_s`: for how long the server's reads and writes have made no progress. `client_bytes`
     and `repair_bytes`: how much was read and written since the server started. UNAVAILABLE when the
@@ -174,13 +174,13 @@ class Heartbeat(Message, tag=146):
 # -- master to chunkserver
 
 
-# 147 and 148 raised versions without settling. Do not reuse them.
+# 147 and 148 raised versions without a resync. Do not reuse them.
 
 
 class DeleteReplicas(Message, tag=149):
     """Delete these replicas, except those newer than the version given with their handle.
 
-    While the request is under way, the server may have joined the chunk's replica set again, which
+    While the request is in flight, the server may have joined the chunk's replica set again, which
     raises the version. Unknown replicas are no error. Answers Deleted.
     """
 
@@ -214,7 +214,7 @@ class Settled(Message, tag=151):
     """`copied_bytes` were sent to the other replicas.
 
     `damaged`: blocks of which no replica has good data. `note` and `end_bytes`: the end of the file
-    in this chunk, as its writer has told it (`chunks.WriteChunk`). `blocks` are allocated on disk.
+    in this chunk, as its writer has sent it (`chunks.WriteChunk`). `blocks` are allocated on disk.
     """
 
     length_bytes: int
@@ -250,7 +250,7 @@ class Suspicion(Message, tag=153):
 
 
 class ReportSuspicions(Message, tag=154):
-    """A chunkserver asks the leader to settle these chunks. Answers Done."""
+    """A chunkserver asks the leader to resync these chunks. Answers Done."""
 
     server: int
     suspicions: tuple[Suspicion, ...]
@@ -371,7 +371,7 @@ class ClusterTime(Message, tag=456):
 
     clock_ns: int  # the time on which the masters' clocks agree
     ahead_s: float  # of the clocks; it stands still until they have caught up
-    doubted_s: float = 0.0  # sum of the leaps forward that the trash disregards
+    doubted_s: float = 0.0  # sum of the forward clock jumps that the trash disregards
     doubted_for_s: float = 0.0  # for how much longer
 
 
@@ -395,7 +395,7 @@ class ClusterStatus(Message, tag=173):
     unreadable: int = 0  # no replica.
     copies: int = 0  # how many replicas a new chunk gets; 0: unknown
     gathering: bool = False  # a new leader is still waiting for known chunkservers to register
-    recovering: str = ""  # the source of a recovery under way (GetRecovery), or ""
+    recovering: str = ""  # the source of a recovery in progress (GetRecovery), or ""
     encrypted: str = ""  # of the answering master's data directory, as in DiskReport
     swap_encrypted: str = ""
     release: Release = Release()  # of the master that answers
@@ -405,7 +405,7 @@ class ClusterStatus(Message, tag=173):
     level_awaits: tuple[str, ...] = ()
     history: History | None = None  # None before the level of snapshots
     # The defaults of the following fields stand for a master before 0.4.0.
-    started_ns: int = 0  # tells two processes with one id apart
+    started_ns: int = 0  # distinguishes two processes with one id
     born_ns: int = 0  # as in Registered
     setup: Setup | None = None
     disk: MasterDisk | None = None
@@ -424,7 +424,7 @@ CATCHING_UP = "catching up"  # `detail` of UNAVAILABLE: the new master has not c
 
 
 class AddMaster(Message, tag=175):
-    """Add a master to the Raft group. Only one change may be under way. Answers Done."""
+    """Add a master to the Raft group. Only one change may be in progress. Answers Done."""
 
     id: int
     address: str
@@ -500,7 +500,8 @@ class ResetTime(Message, tag=457):
 class NoteTime(Message, tag=458):
     """A command of the log, from level 3 on, that gives the state the time of its entry.
 
-    `leap`: the times before and after a leap that the leader has seen below level 3, or nothing.
+    `leap`: the times before and after a clock jump that the leader has seen below level 3, or
+    nothing.
     """
 
     leap: tuple[int, int] | None = None
@@ -544,4 +545,4 @@ class RepairStatus(Message, tag=184):
     eta_s: float  # until the queue is empty at the present rate; -1: unknown
     copied_bytes: int = 0  # since this leader took over
     unreadable: int = 0  # chunks of which no complete replica is known
-    stuck: str = ""  # why waiting work cannot be done now (no server has room, ...), or ""
+    stuck: str = ""  # why waiting work cannot be done now (no free space, ...), or ""

@@ -12,9 +12,9 @@ from dfs.rpc.codec import Message
 class GetChanges(Message, tag=270):
     """What has changed after `number`? Answers `Changed`. Only for root.
 
-    `feed` names the feed to which the number belongs. With 0, the answer has no changes, and tells
+    `feed` names the feed to which the number belongs. With 0, the answer has no changes, and says
     where to begin; the feed is turned on if it is off. Raises STALE_VERSION if that feed is over,
-    or if something that went has been forgotten since. Then the reader has to look at everything
+    or if the record of a removal has been purged since. Then the reader has to look at everything
     anew.
     """
 

@@ -39,8 +39,8 @@ class ChangeLocks(Message, tag=101):
     `number` rises by two with each message of the session. A message that arrives after a newer one
     is refused.
 
-    `waits`: the leader tells the client when the wanted lock becomes free. With `asks` the lock is
-    only tested, not taken. `keeps`: the session would like to decide about this file's locks by
+    `waits`: the leader notifies the client when the wanted lock becomes free. With `asks` the lock
+    is only tested, not taken. `keeps`: the session would like to decide about this file's locks by
     itself from now on. Answers `LocksChanged`, or EDEADLK.
     """
 

@@ -39,7 +39,7 @@ class CloseSession(Message, tag=63):
 
 
 class RegisterOpens(Message, tag=64):
-    """A session's sign of life, with all inodes that it has open.
+    """A session's heartbeat, with all inodes that it has open.
 
     Answers `Registered`, or NO_SESSION.
 
@@ -62,15 +62,15 @@ class RegisterOpens(Message, tag=64):
 
 
 class Registered(Message, tag=62):
-    """The answer to a sign of life.
+    """The answer to a heartbeat.
 
     `introduced`: this leader knows the leases and locks of the session, which it reported on this
     connection. Otherwise the session has to report them. `holds`: its leases are valid, for
     `lease_ttl_s` from when the request was sent. Otherwise it has no leases and must not use its
-    cached rows. `now_ns` is the leader's time. `small_files`: the masters have room for the
+    cached rows. `now_ns` is the leader's time. `small_files`: the masters have space for the
     contents of more small files. `leases`: how many inodes the session may keep a lease on, because
-    leases are scarce; 0: no limit. `full`: the masters have no room for more names; the client
-    leaves operations that need room to the leader, which refuses them. `level`: that of the state
+    leases are scarce; 0: no limit. `full`: the masters have no space for more names; the client
+    leaves operations that need space to the leader, which refuses them. `level`: that of the state
     (`dfs.upgrade.levels`), which all chunkservers know, so the client may send them messages of it.
     `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
     client must not write (`dfs.client.snapshot_pause`). `passes_sizes`: this leader answers
@@ -212,9 +212,10 @@ class ChunkLocation(Message, tag=85):
     """One chunk of a file. Its replicas are in the order of the write chain, the primary first.
 
     `version` rises whenever the replica set changes, `generation` whenever the file is truncated
-    inside this chunk. While `cut_bytes` is not None, a cut to that length is pending. Readers then
-    treat all bytes from there on as zeros, whatever the replicas hold. A writer first carries out
-    the cut along the chain (`chunks.CutChunk`) and then reports it in its `CommitWrite`.
+    inside this chunk. While `cut_bytes` is not None, a truncation to that length is pending.
+    Readers then treat all bytes from there on as zeros, whatever the replicas hold. A writer first
+    carries out the truncation along the chain (`chunks.CutChunk`) and then reports it in its
+    `CommitWrite`.
 
     `fresh`: no `CommitWrite` has reported a write to this chunk, so its replicas may not exist. A
     writer creates missing replicas, and a reader treats a missing replica as zeros. If the chunk is
@@ -288,7 +289,7 @@ class ChunksTaken(Message, tag=72):
 
 
 class MoveAway(Message, tag=80):
-    """These servers have no room for a chunk's next write: move the chunk to other servers.
+    """These servers have no space for a chunk's next write: move the chunk to other servers.
 
     A writer sends this when it cannot drop these servers, because too few replicas would be left.
     Answers Done when another server is to take the chunk; the client then sees a new version.

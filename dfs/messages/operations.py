@@ -161,16 +161,16 @@ class SetAttributes(Message, tag=28):
     Times are given as a value, or with `atime_now`/`mtime_now` as the time of the command.
     `through_handle` is set for ftruncate: the handle was opened for writing, so the file's mode is
     not checked again. Clears setuid and setgid as POSIX says. A size below a chunk's written length
-    leaves a cut pending on that chunk (see `metadata.ChunkLocation`).
+    leaves a truncation pending on that chunk (see `metadata.ChunkLocation`).
 
     Truncating a very long file, or clearing it beyond its end, takes several operations. The answer
     has the size reached. The client repeats the request, as a new operation, until that is the
     requested size.
 
-    A file that grows must show zeros. So data that chunks hold beyond its old end is cut off in the
-    same way. Such data remains when a client dies before it commits its writes. A client sets
-    `keep_tail` to prevent this cut if it knows that only its own data is there. With `grow_only` a
-    file that has at least that size stays as it is.
+    A file that grows must show zeros. So data that chunks hold beyond its old end is truncated in
+    the same way. Such data remains when a client dies before it commits its writes. A client sets
+    `keep_tail` to prevent this if it knows that only its own data is there. With `grow_only` a file
+    that has at least that size stays as it is.
     """
 
     inode: int
@@ -223,13 +223,13 @@ class CommitWrite(Message, tag=31):
     is root. A file that was a small file (`SetContents`) has all its data in chunks from now on.
 
     `written_ns` is the time of the last write. It becomes the file's ctime, unless the file has
-    changed since. `cuts` names the chunks whose pending cut the writer has carried out on the
-    replicas: index and generation of each. `written` names the fresh chunks that now have all their
-    replicas: index and handle of each. `blocks` tells how many blocks of a chunk are allocated on
-    disk: for each chunk its index, the number of blocks, and the number that the writer knew
+    changed since. `cuts` names the chunks whose pending truncation the writer has carried out on
+    the replicas: index and generation of each. `written` names the fresh chunks that now have all
+    their replicas: index and handle of each. `blocks` says how many blocks of a chunk are allocated
+    on disk: for each chunk its index, the number of blocks, and the number that the writer knew
     before. `open_ended` (from level 2 on, see `dfs.upgrade.levels`): until the next change of its
-    data, the writer tells the file's end to the chunk in which the file ends now
-    (`dfs.client.file.deferred_size`).
+    data, the writer defers the size: it sends the file's end to the chunk in which the file ends
+    now (`dfs.client.file.deferred_size`).
     """
 
     inode: int
@@ -287,8 +287,8 @@ class DropReplicas(Message, tag=33):
     Answers `ChunkMap` with the chunk as it is now. A client sends this when a write fails. While
     there are too few replicas the client waits until repair adds one.
 
-    With `failed` empty the set stays the same and is settled. A client sends this when it gave up a
-    write that some replicas may have applied.
+    With `failed` empty the set stays the same and is resynced. A client sends this when it gave up
+    a write that some replicas may have applied.
     """
 
     inode: int
@@ -327,7 +327,7 @@ class ReplaceChunk(Message, tag=36):
     inode: int
     index: int
     old_handle: int
-    generation: int  # of the extent when it was copied; it has no pending cut any more
+    generation: int  # of the extent when it was copied; it has no pending truncation now
     handle: int
     servers: tuple[int, ...]
     wanted: int
@@ -371,7 +371,7 @@ class InheritQuota(Message, tag=38):
 
 
 class TakeRoom(Message, tag=39):
-    """Reserve room of a quota, which the session may use by itself. See `master.state.quotas`.
+    """Reserve a part of a quota, which the session may use by itself. See `master.state.quotas`.
 
     `more_files` and `more_bytes` are useful but not required. With `back` the session gives that
     much back instead; with no amounts, all that it has. Answers `RoomTaken`, or EDQUOT.

@@ -96,7 +96,7 @@ class Changing(Message, tag=94):
 
 
 class Recall(Message, tag=95):
-    """The leader asks a client to forget these rows. Answers `Recalled` once nothing caches them.
+    """The leader asks a client to invalidate these rows. Answers `Recalled` once none is cached.
 
     `session` is the session that has the leases; 0: an older leader does not name it. A client that
     has given up that session answers NO_SESSION. Chunkservers then have to learn first that the

@@ -43,7 +43,7 @@ class QuarantineCleared(Message, tag=159):
 
 
 class ScrubAction(enum.IntEnum):
-    START = 0  # start a pass now if none is under way; ends a pause
+    START = 0  # start a pass now if none is in progress; ends a pause
     PAUSE = 1  # stop at the present position, also across restarts
     RESUME = 2  # end a pause
 
@@ -62,7 +62,7 @@ class ScrubPass(Message, tag=187):
     """One pass over a whole disk. All fields are zero if there was none."""
 
     began_ns: int = 0
-    ended_ns: int = 0  # 0: it is under way
+    ended_ns: int = 0  # 0: it is in progress
     replicas: int = 0
     bytes: int = 0
     found: int = 0  # damaged blocks, and replicas that could not be read

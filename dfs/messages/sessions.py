@@ -80,7 +80,7 @@ class LeaseOverview(Message, tag=253):
     sessions: int  # number of sessions with leases
     leases: int
     owned: int  # number of owned inodes
-    busy: int  # inodes with a change that is under way or waits for a client
+    busy: int  # inodes with a change that is in progress or waits for a client
     recalls: int  # since this master started, including recalls that were given up
     recall_p50_s: float
     recall_p99_s: float

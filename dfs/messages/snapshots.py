@@ -63,7 +63,7 @@ class Schedule(Message, tag=284):
 
 
 class Snapshots(Message, tag=285):
-    """Snapshots, the newest first. `going`: so many removed ones still take room."""
+    """Snapshots, the newest first. `going`: how many are still being deleted."""
 
     snapshots: tuple[Snapshot, ...]
     ends: bool
@@ -130,7 +130,8 @@ class Touched(Message, tag=295):
 class ReadEntries(Message, tag=296):
     """Answers `Entries`: a page of a directory, or of all directories (0).
 
-    `start` is from the page before. With `wanted`, only entries that lead to these inodes are told.
+    `start` is from the page before. With `wanted`, only entries that lead to these inodes are
+    returned.
     """
 
     snapshot: int
@@ -165,7 +166,7 @@ class Parents(Message, tag=299):
 class HandOver(Message, tag=290):
     """Commit all that was written and changed so far. Answers Done when that is so.
 
-    With `pauses` the client first stops to write, until the answer to a later sign of life says
+    With `pauses` the client first stops to write, until the answer to a later heartbeat says
     that the pause is over.
     """
 
@@ -174,7 +175,7 @@ class HandOver(Message, tag=290):
 
 
 class Resume(Message, tag=291):
-    """A notice: the pause is over, so give a sign of life now."""
+    """A notice: the pause is over, so send a heartbeat now."""
 
 
 # -- the leader and chunkservers

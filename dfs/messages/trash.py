@@ -19,7 +19,7 @@ class How(enum.IntEnum):
 
     REMOVED = 0
     REPLACED = 1  # the name leads to another file since then
-    EMPTIED = 2  # the file was cut to 0 bytes
+    EMPTIED = 2  # the file was truncated to 0 bytes
 
 
 class ListLost(Message, tag=260):
@@ -86,7 +86,7 @@ class LostNames(Message, tag=262):
 class FindLosses(Message, tag=337):
     """Which directories at or below `top` have lost names? Answers `Losses`.
 
-    Removed directories are left out. It checks no permissions, and so tells only numbers.
+    Removed directories are left out. It checks no permissions, and so returns only numbers.
     """
 
     top: int
@@ -273,10 +273,10 @@ class ShowLost(Message, tag=335):
 
 
 class EmptyTrash(Message, tag=265):
-    """Forget what a directory has lost for good, or all there is if `directory` is 0 (only root).
+    """Purge what a directory has lost, or the whole trash if `directory` is 0 (only root).
 
     Names that the caller could not have removed stay. Answers `BroughtBack` with the number of
-    names that are forgotten.
+    names that were purged.
     """
 
     directory: int

@@ -12,8 +12,11 @@ LMDB, and in a client over the rows that it has. Callers may rely on this:
 3. An operation has changed nothing if it refuses, or if it needs a row that is not available.
 
 `operations` lists all operations.
-- `creation`, `removal`, `renaming`, `attributes` and `xattrs` implement them.
+- `creation`, `removal`, `renaming`, `attributes`, `xattrs`, `contents`, `cloning` and `quotas`
+  implement them.
 - `directories` and `extents` have what they share.
-- `permissions` decides what a caller may do, and `refusals` has the errors.
+- `permissions`, `acls`, `flags` and `read_only` decide what is allowed, and `refusals` has the
+  errors.
 - `queries` reads without changing anything.
+- `history` numbers the inodes of snapshots, and `locks` has the rules of file locks.
 """

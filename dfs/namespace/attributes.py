@@ -1,6 +1,6 @@
 """Operations on an inode's attributes: SetAttributes and CommitWrite.
 
-A new size may take several steps. The answer tells the present size. If that is not the requested
+A new size may take several steps. The answer has the present size. If that is not the requested
 one, the caller repeats the operation. Its other changes are made in the last step (`extents` has
 the reason). The checks are those of Linux (setattr_prepare, vfs_truncate, vfs_utimes). The access
 time after a read is reported separately (`messages.metadata.ReportAccess`).
@@ -80,9 +80,9 @@ def data_changed(
     """Note a change of a file's data or size. Every operation that makes one calls this.
 
     That includes calls that Linux treats as a change although no byte differs, such as fallocate(2)
-    of room that exists. The file's version rises. Its times become those of the operation, unless
-    others are given. If the caller is not uid 0, `permissions.bits_lost_by_change` tells which
-    set-id bits are cleared.
+    of space that is allocated already. The file's version rises. Its times become those of the
+    operation, unless others are given. If the caller is not uid 0,
+    `permissions.bits_lost_by_change` says which set-id bits are cleared.
     """
     inode.data_version += versions
     inode.mtime_ns = rows.now_ns if mtime_ns is None else mtime_ns
@@ -168,7 +168,7 @@ def _check_size(inode: Inode, operation: SetAttributes) -> None:
 def _check_owner(inode: Inode, operation: SetAttributes) -> None:
     """Refuse a new owner or group.
 
-    The owner may name himself as the owner, and may give the file to one of his groups.
+    The owner may keep the owner as it is, and may give the file to one of their groups.
     """
     caller, uid, gid = operation.caller, operation.uid, operation.gid
     if caller.uid == 0 or (uid is None and gid is None):
@@ -211,7 +211,7 @@ def _set_size(rows: Rows, inode: Inode, operation: SetAttributes) -> bool:
         return True
     grows = size > inode.size_bytes
     if inode.contents:
-        _cut_contents(rows, inode, size)
+        _truncate_contents(rows, inode, size)
     elif size < inode.size_bytes or (size == inode.size_bytes and drops):
         size = extents.shorten(rows, inode, size)
     elif grows and not operation.keep_tail and not extents.clear_beyond_end(rows, inode):
@@ -222,8 +222,8 @@ def _set_size(rows: Rows, inode: Inode, operation: SetAttributes) -> bool:
     return size == wanted
 
 
-def _cut_contents(rows: Rows, inode: Inode, size_bytes: int) -> None:
-    """Cut the bytes of a small file to that size."""
+def _truncate_contents(rows: Rows, inode: Inode, size_bytes: int) -> None:
+    """Truncate the bytes of a small file to that size."""
     stored = rows.get(CONTENTS, key(inode.number))
     data = b"" if stored is None else records.decode_contents(stored)[0]
     if len(data) > size_bytes:

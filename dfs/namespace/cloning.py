@@ -1,7 +1,7 @@
-"""Files that share chunks: copies that move no data.
+"""Clones files: the copy shares the chunks of its source, so no data is moved.
 
 After that two extents refer to one chunk. Before a client writes to either file, that file gets a
-chunk of its own. So neither file shows changes of the other.
+chunk of its own (copy-on-write). So neither file shows changes of the other.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
         there = {}
     for index, extent in found.items():
         before = old.get(index)
-        # A late report about a cut of the old chunk must not be taken for one of the new chunk.
+        # A late report about a truncation of the old chunk must not count for the new chunk.
         generation = max(extent.generation, 0 if before is None else before.generation) + 1
         shared = Extent(extent.handle, generation, extent.cut_bytes, extent.blocks)
         extents.replace(rows, target, index, there.get(index), shared)

@@ -1,7 +1,7 @@
 """The bytes of small files, stored with their other rows.
 
 A file of up to `layout.CONTENTS_MAX_BYTES` may have its bytes in the row `contents`, with a
-checksum by the client that wrote them. `Inode.contents` tells whether it has. From the end of these
+checksum by the client that wrote them. `Inode.contents` says whether it has. From the end of these
 bytes up to its size, the file is zeros. A write always replaces the whole row.
 
 A file that outgrows the row gets chunks. The row is removed by the commit of the data in these

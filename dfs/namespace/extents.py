@@ -1,36 +1,36 @@
-"""The chunks of a file: adding, cutting and dropping extents.
+"""The chunks of a file: adding, truncating and dropping extents.
 
 **Long files.** A truncate drops at most `DROPS_AT_ONCE` extents. From a longer file it drops the
 last ones, and makes the file shorter by so much. The caller repeats the operation until the file
 has the requested size (`attributes`). So each step is bounded, and nothing lies beyond the end of a
 file but data that is being written.
 
-**Cuts.** A truncate into the middle of a chunk leaves a cut pending: `cut_bytes` says where, and
-readers take what lies beyond for zeros. The client that truncated has the replicas cut soon
-afterwards, otherwise the next writer does. A CommitWrite tells the masters. Before a file grows
-through `SetAttributes`, it is cut at its old end. Beyond that may be data that a client wrote and
-never committed, and it must not appear where zeros are expected.
+**Pending truncations.** A truncate into the middle of a chunk is first only recorded: `cut_bytes`
+says where, and readers take what lies beyond for zeros. The client that truncated shortens the
+replicas soon afterwards, otherwise the next writer does. A CommitWrite reports that to the masters.
+Before a file grows through `SetAttributes`, it is truncated at its old end. Beyond that may be data
+that a client wrote and never committed, and it must not appear where zeros are expected.
 
-**Generations** tell the cuts of an extent apart. Replicas carry out each generation once, and the
-masters ignore a report of an older one. Without them data is lost, although chunkservers refuse
+**Generations** number the truncations of an extent. Replicas carry out each generation once, and
+the masters ignore a report of an older one. Without them data is lost, although chunkservers refuse
 ended sessions and replaced connections (`chunkserver.fence`):
-  1. A truncates the file. It is answered, and releases the file, before the replicas are cut.
-  2. B owns the file. It finds the cut pending, has the replicas cut, and appends.
-  3. A's cut arrives, in a living session and on its newest connection, and takes what B wrote.
+  1. A truncates the file. It is answered, and releases the file, before the replicas are truncated.
+  2. B owns the file. It finds the truncation pending, carries it out, and appends.
+  3. A's truncation arrives, in a live session and on its newest connection, and removes B's data.
 
 **A simpler rule** would be that a client clears the bytes behind the end before it makes the file
-longer. It does not replace pending cuts:
-  - Those bytes may belong to others. `cp a b` shares the chunk; b is cut and grows again. Clearing
-    would destroy a, so the growing truncate would have to copy the chunk.
-  - No record would say whether there is anything to clear. Each new owner would have to cut the
-    replicas, durably, before its first append: if a power loss takes the append, what was cut off
-    before must not be back.
+longer. It does not replace pending truncations:
+  - Those bytes may belong to others. `cp a b` shares the chunk; b is truncated and grows again.
+    Clearing would destroy a, so the growing truncate would have to copy the chunk.
+  - No record would say whether there is anything to clear. Each new owner would have to truncate
+    the replicas, durably, before its first append: if a power loss takes the append, what was
+    removed before must not be back.
   - Growing would wait for chunkservers. Now the masters do it alone.
 
-Generations alone could go if clients finished and reported their cuts before they release a file,
-and never repeated one. Replicas may rely on that only when every client of the cluster does it.
-Nor may the masters' part change before all of them know the new rule: masters of two versions would
-make different rows of one log entry.
+Generations alone could go if clients finished and reported their truncations before they release a
+file, and never repeated one. Replicas may rely on that only when every client of the cluster does
+it. Nor may the masters' part change before all of them know the new rule: masters of two versions
+would make different rows of one log entry.
 """
 
 from __future__ import annotations
@@ -116,12 +116,12 @@ def shorten(rows: Rows, inode: Inode, size_bytes: int) -> int:
     if end is not None:
         return min(end * CHUNK_BYTES, inode.size_bytes)
     for _, extent in between(rows, inode.number, index, int(within > 0)):
-        _cut(rows, inode, index, extent, within)
+        _truncate(rows, inode, index, extent, within)
     return size_bytes
 
 
 def has_more(inode: Inode) -> bool:
-    """Whether the file has room behind its end, reserved by fallocate(2)."""
+    """Whether the file has space behind its end, reserved by fallocate(2)."""
     return inode.blocks > -(-inode.size_bytes // BLOCK_BYTES)
 
 
@@ -135,7 +135,7 @@ def clear_beyond_end(rows: Rows, inode: Inode) -> bool:
         return False
     for _, extent in between(rows, inode.number, index, int(within > 0)):
         if extent.cut_bytes is None or extent.cut_bytes > within:
-            _cut(rows, inode, index, extent, within)
+            _truncate(rows, inode, index, extent, within)
     return True
 
 
@@ -183,7 +183,7 @@ def drop(rows: Rows, inode: Inode, indexes: list[int]) -> None:
     rows.changed(inode)
 
 
-def _cut(rows: Rows, inode: Inode, index: int, extent: Extent, within: int) -> None:
+def _truncate(rows: Rows, inode: Inode, index: int, extent: Extent, within: int) -> None:
     extent.generation += 1
     extent.cut_bytes = within if extent.cut_bytes is None else min(within, extent.cut_bytes)
     blocks = min(extent.blocks, -(-within // BLOCK_BYTES))
@@ -192,9 +192,9 @@ def _cut(rows: Rows, inode: Inode, index: int, extent: Extent, within: int) -> N
     _put(rows, inode, index, extent)
 
 
-def finish_cuts(rows: Rows, inode: Inode, cuts: tuple[int, ...]) -> None:
-    """Mark cuts as done: pairs of index and generation. Newer cuts stay pending."""
-    for index, generation in zip(cuts[::2], cuts[1::2], strict=True):
+def finish_truncations(rows: Rows, inode: Inode, truncations: tuple[int, ...]) -> None:
+    """Mark truncations as done: pairs of index and generation. Newer ones stay pending."""
+    for index, generation in zip(truncations[::2], truncations[1::2], strict=True):
         for _, extent in between(rows, inode.number, index, 1):
             if extent.generation == generation and extent.cut_bytes is not None:
                 extent.cut_bytes = None
@@ -216,9 +216,9 @@ def count_blocks(inode: Inode, counts: tuple[int, ...]) -> None:
 
 def note_blocks(rows: Rows, inode: Inode, counts: tuple[int, ...]) -> None:
     """The masters' part of `count_blocks`. They know the old numbers from the extents."""
-    for index, blocks, told in zip(counts[::3], counts[1::3], counts[2::3], strict=True):
+    for index, blocks, reported in zip(counts[::3], counts[1::3], counts[2::3], strict=True):
         for _, extent in between(rows, inode.number, index, 1):
-            inode.blocks = max(0, inode.blocks + told - extent.blocks)
+            inode.blocks = max(0, inode.blocks + reported - extent.blocks)
             extent.blocks = blocks
             _put(rows, inode, index, extent)
 

@@ -1,4 +1,4 @@
-"""All operations of the namespace: message -> rule."""
+"""Maps each operation of the namespace to the function that implements it."""
 
 from __future__ import annotations
 

@@ -86,12 +86,12 @@ def read_directory(tables: Readable, inode: int, after_cookie: int, limit: int) 
     entries = [dot for dot in dots if dot.cookie > after_cookie][:limit]
     after = min(max(after_cookie, DOTDOT_COOKIE), records.NUMBER_END)
     start, end = key2(inode, after + 1), key(inode + 1)
-    room = max(limit, 1) - len(entries)
-    found = list(islice(tables.scan(names.DIRINDEX, start, end), room + 1))
-    for index_key, value in found[:room]:
+    capacity = max(limit, 1) - len(entries)
+    found = list(islice(tables.scan(names.DIRINDEX, start, end), capacity + 1))
+    for index_key, value in found[:capacity]:
         number, name = records.decode_index(value)
         entries.append(DirectoryEntry(name, key_number(index_key, 8), attributes(tables, number)))
-    return DirectoryPage(tuple(entries), len(found) <= room, directory.next_cookie)
+    return DirectoryPage(tuple(entries), len(found) <= capacity, directory.next_cookie)
 
 
 class Listed(NamedTuple):

@@ -6,7 +6,7 @@ quota than the name's directory. A rename or link that would do this is refused 
 mv(1) then copies, as between file systems. There is one exception: a file that had names on both
 sides when a quota was set keeps them. It counts where it was assigned or moved last.
 
-An inode counts as one file, and with the room that its data takes (`Inode.allocated_bytes`), until
+An inode counts as one file, and with the space that its data takes (`Inode.allocated_bytes`), until
 its last name is removed. Programs may still have it open then, but `du` does not see it either.
 `master.state.quotas` decides how much is allowed.
 """
@@ -28,7 +28,7 @@ from dfs.namespace.rows import Rows
 from dfs.namespace.tables import DIRINDEX
 
 ENTRIES_AT_ONCE = 1024
-PROMISED = "promised"  # detail of EDQUOT if clients may have reserved room that they do not use
+PROMISED = "promised"  # detail of EDQUOT if clients may have reserved quota that they do not use
 
 
 class Use(NamedTuple):
@@ -61,7 +61,7 @@ def check_link(inode: Inode, directory: Inode) -> None:
         raise refusal(errno.EXDEV, f"inode {inode.number} in directory {directory.number}")
 
 
-def is_untold(inode: Inode, directory: Inode) -> bool:
+def is_unassigned(inode: Inode, directory: Inode) -> bool:
     """Whether a quota is being set, and has not reached this inode in the directory yet.
 
     Entries are assigned to the quota in the order of their cookies (`InheritQuota`). None may move
@@ -77,7 +77,7 @@ def check_move(inode: Inode, origin: Inode, directory: Inode) -> None:
     be reassigned. A file then counts against the quota of its new place.
     """
     is_tree = stat.S_ISDIR(inode.mode)
-    if origin.quota != directory.quota or (is_tree and is_untold(inode, directory)):
+    if origin.quota != directory.quota or (is_tree and is_unassigned(inode, directory)):
         raise refusal(errno.EXDEV, f"inode {inode.number} to directory {directory.number}")
 
 
@@ -104,7 +104,7 @@ def inherit_quota(rows: Rows, operation: InheritQuota) -> Done:
     """Assign entries of the directory to the directory's quota."""
     directory = rows.inode(operation.inode)
     for inode in list(children(rows, operation)):
-        if is_untold(inode, directory):
+        if is_unassigned(inode, directory):
             inode.quota = directory.quota
             rows.changed(inode)
     return Done()

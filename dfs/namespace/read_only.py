@@ -1,4 +1,4 @@
-"""Nobody changes a snapshot. Clients and the leader refuse that before they look at any row."""
+"""Refuses changes of snapshots. Clients and the leader check this before they read any row."""
 
 from __future__ import annotations
 

@@ -105,7 +105,7 @@ class Inode(msgspec.Struct, gc=False):
     xattr_names_bytes: int  # as listxattr(2) counts them: with a NUL for each
     xattr_values_bytes: int
     contents: int = 0  # 1: the file's bytes are the row `contents`
-    blocks: int = 0  # number of 64 KiB blocks with room on disks: the sum of `Extent.blocks`
+    blocks: int = 0  # number of 64 KiB blocks allocated on disks: the sum of `Extent.blocks`
     flags: int = 0  # as in chattr(1): `dfs.namespace.flags`
     quota: int = 0  # the directory whose quota it counts against: `dfs.namespace.quotas`
     clones: int = 0  # how often other files have begun to share its chunks
@@ -191,7 +191,7 @@ class Inode(msgspec.Struct, gc=False):
 
     @property
     def allocated_bytes(self) -> int:
-        """The room that its data takes in one replica. `du` and quotas count this."""
+        """The space that its data takes in one replica. `du` and quotas count this."""
         return _allocated_bytes(self.size_bytes, self.blocks, self.contents)
 
     def attributes(self) -> Attributes:
@@ -255,8 +255,8 @@ def become_directory(inode: Inode, parent: int) -> None:
 class Extent(msgspec.Struct, gc=False):
     """The chunk that holds a file's bytes [index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES).
 
-    `messages.metadata.ChunkLocation` explains generation and cut. `blocks` is the number of the
-    chunk's blocks that have room on disks, as of the last commit. Holes have none.
+    `messages.metadata.ChunkLocation` explains `generation` and `cut_bytes`. `blocks` is the number
+    of the chunk's blocks that are allocated on disks, as of the last commit. Holes have none.
     """
 
     handle: int

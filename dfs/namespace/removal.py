@@ -71,5 +71,5 @@ def free(rows: Rows, inode: Inode, limit: int) -> tuple[int, bool]:
     drop_contents(rows, inode)
     if stat.S_ISLNK(inode.mode):
         rows.delete(SYMLINKS, key(inode.number))
-    rows.forget_inode(inode)
+    rows.delete_inode(inode)
     return cost, True

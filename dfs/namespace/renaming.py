@@ -139,7 +139,7 @@ def _check_target(move: _Move) -> None:
         assert move.target is not None
         if move.crosses:
             quotas.check_move(move.target, move.new_parent, move.old_parent)
-        elif quotas.is_untold(move.source, move.old_parent) != quotas.is_untold(
+        elif quotas.is_unassigned(move.source, move.old_parent) != quotas.is_unassigned(
             move.target, move.old_parent
         ):
             raise refusal(errno.EXDEV, f"inode {move.source.number}: a quota is being set just now")
@@ -158,7 +158,7 @@ def _replace(rows: Rows, move: _Move) -> None:
         add_entry(rows, move.new_parent, move.new_name, source)
     else:
         # A new entry gets a higher cookie, so the quota still reaches it.
-        if quotas.is_untold(source, move.new_parent):
+        if quotas.is_unassigned(source, move.new_parent):
             remove_entry(rows, move.new_parent, move.new_entry)
             add_entry(rows, move.new_parent, move.new_name, source)
         else:

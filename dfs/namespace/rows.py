@@ -114,7 +114,7 @@ class Rows:
         inode.ctime_ns = self.now_ns
         self.changed(inode)
 
-    def forget_inode(self, inode: Inode) -> None:
+    def delete_inode(self, inode: Inode) -> None:
         """Remove the inode's row."""
         self._inodes[inode.number] = None
         self._changed.pop(inode.number, None)

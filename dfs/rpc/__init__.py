@@ -5,9 +5,11 @@
 `Connection`. Handlers are given by message class. Connections between machines are encrypted.
 
 Modules, from the ground up: `codec` (messages to bytes), `frame` (the format of messages on the
-wire), `auth`, `encryption` and `handshake` (the proof of the key, and TLS), `keys` (tells operators
-which keys are in use), `inbox` and `outbox` (receive and send bytes), `calls` and `service` (the
-calling and the answering half), `connection`, `server`, `pool`, `retry`.
+wire), `auth`, `encryption` and `handshake` (the proof of the key, and TLS), `keys` (reports which
+keys are in use), `inbox` and `outbox` (receive and send bytes), `calls` and `service` (the calling
+and the answering half), `connection`, `server`, `pool`, `retry`. `peer` and `identity` describe a
+node, `liveness` detects dead peers, `problem` carries errors, and `master_addresses` and
+`wrong_cluster` help to find the right masters.
 """
 
 from dfs.rpc.calls import Received

@@ -111,9 +111,9 @@ class Dialer:
         """
         said = _decode(Challenge, challenge)
         if said.nonce == self._nonce:
-            raise _unproven("it sent this side's own nonce back")
+            raise unproven("it sent this side's own nonce back")
         if said.certificate and not self._encrypt:
-            raise _unproven("it offers a certificate that nobody has asked for")
+            raise unproven("it offers a certificate that nobody has asked for")
         self._challenge, self.certificate = challenge, said.certificate
         proof = Proof(_mac(self.key, b"dialer", self.hello, challenge))
         return codec.encode(proof), _identity(said), said.max_in_flight
@@ -150,7 +150,7 @@ class Acceptor:
         """
         said = _decode(Hello, hello)
         if said.nonce == self._nonce:
-            raise _unproven("it sent this side's own nonce back")
+            raise unproven("it sent this side's own nonce back")
         if said.encrypt:
             self._said = msgspec.structs.replace(self._said, certificate=certificate())
         self.encrypts = bool(self._said.certificate)
@@ -167,7 +167,7 @@ class Acceptor:
             if hmac.compare_digest(said, _mac(key, b"dialer", self._hello, self._challenge)):
                 self.key = key
                 return codec.encode(Proof(_mac(key, b"acceptor", self._hello, self._challenge)))
-        raise _unproven("it has another cluster key")
+        raise unproven("it has another cluster key")
 
     def admit(self, proof: bytes) -> None:
         """Verify the PROOF header that the dialer sent inside TLS."""
@@ -183,14 +183,14 @@ def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:
 
 def _verify(proof: bytes, expected: bytes) -> None:
     if not hmac.compare_digest(_decode(Proof, proof).mac, expected):
-        raise _unproven("it has another cluster key")
+        raise unproven("it has another cluster key")
 
 
 def _decode(cls: type[codec.M], header: bytes) -> codec.M:
     try:
         return codec.decode_as(cls, header)
     except Failure as failure:
-        raise _unproven(failure.message) from None
+        raise unproven(failure.message) from None
 
 
 def _identity(said: Hello | Challenge) -> Identity:
@@ -202,9 +202,9 @@ def _identity(said: Hello | Challenge) -> Identity:
         or said.max_in_flight < 1
         or not printable
     ):
-        raise _unproven(f"its {type(said).__name__} is malformed")
+        raise unproven(f"its {type(said).__name__} is malformed")
     return Identity(said.role, said.id, said.address)
 
 
-def _unproven(why: str) -> Failure:
+def unproven(why: str) -> Failure:
     return Failure(Code.UNAUTHENTICATED, f"the peer did not prove the cluster key: {why}")

@@ -1,8 +1,8 @@
 """The calling half of a connection: requests that wait for their answers.
 
-Each call is a parked task. The reader wakes it with its answer or failure, the keeper wakes it at
+Each call is a parked task. The reader wakes it with its answer or failure, the watchdog wakes it at
 its deadline, and cancellation wakes it, too. Calls have no timers of their own, because few ever
-reach their deadline. Instead the connection's keeper sleeps until the earliest deadline.
+reach their deadline. Instead the connection's watchdog sleeps until the earliest deadline.
 
 Most calls have a fixed timeout. That does not suit calls with data, which may wait behind other
 data for as long as the link needs. So a call may have a `silence_s`. It then fails when one of
@@ -16,7 +16,7 @@ these times is over:
 
 The earlier calls and the call's own bytes are finite. So the call also fails if the peer takes all
 bytes and answers nothing, or answers everything except this call. Bytes count as taken when a full
-stream has room again, because bytes in local buffers prove nothing.
+stream accepts data again, because bytes in local buffers prove nothing.
 
 Invariant: an id is in the table exactly as long as its caller waits. An answer to any other id is
 late, and is dropped.

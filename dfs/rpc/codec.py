@@ -82,7 +82,7 @@ def decode_as(cls: type[M], data: Buffer) -> M:
         return msgspec.msgpack.decode(data, type=cls)
     except _MALFORMED:
         other = type(decode(data))  # raises if it is no message at all
-    raise Failure(Code.BAD_MESSAGE, f"{other.__name__} where {cls.__name__} is due")
+    raise Failure(Code.BAD_MESSAGE, f"{other.__name__} where {cls.__name__} is expected")
 
 
 @cache

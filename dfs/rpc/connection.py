@@ -2,9 +2,9 @@
 
 Its parts are `Inbox` and `Outbox`, which receive and send bytes, `Calls`, which has the outstanding
 calls, and `Service`, which runs handlers. It has three tasks. The reader handles what the peer
-sends. The writer is idle unless the stream is full. The keeper sleeps until the earliest deadline,
-or until the peer has been silent for too long. Then it sends a PING and closes the connection if no
-answer comes.
+sends. The writer is idle unless the stream is full. The watchdog sleeps until the earliest
+deadline, or until the peer has been silent for too long. Then it sends a PING and closes the
+connection if no answer comes.
 
 Invariants: a frame is always sent completely, unless the stream ends. After the end of the
 connection every call fails at once with CONNECTION_LOST. A peer that sends invalid data causes one
@@ -138,7 +138,7 @@ class Connection:
         call = Call(type(message), begun, timeout_s, silence_s, into, arrived)
         call.payload_bytes = payload_bytes
         if self._calls.crowded or self._outbox.full:
-            await self._wait_for_room(call)
+            await self._wait_for_slot(call)
         request_id = self._calls.begin(call)
         together = len(self._calls) >= _TOGETHER
         call.outgoing = self._post(
@@ -200,17 +200,17 @@ class Connection:
         if not unsent and not self._is_closed:
             self._post(Kind.CANCEL, request_id, b"")
 
-    async def _wait_for_room(self, call: Call) -> None:
+    async def _wait_for_slot(self, call: Call) -> None:
         while (left_s := call.deadline - self._clock.monotonic()) > 0:
             with self._clock.move_on_after(left_s):
                 if self._outbox.full:
-                    await self._outbox.room()
+                    await self._outbox.wait_for_space()
                 if self._calls.crowded:
                     await self._calls.slot()
                 call.moved_at = self._clock.monotonic()
                 return
             self._postpone(call)
-        text = f"no room to send {call.kind.__name__} to {self.name} came free in time"
+        text = f"could not queue {call.kind.__name__} for {self.name} in time"
         raise Failure(Code.TIMEOUT, text)
 
     def _postpone(self, call: Call) -> None:
@@ -219,7 +219,7 @@ class Connection:
             return
         if call.outgoing is not None:
             taken_at = self._outbox.moved_at(call.outgoing)
-        else:  # it was sent at once, or waits for room
+        else:  # it was sent at once, or waits for space in the queue
             taken_at = 0.0 if call.number else self._outbox.taken_at
         call.deadline = self._calls.gives_up_at(call, taken_at)
 
@@ -247,7 +247,7 @@ class Connection:
         self._post(Kind.ERROR, request_id, codec.encode(to_problem(failure)))
 
     def say_at_work(self, request_id: int) -> None:
-        """Tell the peer that its request makes progress.
+        """Notify the peer that its request makes progress.
 
         Does nothing while the peer reads no data.
         """
@@ -300,7 +300,7 @@ class Connection:
                 async with trio.open_nursery() as nursery:
                     self._service.nursery = nursery
                     nursery.start_soon(self._guard, self._outbox.run)
-                    nursery.start_soon(self._guard, self._keep)
+                    nursery.start_soon(self._guard, self._watchdog)
                     await self._guard(self._read)
         finally:
             self.close()
@@ -334,8 +334,8 @@ class Connection:
         self.closed.set()
         self._scope.cancel()
 
-    async def _keep(self) -> None:
-        """The keeper: handles deadlines and checks whether the peer is still there."""
+    async def _watchdog(self) -> None:
+        """The watchdog: enforces deadlines and checks that the peer is still there."""
         limits, clock = self._endpoint.limits, self._clock
         liveness = Liveness(clock.monotonic(), limits.idle_probe_s, limits.probe_timeout_s)
         while True:
@@ -345,9 +345,9 @@ class Connection:
             if liveness.asked and now >= liveness.check_at:
                 # After a pause of this process the answer may have arrived but not been read yet.
                 await trio.lowlevel.checkpoint()
-            verdict = liveness.judge(now, self._sign_of_life(), suspicious=late)
+            verdict = liveness.judge(now, self._activity(), suspicious=late)
             if verdict is Verdict.GONE:
-                raise EOFError(f"no sign of life for {limits.probe_timeout_s:g} s")
+                raise EOFError(f"the peer was silent for {limits.probe_timeout_s:g} s")
             if verdict is Verdict.ASK:
                 self._post(Kind.PING, 0, b"")
             alarm, alarm_at = self._calls.set_alarm()
@@ -382,7 +382,7 @@ class Connection:
             call.finish(Failure(Code.TIMEOUT, text))
         return bool(late)
 
-    def _sign_of_life(self) -> object:
+    def _activity(self) -> object:
         """A value that changes whenever the peer has sent something or taken some bytes.
 
         While this side has stopped reading, the peer counts as alive.
@@ -473,7 +473,7 @@ class Connection:
             raise _unexpected(prefix)
         if self._outbox.full:  # the peer does not read its answers: wait until it does
             self._uncork()
-            await self._outbox.room()
+            await self._outbox.wait_for_space()
         header = await self._header(prefix)
         try:
             message = codec.decode(header)
@@ -524,5 +524,5 @@ def _always() -> bool:
 
 
 def _unexpected(prefix: Prefix) -> Failure:
-    text = f"a {prefix.kind.name} frame (id {prefix.request_id}) that is not due"
+    text = f"a {prefix.kind.name} frame (id {prefix.request_id}) was not expected"
     return Failure(Code.BAD_MESSAGE, text)

@@ -58,9 +58,9 @@ class Encryption:
 
         Returns whether it is newly known that it cannot.
         """
-        is_news = not is_able and address not in self._unable
+        is_new = not is_able and address not in self._unable
         (self._unable.discard if is_able else self._unable.add)(address)
-        return is_news
+        return is_new
 
     @cached_property
     def _made(self) -> tuple[bytes, bytes]:

@@ -1,4 +1,4 @@
-"""The frame: the format of one RPC message on the wire.
+"""Packs and parses frames, the wire format of RPC messages.
 
     offset  size  field
          0     4  magic, b"dfsR"
@@ -12,7 +12,7 @@
         ..        payload: raw bytes
 
 All integers are big-endian. Magic and version keep their place in every future version, so that two
-versions can tell each other apart. This module does no I/O and allocates no buffers. `parse` checks
+versions can recognize each other. This module does no I/O and allocates no buffers. `parse` checks
 both lengths against the limits before the caller allocates any.
 """
 

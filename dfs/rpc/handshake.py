@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from dfs.config.key_file import oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
-from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer
+from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, unproven
 from dfs.rpc.encryption import fingerprint_of
 from dfs.rpc.frame import FrameLimits, Kind
 from dfs.rpc.inbox import Inbox
@@ -59,7 +59,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
     if dialer.certificate:
         stream = tls = await _encrypted(stream, inbox, endpoint.encryption.dialling, accepts=False)
         if fingerprint_of(tls.peer_certificate()) != dialer.certificate:
-            raise _unproven("it shows another certificate than the one that was proven")
+            raise unproven("it shows another certificate than the one that was proven")
         await _send(stream, Kind.PROOF, dialer.inside())
         inbox = Inbox(stream, inbox.capacity_bytes)
     return Introduction(identity, max_in_flight, dialer.key, stream, inbox)
@@ -81,7 +81,7 @@ async def admit(
     inbox: Inbox,
     check: Callable[[Identity], None] = _anybody,
 ) -> Introduction:
-    """Do the acceptor's part. A refused peer is told so. Raises like `greet`.
+    """Do the acceptor's part. A refused peer gets a REJECT. Raises like `greet`.
 
     `check` is called with a peer that has proven the key, and may raise a Failure. That ends the
     handshake without a message, so that the peer treats it as a lost connection and tries again.
@@ -111,7 +111,7 @@ async def _encrypted(
     stream: Stream, inbox: Inbox, context: ssl.SSLContext, *, accepts: bool
 ) -> TlsStream:
     if inbox.end > inbox.start:
-        raise _unproven("it sent something in the clear where TLS was due")
+        raise unproven("it sent something in the clear where TLS was expected")
     tls = TlsStream(stream, context, accepts=accepts)
     await tls.begin()
     return tls
@@ -122,29 +122,27 @@ async def _send(stream: Stream, kind: Kind, header: bytes) -> None:
 
 
 def _reject(stream: Stream, failure: Failure) -> None:
-    """Tell the peer that it is refused, without waiting for it to read that."""
+    """Send the peer a REJECT, without waiting for it to read that."""
     code = Failure(failure.code, "refused")  # only the code: an unproven peer gets no details
     header = codec.encode(to_problem(code))
     stream.send_nowait([frame.pack(Kind.REJECT, 0, len(header), 0) + header])
 
 
-async def _receive(inbox: Inbox, due: Kind, proven: bytes = b"") -> bytes:
-    """Return the header of the frame that is due. `proven` is the key that the peer may refuse."""
+async def _receive(inbox: Inbox, expected: Kind, proven: bytes = b"") -> bytes:
+    """Return the header of the expected frame. `proven` is the key that the peer may refuse."""
     await inbox.need(frame.PREFIX_BYTES)
     prefix = frame.parse(inbox.data, inbox.start, _LIMITS)
-    if prefix.kind not in (due, Kind.REJECT) or (due is Kind.HELLO and prefix.kind is not due):
-        text = f"a {prefix.kind.name} frame where {due.name} was due"
-        raise _unproven(text)
+    if prefix.kind not in (expected, Kind.REJECT) or (
+        expected is Kind.HELLO and prefix.kind is not expected
+    ):
+        text = f"a {prefix.kind.name} frame where {expected.name} was expected"
+        raise unproven(text)
     await inbox.need(frame.PREFIX_BYTES + prefix.header_bytes)
     inbox.take(frame.PREFIX_BYTES)
     header = bytes(inbox.take(prefix.header_bytes))
     if prefix.kind is Kind.REJECT:
         raise _rejected(header, proven)
     return header
-
-
-def _unproven(why: str) -> Failure:
-    return Failure(Code.UNAUTHENTICATED, f"the peer did not prove the cluster key: {why}")
 
 
 def _rejected(header: bytes, key: bytes) -> Failure:

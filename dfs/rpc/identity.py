@@ -1,4 +1,4 @@
-"""Who a node says it is."""
+"""The identity of a node: its role, id and address."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The identity that a node tells in the handshake.
+    """The identity that a node sends in the handshake.
 
     `role` is master, chunkserver, client or cli. `id` is unique within the role if the
     configuration gives one, otherwise 0. `address` is where the node listens, or "".

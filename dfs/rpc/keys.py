@@ -1,4 +1,4 @@
-"""Tells operators which keys a server accepts, and which keys its peers have proven.
+"""Reports to operators which keys a server accepts, and which keys its peers have proven.
 
 Keys are named by their fingerprints (`dfs.config.key_file`). Wire ids 204 to 206.
 """
@@ -38,12 +38,12 @@ class Keys(Message, tag=206):
 def key_handlers(endpoint: Endpoint) -> dict[type, Callable[[Any], Any]]:
     """Return the handler of `GetKeys`."""
 
-    def tell(_: object) -> Keys:
+    def answer(_: object) -> Keys:
         endpoint.keyring.refresh()
         keyring = endpoint.keyring
         return Keys(keyring.fingerprints, tuple(map(_proven, endpoint.inbound)), keyring.problem)
 
-    return {GetKeys: tell}
+    return {GetKeys: answer}
 
 
 def _proven(connection: Inbound) -> ProvenKey:

@@ -1,8 +1,8 @@
-"""Decides whether the peer is still there. The connection's keeper asks this module.
+"""Decides whether the peer is still there. The connection's watchdog uses this module.
 
-TCP does not report a peer that lost its power, or a network that was cut. So a connection gets a
-PING if it was silent for `idle_s`, or if a call on it timed out. If the peer then shows no sign of
-life within `answer_s`, the connection is closed. Any received byte is a sign of life.
+TCP does not report a peer that lost its power, or a network partition. So a connection gets a
+PING if it was silent for `idle_s`, or if a call on it timed out. If the peer then sends nothing
+within `answer_s`, the connection is closed. Any received byte counts.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Liveness:
     def judge(self, now: float, sign: object, *, suspicious: bool) -> Verdict:
         """Decide what to do.
 
-        `sign` changes with every sign of life; `suspicious` sends a PING at once.
+        `sign` changes whenever the peer is active; `suspicious` sends a PING at once.
         """
         if sign != self._sign:
             self._sign, self._asked, self.check_at = sign, False, now + self._idle_s

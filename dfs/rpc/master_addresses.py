@@ -3,7 +3,7 @@
 Masters are added and removed, and one day all those in a process's configuration may be gone. So
 clients and chunkservers ask each leader that they find for the present members. They try these and
 the addresses in their configuration in turn. The configuration is read at each use, so an operator
-can tell running processes the new addresses before all masters move there. Then every second
+can give running processes the new addresses before all masters move there. Then every second
 attempt is at a new one: each old one may cost the whole time for connecting, and sessions end soon.
 """
 
@@ -19,18 +19,18 @@ class KnownMasters:
 
     def __init__(self, config: Client | Chunkserver) -> None:
         self._config = config
-        self._told: tuple[str, ...] = ()
+        self._members: tuple[str, ...] = ()
 
     @property
     def all(self) -> tuple[str, ...]:
         """All addresses, in the order in which to try them."""
-        others = [a for a in self._config.masters if a not in self._told]
-        return tuple(filter(None, chain.from_iterable(zip_longest(self._told, others))))
+        others = [a for a in self._config.masters if a not in self._members]
+        return tuple(filter(None, chain.from_iterable(zip_longest(self._members, others))))
 
     def learn(self, members: tuple[str, ...]) -> bool:
         """Store the members that the leader named. Returns whether anything is new."""
         before = set(self.all)
-        self._told = members
+        self._members = members
         return set(self.all) != before
 
     def after(self, address: str) -> str:

@@ -9,7 +9,7 @@ reuse: it removes the frame if nothing of it is sent yet, and otherwise copies t
 that was begun is always completed, so the stream never has a partial frame.
 
 Invariant: `queued_bytes` is the size of the queue. Answers of handlers and control frames may
-exceed the limit; callers wait for room before they add to the queue.
+exceed the limit; callers wait for space before they add to the queue.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 import trio
 
-from dfs.runtime.network import Buffer, Stream
+from dfs.runtime.network import Buffer, Stream, remaining
 
 _BATCH_BUFFERS = 256  # per vectored send
 _BURST = 16  # sends in a row without waiting, before other tasks may run
@@ -53,7 +53,7 @@ class Outbox:
         self._queue: deque[Outgoing] = deque()
         self._closed = False
         self._work = trio.lowlevel.ParkingLot()
-        self._room = trio.lowlevel.ParkingLot()
+        self._space = trio.lowlevel.ParkingLot()
 
     @property
     def full(self) -> bool:
@@ -117,17 +117,17 @@ class Outbox:
         return False
 
     def moved_at(self, outgoing: Outgoing) -> float:
-        """When the stream last had room for this frame or for an earlier one."""
+        """When the stream last accepted bytes of this frame or of an earlier one."""
         return self.taken_at if outgoing.buffers else outgoing.taken_at
 
     def keep(self, outgoing: Outgoing) -> None:
         """Copy the unsent rest of the frame, so that its buffers may be reused."""
         outgoing.buffers = [b if type(b) is bytes else bytes(b) for b in outgoing.buffers]
 
-    async def room(self) -> None:
+    async def wait_for_space(self) -> None:
         """Wait until the queue is below its limit, or closed."""
         while self.full and not self._closed:
-            await self._room.park()
+            await self._space.park()
 
     async def run(self) -> None:
         """The writer task. Raises OSError when the stream breaks."""
@@ -146,13 +146,13 @@ class Outbox:
                 self.taken_at = self._now()
 
     def close(self) -> None:
-        """Drop the queue, and wake all tasks that wait for room or for a frame to be sent."""
+        """Drop the queue, and wake all tasks that wait for space or for a frame to be sent."""
         self._closed = True
         dropped, self._queue, self.queued_bytes = self._queue, deque(), 0
         for outgoing in dropped:
             _finish(outgoing)
         self._work.unpark_all()
-        self._room.unpark_all()
+        self._space.unpark_all()
 
     def _send_some(self) -> bool:
         """Do one send. Returns whether another one may send more."""
@@ -190,20 +190,15 @@ class Outbox:
 
     def _taken(self, count: int) -> None:
         self.queued_bytes -= count
-        if self._room and not self.full:
-            self._room.unpark_all()
+        if self._space and not self.full:
+            self._space.unpark_all()
 
 
 def _shorten(outgoing: Outgoing, count: int) -> None:
     """Remove the first `count` bytes, which are sent, from the frame."""
     outgoing.begun = True
     outgoing.size_bytes -= count
-    buffers = outgoing.buffers
-    for i, buffer in enumerate(buffers):
-        if count < len(buffer):
-            outgoing.buffers = [memoryview(buffer)[count:], *buffers[i + 1 :]]
-            return
-        count -= len(buffer)
+    outgoing.buffers = remaining(outgoing.buffers, count)
 
 
 def _finish(outgoing: Outgoing) -> None:

@@ -1,4 +1,4 @@
-"""The identity that a node tells its peers, and everything that it needs for connections."""
+"""`Endpoint`: a node's identity, keys, limits and shared state for all its connections."""
 
 from __future__ import annotations
 

@@ -92,8 +92,8 @@ class Pool:
     def doubting(self, address: str) -> Iterator[None]:
         """If the body fails with TIMEOUT and the peer was silent, later calls use a new connection.
 
-        The old connection may lead to a server that has restarted since, or through a network that
-        was cut. Other calls on it may go on for a while. If they failed too early, they would be
+        The old connection may lead to a server that has restarted since, or into a network
+        partition. Other calls on it may go on for a while. If they failed too early, they would be
         repeated and wait for a dead server once more.
         """
         connection = self._connections.get(address)

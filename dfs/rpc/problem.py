@@ -8,7 +8,7 @@ from __future__ import annotations
 from dfs.errors import Code, Failure
 from dfs.rpc.codec import Message
 
-_TEXT_MAX_CHARS = 4096  # per text; longer ones are cut
+_TEXT_MAX_CHARS = 4096  # per text; longer ones are truncated
 
 _CODES = {int(code): code for code in Code}
 

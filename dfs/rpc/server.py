@@ -213,7 +213,7 @@ class _Server:
             raise Failure(Code.OVERLOADED, f"{self._open} connections are open already")
 
     async def _prove(self, stream: Stream, inbox: Inbox) -> Introduction:
-        """Do the handshake within the time limit, if there is room.
+        """Do the handshake within the time limit, unless there are too many connections.
 
         Raises Failure, OSError, EOFError.
         """

@@ -46,7 +46,7 @@ class Request:
     number: int = NOTICE_ID
 
     def is_at_work(self) -> None:
-        """Tell the caller that its request makes progress, if the answer takes long (`calls`)."""
+        """Notify the caller that its request makes progress, if the answer takes long (`calls`)."""
         if self.number != NOTICE_ID:
             self.connection.say_at_work(self.number)
 
@@ -84,8 +84,8 @@ class Service:
         self._running: dict[int, trio.CancelScope] = {}
         self._notices = 0
         self._held_bytes = 0
-        self._room = trio.lowlevel.ParkingLot()
-        self.holds_up_reader = False  # whether the reader waits for room in `borrow`
+        self._space = trio.lowlevel.ParkingLot()
+        self.holds_up_reader = False  # whether the reader waits for memory in `borrow`
         self.nursery: trio.Nursery | None = None  # set while the connection runs
 
     def dispatch(
@@ -98,7 +98,7 @@ class Service:
         if request_id in self._running:
             raise Failure(Code.BAD_MESSAGE, f"request id {request_id} used twice")
         if request_id and len(self._running) >= self._max_in_flight:
-            text = f"{self._name} has {self._max_in_flight} requests of this connection in work"
+            text = f"{self._name} has {self._max_in_flight} requests of this connection in progress"
             self._refuse(request_id, Failure(Code.OVERLOADED, text), buffer)
             return
         kind, began = self._requests[type(message)], self._monotonic()
@@ -134,7 +134,7 @@ class Service:
         """Return a buffer for a large payload. Waits while handlers use too many bytes."""
         while self._held_bytes and self._held_bytes + length_bytes > self._max_held_bytes:
             self.holds_up_reader = True
-            await self._room.park()
+            await self._space.park()
         self.holds_up_reader = False
         buffer = self._endpoint.buffers.take(length_bytes)
         self._held_bytes += len(buffer)
@@ -145,7 +145,7 @@ class Service:
         if buffer is not None:
             self._held_bytes -= len(buffer)
             self._endpoint.buffers.give_back(buffer)
-            self._room.unpark_all()
+            self._space.unpark_all()
 
     def _start(
         self,

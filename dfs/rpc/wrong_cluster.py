@@ -1,4 +1,4 @@
-"""Configurations that name another cluster, or an address where no master serves.
+"""Detects configurations that name another cluster, or an address where no master serves.
 
 A wrong address is refused. A wrong name is only pointed out, because releases before 0.2 never
 compared names, so clusters may run with configurations that differ.

@@ -1,4 +1,4 @@
-"""An event that happens repeatedly, and tasks that wait for the next time.
+"""A repeating event: wakes all tasks that wait for its next occurrence.
 
 Usually no task waits. Then `notify_all` costs almost nothing.
 """

@@ -32,17 +32,17 @@ class Clock(Protocol):
         ...
 
     def about(self, seconds: float) -> float:
-        """Return the pause for a task that looks for work every so many seconds.
+        """Return the sleep time for a task that polls every so many seconds.
 
-        It is shorter or longer by up to half, so that such tasks of one process wake up together:
-        an idle process is woken less often. A task that comes back in time keeps its interval.
+        It is shorter or longer by up to half, so that such tasks wake up together and an idle
+        process is woken less often. A task that comes back in time keeps its interval.
         """
         ...
 
     def move_on_after(self, seconds: float) -> AbstractContextManager[trio.CancelScope]:
         """Cancel the body after that long and go on.
 
-        `scope.cancelled_caught` tells whether it did.
+        `scope.cancelled_caught` says whether it did.
         """
         ...
 

@@ -28,7 +28,7 @@ ENCRYPTED, IN_THE_CLEAR, UNKNOWN, NO_SWAP = "yes", "no", "unknown", "none"
 
 @dataclass(frozen=True, slots=True)
 class Encryption:
-    """Whether a directory's disk and the machine's swap space are encrypted: words from above."""
+    """Whether a directory's disk and the machine's swap are encrypted: the constants above."""
 
     disk: str
     swap: str

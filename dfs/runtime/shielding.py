@@ -1,4 +1,4 @@
-"""Finishes work even if its caller is cancelled.
+"""Shields work from cancellation: it is finished even if its caller is cancelled.
 
 A program may be killed at any moment. Work that changes other nodes in several steps must not stop
 between two of them, or nobody would know what was done.

@@ -10,7 +10,7 @@ It keeps the contract of `Stream`, so code for sockets works with it, too:
   record. So no data remains inside this stream for ever. A caller that has begun to send bytes must
   continue with the same bytes, as on any stream.
 
-Python cannot renew the keys of a connection. `carried_bytes` tells when the connection should be
+Python cannot renew the keys of a connection. `carried_bytes` says when the connection should be
 replaced.
 """
 
@@ -91,7 +91,7 @@ class TlsStream:
                 await send_all(self._stream, [self._outgoing.read()])
                 await self._more()
             except ssl.SSLError:
-                self._stream.send_nowait([self._outgoing.read()])  # tells the peer why
+                self._stream.send_nowait([self._outgoing.read()])  # the alert that says why
                 raise
 
     async def _more(self) -> None:

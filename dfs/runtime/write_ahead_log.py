@@ -1,11 +1,11 @@
-"""A log in front of a key-value file: a write costs one short append and one sync.
+"""A write-ahead log for a key-value file: a write costs one short append and one sync.
 
 LMDB writes a page for each table that a transaction touches, and syncs twice. `LoggedKeyValue`
 appends the changes to a log instead, syncs that, and keeps them in memory. When the log is full,
 all changes go to the file in one transaction (a *checkpoint*), most rows once for many writes.
 Reads look into memory first.
 
-The log is PATH-ahead, beside the file. Its room is allocated once, since a sync of a growing file
+The log is PATH-ahead, beside the file. Its space is allocated once, since a sync of a growing file
 takes longer. It is a sequence of records; integers are big-endian:
 
      0       4  magic "dfsA"
@@ -23,12 +23,12 @@ The file names the epoch of its last checkpoint in one of its tables, under "ahe
 stop, the records of the next epoch are applied, up to the first that does not match. That one may
 be an interrupted write, which was never acknowledged. But nothing is written before the previous
 record is synced. So a record or end mark of this epoch with a higher number proves damage, and so
-does a log that was cut short, or is of a later epoch than the file. Then the store is not opened.
+does a log that was truncated, or is of a later epoch than the file. Then the store is not opened.
 Only damage to the very last record, together with a power loss that takes its end mark, looks like
 an interrupted write.
 
-Programs that do not know the log would miss what is in it. So the owner of the file says from when
-on they refuse it (`may_log`).
+Programs that do not know the log would miss what is in it. So the log is used only once the
+file has a format that they refuse (`may_log`).
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class LoggedKeyValue:
         may_log: Callable[[KeyValue], bool],
         first_epoch: int,
     ) -> None:
-        """`table` gets the number of the epoch. `may_log` tells whether the file as it is on the
+        """`table` gets the number of the epoch. `may_log` says whether the file as it is on the
         disk is refused by all programs that do not know the log. `first_epoch` is a number that no
         other file at this path has had, such as the time. Raises Failure DISK if the log is
         damaged, and then closes the file unchanged.
@@ -250,8 +250,8 @@ def records(
         if (magic, found_epoch, found) != (MAGIC, epoch, number):
             return
         body = read(at + _OVERHEAD, length)
-        (due,) = _CHECKSUM.unpack_from(start, _HEADER.size)
-        if due != _digest(start[: _HEADER.size], body):
+        (expected,) = _CHECKSUM.unpack_from(start, _HEADER.size)
+        if expected != _digest(start[: _HEADER.size], body):
             return
         at, number = at + _OVERHEAD + length, number + 1
         yield msgpack.unpackb(body), at
@@ -283,9 +283,9 @@ def _intact(log: bytes, at: int) -> tuple[int, int] | None:
     magic, epoch, number, length = _HEADER.unpack_from(log, at)
     if magic not in (MAGIC, END_MAGIC):
         return None
-    (due,) = _CHECKSUM.unpack_from(log, at + _HEADER.size)
+    (expected,) = _CHECKSUM.unpack_from(log, at + _HEADER.size)
     body = log[at + _OVERHEAD : at + _OVERHEAD + length]
-    return (epoch, number) if due == _digest(log[at : at + _HEADER.size], body) else None
+    return (epoch, number) if expected == _digest(log[at : at + _HEADER.size], body) else None
 
 
 def _digest(header: bytes, body: bytes) -> int:

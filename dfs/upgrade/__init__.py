@@ -1,9 +1,10 @@
-"""Data of the release before 0.1 (commit f1cdf44), converted in place: `dfs upgrade`.
+"""Upgrades: feature `levels` for rolling upgrades, and the conversion of data older than 0.1.
 
-This package is all that knows the old formats. A later release can delete it, together with
-`dfs/cli/operators/upgrade.py`, `docs/operate/upgrading-f1cdf44.md` and what `grep -r dfs.upgrade`
-finds. It writes the formats of 0.1 (commit a64cc6b), which every later release reads, and describes
-them itself, so it does not change when newer formats come.
+`levels` is permanent: every release needs it. The other modules are `dfs upgrade`, which converts
+data of commit f1cdf44 in place, and are all that knows its formats. A later release can delete
+them, together with `dfs/cli/operators/upgrade.py` and its page of the manual. They write the
+formats of 0.1 (commit a64cc6b), which every later release reads, and describe these themselves, so
+they do not change when newer formats come.
 
 **What differs**
 
@@ -14,7 +15,8 @@ them itself, so it does not change when newer formats come.
                     data are the same, and so is every other file
 
 **How it is done.** Each data directory is converted by itself, in any order. No process may use it,
-which its lock proves. All directories given are checked before the first is changed.
+which its lock proves. All directories given are checked before the first is changed
+(`directories`).
 
     a master        a new state file is written beside the old one, read back, and takes its name
                     in one rename. The old one keeps a second name (`masters`)
@@ -31,7 +33,7 @@ the last entry that changed anything, which the new log begins with. Masters wit
 have the same index. One that lacks something has a lower one, and fetches the state from the others
 as always.
 
-**The way back** (`dfs upgrade --undo`) stays until `--finish`. It restores every old file byte by
+**Rollback** (`dfs upgrade --undo`) is possible until `--finish`. It restores every old file byte by
 byte. It is refused when a replica that existed before was changed since: then the old state would
 lead to other data. If servers of this version have used the data, the command asks first: what they
 have changed is lost, and a file that was deleted comes back, but its replicas may be gone.

@@ -1,4 +1,4 @@
-"""One data directory of a chunkserver: the headers of its replicas are changed in place.
+"""Converts one data directory of a chunkserver: changes its replicas' headers in place.
 
     DIR/identity.json            has the format `HALF` while the headers are changed. No version
                                  accepts that, so no server starts on a half converted directory
@@ -8,13 +8,13 @@
                                  the content of DIR/epoch
 
 The order of steps, each durable before the next: HALF, the saved headers, the new headers, no HALF.
-Back: HALF, the old headers, no saved ones, no HALF. So whatever a crash leaves, with HALF and saved
-headers these are the old ones; with HALF alone nothing is changed; without HALF the directory is
-wholly old or wholly new.
+Rollback: HALF, the old headers, no saved ones, no HALF. So whatever a crash leaves, with HALF and
+saved headers these are the old ones; with HALF alone nothing is changed; without HALF the directory
+is wholly old or wholly new.
 
-Servers of this version count in DIR/epoch how often they have used the directory, and masters tell
-old copies of a disk by it. So that file stays on the way back: the directory may be converted again
-under the same masters. The old version ignores it.
+Servers of this version count in DIR/epoch how often they have used the directory, and masters
+recognize old copies of a disk by it. So that file survives a rollback: the directory may be
+converted again under the same masters. The old version ignores it.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ _DIGEST = struct.Struct(">Q")
 _WHOLE, _HALF = b'"format": 1,', b'"format": "%s",' % HALF.encode()
 _EPOCH = 0  # no replica has this handle
 _REPLICA = re.compile("[0-9a-f]{16}")
-_TELL_REPLICAS = 1000
+_REPORT_REPLICAS = 1000
 
-Tell = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 class ChunkserverDirectory:
@@ -60,7 +60,7 @@ class ChunkserverDirectory:
         return self._is_half() or self._has_old_replicas() is True
 
     def is_to_convert(self) -> bool:
-        """Whether it is old, or has no replicas yet: it needs a way back like the others."""
+        """Whether it is old, or has no replicas yet: it must allow a rollback like the others."""
         is_empty = self._has_old_replicas() is None and not self._disk.exists(self._kept)
         return self.is_old() or is_empty
 
@@ -92,9 +92,9 @@ class ChunkserverDirectory:
         found = ((self._header(self._at(handle)), old) for handle, old in self._saved())
         return sum(header not in (b"", headers.convert(old)) for header, old in found)
 
-    # -- the ways
+    # -- conversion and rollback
 
-    def convert(self, tell: Tell) -> str:
+    def convert(self, report: Progress) -> str:
         """Give all replicas new headers. Returns what was done."""
         self._mark(_WHOLE, _HALF)
         replicas = list(self._replicas())
@@ -102,8 +102,8 @@ class ChunkserverDirectory:
             self._save(replicas)
         for count, path in enumerate(replicas, 1):
             self._write(path, headers.convert(self._header(path)))
-            if count % _TELL_REPLICAS == 0:
-                tell(f"{self.path}: {count} of {len(replicas)} replicas")
+            if count % _REPORT_REPLICAS == 0:
+                report(f"{self.path}: {count} of {len(replicas)} replicas")
         self._mark(_HALF, _WHOLE)
         return f"{len(replicas)} replicas"
 

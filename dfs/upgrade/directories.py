@@ -1,4 +1,4 @@
-"""Which directories are converted, and in which state each of them is.
+"""Finds the data directories to convert, and runs conversion and rollback on all of them.
 
 A directory given is a data directory, or the root of a `dfs local` cluster with all of its data
 directories. All are locked and checked before the first is changed.
@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
 from dfs.upgrade.chunkservers import IDENTITY, ChunkserverDirectory, is_identity
-from dfs.upgrade.masters import STATE, Log, MasterDirectory, Tell, unready
+from dfs.upgrade.masters import STATE, Log, MasterDirectory, Progress, unready
 
 Directory = MasterDirectory | ChunkserverDirectory
 
@@ -23,7 +23,7 @@ _LOCAL_SERVERS = ("master-", "chunkserver-")
 def is_old(env: Env, path: str) -> bool:
     """Whether a data directory has data of f1cdf44. Takes no lock, changes nothing.
 
-    A disk that fails, or damaged data, is not the answer's business: the server tells of that.
+    A disk that fails, or damaged data, counts as False: the server reports that.
     """
     try:
         directory = _directory(env, path)
@@ -59,7 +59,7 @@ def claimed(env: Env, paths: Sequence[str]) -> list[Directory]:
     return found
 
 
-def convert(directories: Sequence[Directory], tell: Tell) -> None:
+def convert(directories: Sequence[Directory], report: Progress) -> None:
     """Convert all that have the old format. Raises Failure, OSError."""
     old = [directory for directory in directories if directory.is_to_convert()]
     for directory in old:
@@ -67,8 +67,8 @@ def convert(directories: Sequence[Directory], tell: Tell) -> None:
     masters = [directory for directory in directories if isinstance(directory, MasterDirectory)]
     _check_logs({master.path: log for master in masters if (log := master.log())})
     for directory in directories:
-        done = directory.convert(tell) if directory in old else "has the new format already"
-        tell(f"{directory.path}: {done}")
+        done = directory.convert(report) if directory in old else "has the new format already"
+        report(f"{directory.path}: {done}")
 
 
 def _check_logs(logs: Mapping[str, Log]) -> None:
@@ -89,7 +89,7 @@ def _check_logs(logs: Mapping[str, Log]) -> None:
 
 
 def check_can_undo(directories: Sequence[Directory]) -> bool:
-    """Whether anything done since is lost on the way back. Raises Failure where there is none."""
+    """Whether anything done since is lost by a rollback. Raises Failure if none is possible."""
     for directory in directories:
         if not directory.is_old() and not directory.can_go_back():
             text = f"{directory.path} has no old data any more, or never had. Nothing was changed"
@@ -100,15 +100,15 @@ def check_can_undo(directories: Sequence[Directory]) -> bool:
     return any(d.can_go_back() and not d.is_old() and d.is_used() for d in directories)
 
 
-def undo(directories: Sequence[Directory], tell: Tell) -> None:
+def undo(directories: Sequence[Directory], report: Progress) -> None:
     """Give all their old data back, after `check_can_undo`."""
     for directory in directories:
         directory.undo()
-        tell(f"{directory.path}: as before the upgrade")
+        report(f"{directory.path}: as before the upgrade")
 
 
-def finish(directories: Sequence[Directory], tell: Tell) -> None:
-    """Delete what the way back needs. Raises Failure unless the new data was in use."""
+def finish(directories: Sequence[Directory], report: Progress) -> None:
+    """Delete what a rollback needs. Raises Failure unless the new data was in use."""
     kept = [directory for directory in directories if directory.can_go_back()]
     for directory in kept:
         if directory.is_old() or not directory.is_used():
@@ -116,7 +116,7 @@ def finish(directories: Sequence[Directory], tell: Tell) -> None:
             raise Failure(Code.CONFIG, f"{text}. Start the cluster and look at your files first")
     for directory in kept:
         directory.finish()
-        tell(f"{directory.path}: the old data is deleted")
+        report(f"{directory.path}: the old data is deleted")
 
 
 def _below(env: Env, path: str) -> list[Directory]:

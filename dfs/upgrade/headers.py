@@ -1,6 +1,6 @@
-"""The header of a replica: what it was, and what becomes of it. Does no I/O.
+"""Converts the header of a replica between the old and the new format. Does no I/O.
 
-Both versions keep it in three slots of 512 bytes, and believe the valid one with the highest
+Both versions keep it in three slots of 512 bytes, and use the valid one with the highest
 sequence. A slot has the magic "dfsreplc", a u32 format, fields, and the xxh3_64 of all before. The
 fields of the old format 2 are those of the new format 1. The old format 1, which f1cdf44 only read,
 lacks the last two: the run of the machine, which is unknown then, and the blocks that were touched,
@@ -72,5 +72,5 @@ def _is_whole(slot: bytes, form: int, end: int) -> bool:
     """Whether the slot is of that format, whose fields end there, and undamaged."""
     if len(slot) < end + _CHECKSUM.size or _START.unpack_from(slot) != (_MAGIC, form):
         return False
-    due: int = _CHECKSUM.unpack_from(slot, end)[0]
-    return checksum(slot[:end]) == due
+    expected: int = _CHECKSUM.unpack_from(slot, end)[0]
+    return checksum(slot[:end]) == expected

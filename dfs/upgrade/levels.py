@@ -6,7 +6,7 @@ it sends its release and the highest level that it knows. The leader raises the 
 all nodes know the next one (`master.upgrade`). The rules:
 
 1. A command of the log, a record or a message that an older release does not know is used only from
-   its level on. `master.state.level.level_at_least` tells whether that level is reached. The same
+   its level on. `master.state.level.level_at_least` says whether that level is reached. The same
    applies to a change in the effect of a known command: masters of two releases must create the
    same records from the same log entry.
 2. Below that level nothing is stored or sent that the previous release cannot read. So until the
@@ -22,7 +22,7 @@ all nodes know the next one (`master.upgrade`). The rules:
   session.
 - In masters, use the feature only where `level_at_least(tables, N)` is true. This works in the
   state machine as well, since the level is part of the state. Reading needs no check.
-- A client knows the level from its signs of life (`Sessions.level`). Chunkservers know that level
+- A client knows the level from its heartbeats (`Sessions.level`). Chunkservers know that level
   then, so the client may send them messages of it.
 - Chunkservers do not know the level. They send something new only when a master or a client
   requests it, with a message or field of that level.
@@ -63,7 +63,7 @@ class Release(Message, tag=210):
     level: int = 0
 
 
-OURS, UNTOLD = Release(__version__, HIGHEST), Release()
+OURS, UNREPORTED = Release(__version__, HIGHEST), Release()
 
 
 def refusal(who: str, release: Release, needed: int) -> str:

@@ -1,4 +1,4 @@
-"""The data directory of a master: `state.mdb`, with the rows (`rows`) and Raft's own tables.
+"""Converts a master's data directory: `state.mdb`, with the `rows` and Raft's own tables.
 
     DIR/state.mdb                  the state, old or new: always a whole one
     DIR/state.mdb.upgraded         the new one while it is made
@@ -30,17 +30,17 @@ _RAFT_TABLES = ("journal", "raft", "members")
 _LOCK_SUFFIX = "-lock"  # LMDB's
 _NO_OP = 1  # the kind of an entry without content
 _BATCH_ROWS = 10_000
-_TELL_ROWS = 1_000_000
+_REPORT_ROWS = 1_000_000
 
 _U64 = struct.Struct(">Q")
 _ENTRY = struct.Struct(">QB")
 
-Tell = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """An entry of the log. Places of equal states are equal on all masters."""
+    """An entry of the log. Equal states have equal positions on all masters."""
 
     index: int
     term: int
@@ -108,16 +108,16 @@ class MasterDirectory:
             text = f"{self.path} has {free_bytes} bytes free, a second state needs {needed_bytes}"
             raise Failure(Code.DISK, f"{text}. Nothing was changed", errno=errno.ENOSPC)
 
-    # -- the ways
+    # -- conversion and rollback
 
-    def convert(self, tell: Tell) -> str:
+    def convert(self, report: Progress) -> str:
         """Put a new state in the place of the old one. Returns what was done."""
         _remove(self._env, self._made)
         old, new = _open_old(self._env, self._state), _open_new(self._env, self._made)
         try:
             place = _log(old, self.path).place
             rows = Rows(old)
-            _write_rows(new, rows, lambda count: tell(f"{self.path}: {count} rows"))
+            _write_rows(new, rows, lambda count: report(f"{self.path}: {count} rows"))
             new.write(_raft_rows(old, place))
             _verify(new, rows.counts, self._made)
         except (OSError, Failure):
@@ -126,10 +126,10 @@ class MasterDirectory:
         finally:
             old.close()
             new.close()
-        self._take_place()
+        self._install()
         return f"{rows.counts['inodes']} inodes, at index {place.index}"
 
-    def _take_place(self) -> None:
+    def _install(self) -> None:
         if self._disk.exists(self._kept):  # the last attempt ended here
             self._disk.unlink(self._kept)
         self._disk.link(self._state, self._kept)
@@ -189,7 +189,7 @@ def _remove(env: Env, path: str) -> None:
 
 
 def _log(old: KeyValue, path: str) -> Log:
-    """Raises Failure if the log does not tell the last change that was applied."""
+    """Raises Failure if the log does not show the last change that was applied."""
     stored = old.get("raft", b"applied")
     applied = _U64.unpack(stored)[0] if stored else 1
     found = [(_U64.unpack(k)[0], *_ENTRY.unpack_from(v)) for k, v in old.scan("journal")]
@@ -210,20 +210,20 @@ def unready(text: str) -> Failure:
     return Failure(Code.CONFIG, f"{text}. Nothing was changed. {remedy} in order")
 
 
-def _write_rows(new: KeyValue, rows: Rows, tell: Callable[[int], None]) -> None:
+def _write_rows(new: KeyValue, rows: Rows, report: Callable[[int], None]) -> None:
     batch, count = WriteBatch(), 0
     for count, (table, key, value) in enumerate(rows, 1):
         batch.put(table, key, value)
         if count % _BATCH_ROWS == 0:
             new.write(batch)
             batch = WriteBatch()
-        if count % _TELL_ROWS == 0:
-            tell(count)
+        if count % _REPORT_ROWS == 0:
+            report(count)
     new.write(batch)
 
 
 def _raft_rows(old: KeyValue, place: LogPosition) -> WriteBatch:
-    """The same master of the same group, with a log that begins at that place."""
+    """The same master of the same group, with a log that begins at that position."""
     batch = WriteBatch()
     for table in ("raft", "members"):
         for key, value in old.scan(table):

@@ -1,7 +1,7 @@
-"""The rows of the old state, and what becomes of them. Does no I/O but through tables.
+"""Converts the rows of a master's old state. Does no I/O but through tables.
 
 Old rows that are kept as they are: names, extended attributes, symlinks, servers and their modes,
-members, a recovery under way. Sessions and their answers end, since all clients are new programs.
+members, a recovery in progress. Sessions and their answers end, since all clients are new programs.
 The others, as of f1cdf44, each behind the byte of its format (1 where nothing is said); `#` is an
 unsigned integer of 64 bits:
 
@@ -10,13 +10,13 @@ unsigned integer of 64 bits:
                                  the names and of the values of extended attributes
     chunks     # inode, # index  handle, version, generation, cut, trim epoch, fresh, wanted
                                  replicas, number of servers, losses (format 2 only), the servers
-    trims      # inode, # epoch  # first index: all chunks from there on with a lower epoch are cut
-                                 off, and wait for their deletion
+    trims      # inode, # epoch  # first index: all chunks from there on with a lower epoch are
+                                 truncated away, and wait for their deletion
     handles    # handle          # inode, # index
     deletions  # server, # handle    time (format 2; 1: nothing)
 
 In the new state files have `extents`, which lead to `chunks` by handle (`dfs.namespace.records` and
-`master.state.records` of a64cc6b). Chunks that were cut off are noted for deletion here.
+`master.state.records` of a64cc6b). Chunks that were truncated away are noted for deletion here.
 
 The old state does not say how many blocks of a chunk are holes, so all up to the file's end count
 as used. The next write to the chunk corrects that.

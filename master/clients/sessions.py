@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import UNTOLD, Release
+from dfs.upgrade.levels import UNREPORTED, Release
 
 
 @dataclass(slots=True)
@@ -53,7 +53,7 @@ class LiveSessions:
         self._ttl_s = ttl_s
         self._live = {session: LiveSession(now, ttl_s) for session in known}
 
-    def begin(self, session: int, now: float, release: Release = UNTOLD) -> None:
+    def begin(self, session: int, now: float, release: Release = UNREPORTED) -> None:
         """Add a new session, which has nothing open."""
         self._live[session] = LiveSession(now, self._ttl_s, registered=True, release=release)
 
@@ -79,7 +79,7 @@ class LiveSessions:
         return live
 
     def register(
-        self, session: int, inodes: Iterable[int], now: float, release: Release = UNTOLD
+        self, session: int, inodes: Iterable[int], now: float, release: Release = UNREPORTED
     ) -> LiveSession:
         """Take a report of all inodes that the session has open."""
         live = self.touch(session, now)
@@ -141,7 +141,7 @@ class LiveSessions:
     def below(self, level: int) -> int:
         """How many of their clients do not know that level, as far as is known."""
         releases = (live.release for live in self._live.values())
-        return sum((release or UNTOLD).level < level for release in releases)
+        return sum((release or UNREPORTED).level < level for release in releases)
 
     def is_open(self, inode: int) -> bool:
         return any(inode in live.opens for live in self._live.values())

@@ -39,7 +39,7 @@ import msgpack
 
 from dfs.errors import Code, Failure
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import UNTOLD
+from dfs.upgrade.levels import UNREPORTED
 
 MAGIC = b"DFSM"
 VERSION = 1
@@ -206,8 +206,8 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
 LATER: Mapping[str, Message] = {
     "hello": {
         "cluster": "",
-        "version": UNTOLD.version,
-        "level": UNTOLD.level,
+        "version": UNREPORTED.version,
+        "level": UNREPORTED.level,
         "address": "",
         "wall_ns": 0,
         "started_ns": 0,

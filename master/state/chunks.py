@@ -123,7 +123,7 @@ def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -
         raise refusal(errno.EINVAL, f"commit of {len(operation.written)} numbers as written")
     answer = attributes.commit_write(rows, operation)
     inode = rows.inode(operation.inode)
-    extents.finish_cuts(rows, inode, operation.cuts)
+    extents.finish_truncations(rows, inode, operation.cuts)
     extents.note_blocks(rows, inode, operation.blocks)
     effects.carry_out(transaction, rows)
     deferred_sizes.note(transaction, inode, open_ended=operation.open_ended)

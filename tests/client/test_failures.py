@@ -24,7 +24,7 @@ from tests.simulation.world.disk import CAPACITY_BYTES
 
 @pytest.fixture(autouse=True)
 def _failures_are_logged(expected_logs: ExpectedLogs) -> None:
-    expected_logs("chunk|master-|is silent|session|lost|no sign of life")
+    expected_logs("chunk|master-|is silent|session|lost|peer was silent")
 
 
 async def stream(file: OpenFile, data: bytes, start: int = 0) -> None:
@@ -59,7 +59,7 @@ def test_the_log_tells_once_that_nobody_leads_and_once_who_does(
     async def scene(s: Scene) -> None:
         async with s.mount() as client:
             for _ in range(50):
-                client.shared.leader.forget_introduction()
+                client.shared.leader.reset_introduction()
                 await client.shared.leader.ready()
             s.kill(s.masters)
             await s.clock.sleep(15)

@@ -97,7 +97,7 @@ def test_a_busy_mount_waits_for_its_masters_though_one_address_has_another_key(
 def test_who_has_the_wrong_key_is_told_so_at_once_though_a_master_is_down(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("refused|lost|no sign")
+    expected_logs("refused|lost|peer was silent")
 
     async def scenario(cluster: SimCluster) -> None:
         clock, world = cluster.world.clock, cluster.world

@@ -60,7 +60,7 @@ def test_the_cache_never_shows_overwritten_bytes(
         start, stop = slot * 100 + at, min(slot * 100 + at + length, (slot + 1) * 100)
         if event == "write":
             truth[start:stop] = bytes([number + 1]) * (stop - start)
-            cache.cut_out(1, slot, start, stop)
+            cache.evict(1, slot, start, stop)
         else:
             keep = cache.put if event == "put" else cache.add
             keep(1, slot, start, bytes(truth[start:stop]))

@@ -53,7 +53,7 @@ def dropped(*tries: tuple[float, int]) -> list[int]:
         request = _Request(0, Backoff(env, Rpc()))
         for at_s, version in tries:
             await world.clock.sleep(at_s - world.clock.monotonic())
-            await writer._mend_stale(at_version(version), STALE, request)
+            await writer._repair_stale(at_version(version), STALE, request)
 
     world.run(main)
     return writer.dropped

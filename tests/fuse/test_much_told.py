@@ -21,7 +21,7 @@ from tests.simulation.test_whole_cluster import read_file, simulate, write_file
 def test_a_mount_outlives_its_session_whatever_its_kernel_knows(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("is silent|session|lost|no sign of life|not all changes|has been silent")
+    expected_logs("is silent|session|lost|peer was silent|not all changes|has been silent")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (

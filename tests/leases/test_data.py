@@ -330,7 +330,7 @@ def test_a_client_that_slept_cannot_write_what_others_have_taken_over(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
     """Its packets come late, when the file is somebody else's: the chunkservers refuse them."""
-    expected_logs("is silent|session|lost|no sign of life|not all changes|chunk|write")
+    expected_logs("is silent|session|lost|peer was silent|not all changes|chunk|write")
 
     async def scenario(cluster: SimCluster) -> None:
         size = 100_000

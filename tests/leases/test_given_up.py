@@ -39,7 +39,7 @@ def test_what_is_synced_after_a_truncate_was_given_up_is_there(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int
 ) -> None:
     """The next leader may hear of the truncate after he has told where the file's chunks are."""
-    expected_logs("master|session|no sign of life|not kept alive")
+    expected_logs("master|session|peer was silent|not kept alive")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", hard=True, sync=False) as one:
@@ -63,7 +63,7 @@ def test_what_another_mount_syncs_after_a_truncate_was_given_up_is_there(
     tmp_path: Path, expected_logs: ExpectedLogs, size: int
 ) -> None:
     """The masters hear of the truncate only when they have a leader again."""
-    expected_logs("master|session|no sign of life|not kept alive")
+    expected_logs("master|session|peer was silent|not kept alive")
 
     async def scenario(cluster: SimCluster) -> None:
         clock = cluster.world.clock

@@ -63,7 +63,7 @@ def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_
     behind: bool,
 ) -> None:
     """A laptop wakes: its last packet was answered, but the masters were not told the size."""
-    expected_logs("session|lost|is silent|no sign of life")
+    expected_logs("session|lost|is silent|peer was silent")
     original = ChunkWriter.write
 
     async def scenario(cluster: SimCluster) -> None:

@@ -49,7 +49,7 @@ def test_late_data_of_a_client_that_gave_up_does_not_replace_what_others_have_sy
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """Somebody has unmounted it while its network was down, and did not wait."""
-    expected_logs("flushed in time|no sign of life|data was lost|not all changes|silent|ended")
+    expected_logs("flushed in time|peer was silent|data was lost|not all changes|silent|ended")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one:
@@ -70,7 +70,7 @@ def test_late_data_of_a_session_given_up_by_its_client_does_not_replace_what_oth
 ) -> None:
     """A chunkserver has said that it is over. The masters think otherwise: their leader had died
     while he ended it, and the new one has heard of the client again."""
-    expected_logs("no sign of life|data was lost|silent|ended|has expired|not written|heartbeat")
+    expected_logs("peer was silent|data was lost|silent|ended|has expired|not written|heartbeat")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (
@@ -95,7 +95,7 @@ def test_late_data_does_not_replace_anything_though_its_session_is_lost_while_it
     tmp_path: Path, expected_logs: ExpectedLogs, after_s: float
 ) -> None:
     """The client is writing out what somebody waits for; then there is nothing left to write."""
-    expected_logs("no sign of life|data was lost|silent|ended|has expired|inode .* chunk|heartbeat")
+    expected_logs("peer was silent|data was lost|silent|ended|has expired|inode .* chunk|heartbeat")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (

@@ -291,7 +291,7 @@ def test_a_closed_file_whose_data_is_lost_with_the_session_tells_so(
     tmp_path: Path, expected_logs: ExpectedLogs, by: str
 ) -> None:
     """Its close waited for nobody, so it was still being written."""
-    expected_logs("session|lost|is silent|no sign of life|could not be written|replica|chunk")
+    expected_logs("session|lost|is silent|peer was silent|could not be written|replica|chunk")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (

@@ -60,7 +60,7 @@ def test_a_client_goes_on_that_loses_its_session_while_it_tells_a_leader_of_it(
         async with cluster.client("b", sync=False) as two:
             await make(two, b"first")
             leader, session = two.shared.leader, two.shared.sessions
-            leader.forget_introduction()
+            leader.reset_introduction()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(leader.ready)
                 await clock.sleep(after_s)

@@ -177,7 +177,7 @@ def test_a_client_that_dies_loses_the_end_of_what_it_did(
 def test_what_was_committed_survives_and_the_rest_is_told_when_a_session_is_lost(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("is silent|session|lost|no sign of life|not all changes")
+    expected_logs("is silent|session|lost|peer was silent|not all changes")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (
@@ -364,7 +364,7 @@ def test_two_questions_at_once_both_wait_for_what_another_has_changed(tmp_path: 
 def test_nobody_is_told_old_things_while_leaders_come_and_go(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int
 ) -> None:
-    expected_logs("chunkserver-|no sign of life|not kept alive|master-")
+    expected_logs("chunkserver-|peer was silent|not kept alive|master-")
 
     async def scenario(cluster: SimCluster) -> None:
         random_, world = random.Random(seed), cluster.world

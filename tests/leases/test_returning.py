@@ -123,7 +123,7 @@ def test_what_is_changed_in_a_new_session_is_not_lost_with_the_old_one(
 ) -> None:
     """Programs that waited go on as soon as a leader answers; the old session's changes are still
     being offered to him then."""
-    expected_logs("session|lost|is silent|no sign of life")
+    expected_logs("session|lost|is silent|peer was silent")
 
     async def scenario(cluster: SimCluster) -> None:
         async with (

@@ -176,7 +176,7 @@ def test_leases_outlive_the_leader(tmp_path: Path, expected_logs: ExpectedLogs) 
 def test_a_client_that_was_cut_off_believes_nothing_that_it_knew(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("is silent|session|no sign of life")
+    expected_logs("is silent|session|peer was silent")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one, cluster.client("b", sync=False) as two:

@@ -99,7 +99,7 @@ def test_nothing_is_written_behind_a_cut_that_may_not_happen(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """After a crash the file would be as long as it was, with something else at its end."""
-    expected_logs("session|lost|silent|no sign of life|not kept alive|not closed|in time")
+    expected_logs("session|lost|silent|peer was silent|not kept alive|not closed|in time")
 
     async def scenario(cluster: SimCluster) -> None:
         clock, old = cluster.world.clock, b"x" * 200 * KIB

@@ -9,7 +9,7 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import HIGHEST, LEVELS, OURS, UNTOLD, Level
+from dfs.upgrade.levels import HIGHEST, LEVELS, OURS, UNREPORTED, Level
 from master import upgrade
 from master.state import queries
 from master.state.level import level_of
@@ -25,7 +25,7 @@ def simulate(directory: Path, scenario: Callable[[FakeCluster], Awaitable[None]]
 
     async def main() -> None:
         cluster = FakeCluster(world, directory, "ab", masters=3)
-        cluster.servers[2].release = UNTOLD
+        cluster.servers[2].release = UNREPORTED
         await cluster.start()
         await scenario(cluster)
 
@@ -49,7 +49,7 @@ def test_the_level_waits_for_the_last_server_and_then_keeps_older_ones_out(tmp_p
         assert cluster.leadership().upgrade.awaits() == ()
         assert len({queries.state_digest(s.tables) for s in cluster.running.values()}) == 1
         cluster.kill(1)
-        cluster.servers[1].release, cluster.servers[1].registered = UNTOLD, False
+        cluster.servers[1].release, cluster.servers[1].registered = UNREPORTED, False
         cluster.restart(1)
         await cluster.world.clock.sleep(LONG_S)
         assert not cluster.servers[1].registered
@@ -92,7 +92,7 @@ def test_clients_count_for_levels_that_concern_them(
 ) -> None:
     with_clients = tuple(Level(level.release, number) for number, level in enumerate(LEVELS))
     monkeypatch.setattr(upgrade, "LEVELS", with_clients)
-    monkeypatch.setattr(sessions, "OURS", UNTOLD)
+    monkeypatch.setattr(sessions, "OURS", UNREPORTED)
 
     async def scenario(cluster: FakeCluster) -> None:
         async with cluster.client():

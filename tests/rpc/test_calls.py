@@ -450,7 +450,7 @@ def test_waiting_for_a_slot_ends_at_the_deadline_and_leaves_the_others_alone() -
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ask, connection, 1)
                 await gate.until(lambda: gate.begun == [1])
-                with pytest.raises(Failure, match="no room to send") as caught:
+                with pytest.raises(Failure, match="could not queue") as caught:
                     await connection.call(Ask(2), timeout_s=0.5)
                 assert caught.value.code is Code.TIMEOUT
                 nursery.start_soon(ask, connection, 3)

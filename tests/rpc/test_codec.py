@@ -195,7 +195,7 @@ def test_a_message_stands_only_where_its_class_is_due() -> None:
 
 
 def test_another_class_than_the_expected_one_is_refused() -> None:
-    with pytest.raises(Failure, match="Done where Credentials is due") as caught:
+    with pytest.raises(Failure, match="Done where Credentials is expected") as caught:
         codec.decode_as(Credentials, codec.encode(Done()))
     assert caught.value.code is Code.BAD_MESSAGE
 

@@ -76,7 +76,7 @@ STRANGERS = {
     ),
     "a request instead of a proof": (
         raw_frame(Kind.HELLO, 0, HELLO) + raw_frame(Kind.REQUEST, 1, codec.encode(Ask(1))),
-        "a REQUEST frame where PROOF was due",
+        "a REQUEST frame where PROOF was expected",
     ),
 }
 

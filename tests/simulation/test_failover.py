@@ -35,7 +35,7 @@ def test_calls_that_wait_for_an_introduction_do_not_wait_in_turn(
 
             await make(b"first", 0.0)
             world.silence(cluster.leader())
-            client.shared.leader.forget_introduction()
+            client.shared.leader.reset_introduction()
             async with trio.open_nursery() as nursery:
                 for number in range(4):
                     nursery.start_soon(make, b"d%d" % number, 0.6 * number)

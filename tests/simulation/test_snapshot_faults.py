@@ -16,7 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
 from dfs.messages.snapshots import Snapshot
 from dfs.runtime import Env
-from dfs.upgrade.levels import OURS, UNTOLD
+from dfs.upgrade.levels import OURS, UNREPORTED
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 
@@ -149,7 +149,7 @@ def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
 
     async def main(s: Scene) -> None:
         await s.clock.sleep(LEVEL_S)
-        monkeypatch.setattr(sessions, "OURS", UNTOLD)
+        monkeypatch.setattr(sessions, "OURS", UNREPORTED)
         async with s.mount() as old:
             await old.attributes(old.root_inode)
             session = old.session
@@ -157,7 +157,7 @@ def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
             await s.clock.sleep(6.5)
             monkeypatch.setattr(sessions, "OURS", OURS)
             await take(s)
-            monkeypatch.setattr(sessions, "OURS", UNTOLD)
+            monkeypatch.setattr(sessions, "OURS", UNREPORTED)
             s.world.heal()
             await s.clock.sleep(3.0)
             await (await written(old)).close()

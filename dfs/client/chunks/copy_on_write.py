@@ -1,8 +1,8 @@
-"""Copy on write: a chunk that several files share is copied before one of them changes it.
+"""Copy-on-write: a chunk that several files share is copied before one of them changes it.
 
-The copy is made at a place reserved earlier, and holds only blocks that have data. It is durable
+The copy is made in a preallocated chunk, and holds only blocks that have data. It is durable
 before the masters put it in the file. If this client dies before that, no file refers to the copy,
-and its servers are told to delete it.
+and the masters have it deleted.
 """
 
 from __future__ import annotations
@@ -54,21 +54,21 @@ class Copies:
     ) -> bool:
         """Put a copy in the chunk's place; whether that succeeded.
 
-        Only the last attempt raises its Failure. ENOSPC, when no server has room, is always raised.
-        `full` collects the servers that have had no space in these attempts.
+        Only the last attempt raises its Failure. ENOSPC, when no server has space, is always
+        raised. `full` collects the servers that have had no space in these attempts.
         """
-        place = None
+        target = None
         try:
-            place = await self._shared.places.get(self._shared.servers.to_avoid())
-            await self._copy(location, place)
+            target = await self._shared.places.get(self._shared.servers.to_avoid())
+            await self._copy(location, target)
         except Failure as failure:
-            servers = ", ".join(r.address for r in place.replicas) if place else "any server"
+            servers = ", ".join(r.address for r in target.replicas) if target else "any server"
             about = self._locations.about(location.index)
             log.warning("%s: no copy at %s: %s", about, servers, failure.message)
-            if is_last or (place is None and not failure.retryable):
+            if is_last or (target is None and not failure.retryable):
                 raise
-            if place is not None and full is not None and failure.errno == errno.ENOSPC:
-                full.update(dict.fromkeys(await self._to_blame(place, failure)))
+            if target is not None and full is not None and failure.errno == errno.ENOSPC:
+                full.update(dict.fromkeys(await self._to_blame(target, failure)))
                 await self._until_others_have_space(full, failure)
             return False
         return True
@@ -87,15 +87,15 @@ class Copies:
                 raise failure from refusal
             full.clear()
 
-    async def _copy(self, location: ChunkLocation, place: PreallocatedChunk) -> None:
-        chain = tuple(replica.address for replica in place.replicas)
+    async def _copy(self, location: ChunkLocation, target: PreallocatedChunk) -> None:
+        chain = tuple(replica.address for replica in target.replicas)
         blocks = 0  # of the copy, whose replicas are made by its first piece
         for first, stop in runs(await self._data_map(location)):
             for at in range(first * BLOCK_BYTES, stop * BLOCK_BYTES, PIECE_BYTES):
                 length = min(PIECE_BYTES, stop * BLOCK_BYTES - at)
                 data = await self._reader.read(location.index, at, length)
                 message = WriteChunk(
-                    place.handle,
+                    target.handle,
                     1,
                     location.generation,
                     at,
@@ -104,23 +104,23 @@ class Copies:
                     create=not blocks,
                     session=self._session.number,
                 )
-                answer = await self._call(location.handle, place, message, data)
+                answer = await self._call(location.handle, target, message, data)
                 assert isinstance(answer, ChunkChanged)
                 blocks = answer.blocks
         if blocks:
-            await self._call(location.handle, place, SyncChunk(place.handle, 1, chain[1:]))
-        servers = tuple(replica.server for replica in place.replicas)
+            await self._call(location.handle, target, SyncChunk(target.handle, 1, chain[1:]))
+        servers = tuple(replica.server for replica in target.replicas)
         about = self._locations.inode, location.index, location.handle, location.generation
-        operation = ReplaceChunk(*about, place.handle, servers, place.wanted, blocks)
+        operation = ReplaceChunk(*about, target.handle, servers, target.wanted, blocks)
         source = await self._present(location)
         await self._locations.change(operation, self._session)
         self._on_copied(source)
 
     async def _data_map(self, location: ChunkLocation) -> int:
         """Return which blocks have data. An old location must not turn holes into zeros."""
-        told = await reported_data_map(self._shared, location)
-        if told is not None:
-            return told
+        reported = await reported_data_map(self._shared, location)
+        if reported is not None:
+            return reported
         await self._locations.refetch(location)
         await self._reader.read(location.index, 0, 1)  # waits until a replica serves
         return await data_map(self._shared, await self._present(location))
@@ -133,38 +133,38 @@ class Copies:
     async def _call(
         self,
         source: int,
-        place: PreallocatedChunk,
+        target: PreallocatedChunk,
         message: WriteChunk | SyncChunk,
         *payload: Buffer,
     ) -> object:
-        """Send a request along the place's chain. If it fails, the next place is elsewhere.
+        """Send a request along the new chunk's chain. If it fails, other servers are used next.
 
         `source` is the chunk that is copied.
         """
         limits, servers = self._shared.limits, self._shared.servers
         try:
-            for replica in place.replicas:
+            for replica in target.replicas:
                 if servers.has_failed(replica.server):  # perhaps as the data was read from it
                     await probe(self._shared, source, replica)
             received = await self._shared.pool.call(
-                place.replicas[0].address,
+                target.replicas[0].address,
                 message,
                 payload,
                 timeout_s=limits.slow_timeout_s,
                 silence_s=limits.data_timeout_s,
             )
         except Failure as failure:
-            for server in await self._to_blame(place, failure):
+            for server in await self._to_blame(target, failure):
                 servers.failed_write(server, silent=failure.code in SILENT)
             raise
-        for replica in place.replicas:
+        for replica in target.replicas:
             servers.took_write(replica.server)
         return received.message
 
-    async def _to_blame(self, place: PreallocatedChunk, failure: Failure) -> tuple[int, ...]:
-        """Return the servers that the failure speaks against. Some are silent if it names none."""
-        named = tuple(r.server for r in place.replicas if r.address == failure.detail)
+    async def _to_blame(self, target: PreallocatedChunk, failure: Failure) -> tuple[int, ...]:
+        """Return the servers that the failure names. If it names none, probe for silent ones."""
+        named = tuple(r.server for r in target.replicas if r.address == failure.detail)
         if named or failure.code not in SILENT:
             return named
-        silent = await find_silent(self._shared, place.handle, place.replicas)
-        return silent or (place.replicas[0].server,)
+        silent = await find_silent(self._shared, target.handle, target.replicas)
+        return silent or (target.replicas[0].server,)

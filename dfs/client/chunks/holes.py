@@ -29,11 +29,11 @@ Range = tuple[int, int]
 
 async def data_map(shared: Shared, chunk: ChunkLocation) -> int:
     """Return a bitmap of the chunk's blocks that have data."""
-    told = await reported_data_map(shared, chunk)
-    return _before_cut(chunk) if told is None else told
+    reported = await reported_data_map(shared, chunk)
+    return _before_truncation(chunk) if reported is None else reported
 
 
-def _before_cut(chunk: ChunkLocation) -> int:
+def _before_truncation(chunk: ChunkLocation) -> int:
     return ALL_DATA if chunk.cut_bytes is None else (1 << -(-chunk.cut_bytes // BLOCK_BYTES)) - 1
 
 
@@ -51,7 +51,7 @@ async def reported_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
                 shared.servers.failed(replica.server)
             continue
         answer: DataMap = received.message
-        return int.from_bytes(answer.blocks, "big") & _before_cut(chunk)
+        return int.from_bytes(answer.blocks, "big") & _before_truncation(chunk)
     return None
 
 

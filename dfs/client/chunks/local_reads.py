@@ -1,9 +1,9 @@
 """Reads replicas of chunkservers on this machine from their files, without asking for each read.
 
-A chunkserver tells the path of a replica's file. What is read there is verified as usual. Whatever
-is not at hand that way is asked for: blocks that do not match because they are just being written,
-are damaged or are holes, and all that is beyond the file's end. The client never waits for a disk.
-If data is not in the page cache, it asks the server to load it.
+A chunkserver returns the path of a replica's file. What is read there is verified as usual.
+Whatever cannot be read that way is requested from the server: blocks that do not match because they
+are just being written, are damaged or are holes, and all that is beyond the file's end. The client
+never waits for a disk. If data is not in the page cache, it asks the server to load it.
 
 A server may move a replica, and then the old file stays as it was. So a file counts only as long as
 nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for again when another
@@ -49,7 +49,7 @@ class LocalReplica:
     def __init__(self, file: File, about: ReplicaFile, server: Replica) -> None:
         self._file, self.server = file, server
         self._table_offset, self._data_offset = about.table_offset, about.data_offset
-        # From there on loading was in vain: the file ends, or its file system cannot tell.
+        # From there on loading is useless: the file ends, or its file system lacks RWF_NOWAIT.
         self.loads_below = CHUNK_BYTES
 
     def read(self, offset: int, length_bytes: int) -> memoryview | None:
@@ -59,16 +59,16 @@ class LocalReplica:
         try:
             if stop - first > 1 and not self.has(offset + length_bytes - 1):
                 return None
-            due = bytearray((stop - first) * _ENTRY_BYTES)
+            expected = bytearray((stop - first) * _ENTRY_BYTES)
             data = memoryview(bytearray((stop - first) * BLOCK_BYTES))
-            self._file.pread_cached(memoryview(due), self._table_offset + first * _ENTRY_BYTES)
+            self._file.pread_cached(memoryview(expected), self._table_offset + first * _ENTRY_BYTES)
             got = self._file.pread_cached(data, self._data_offset + start)
         except OSError as error:
             log.info("a replica's file cannot be read here: %s", error)
             return None
         if got is None or start + got < offset + length_bytes:
             return None
-        if piece_checksums(data[:got], start) != due:
+        if piece_checksums(data[:got], start) != expected:
             return None
         return data[offset - start : offset - start + length_bytes]
 
@@ -233,7 +233,7 @@ class LocalChunks:
             return None
         chunk = self._chunks.get(location.index)
         if chunk is None or not self._is_valid(chunk, location):
-            self._forget(location.index)
+            self._invalidate(location.index)
             chunk = self._chunks[location.index] = _Chunk(location, self._locations.changes)
         chunk.reads += 1
         async with chunk.asking:
@@ -251,12 +251,12 @@ class LocalChunks:
             return False
         return chunk.replica is None or self._local.is_open(chunk.replica)
 
-    def _forget(self, index: int) -> None:
+    def _invalidate(self, index: int) -> None:
         chunk = self._chunks.pop(index, None)
         if chunk is not None and chunk.replica is not None:
             self._local.close(chunk.replica)
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """Close all files."""
         for index in list(self._chunks):
-            self._forget(index)
+            self._invalidate(index)

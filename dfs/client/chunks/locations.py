@@ -1,9 +1,9 @@
-"""Where the chunks of one open file are: what the masters said, kept while the file is open.
+"""Caches the locations of one open file's chunks, as the masters have returned them.
 
 Also owns what this client has done to the chunks and the masters do not know yet: which fresh ones
-it has written, which cuts it has carried out, and how many blocks have room. The next commit
-reports that (`report`), but for the cuts: the masters commit those before the client writes behind
-them.
+it has written, which truncations it has carried out, and how many blocks are allocated. The next
+commit reports that (`report`), except the truncations: the masters commit those before the client
+writes behind them.
 
 As long as a chunk is fresh, nothing of it was acknowledged, and a write makes the replicas that are
 missing. No other replica is ever made by a write: it would hide lost data behind zeros.
@@ -32,10 +32,10 @@ FETCH_CHUNKS = 16  # locations asked for at a time: 1 GiB of file
 
 @dataclass(slots=True)
 class _Count:
-    """How many of a chunk's blocks have room: as the masters know it, and as it is."""
+    """How many of a chunk's blocks are allocated: as the masters know it, and as it is."""
 
     handle: int
-    told: int
+    reported: int
     now: int
 
 
@@ -52,14 +52,18 @@ class ChunkLocations:
         self._known: dict[int, ChunkLocation | None] = {}  # None: a hole
         # By index, to be reported:
         self._written: dict[int, int] = {}  # handles of fresh chunks
-        self._cuts_done: dict[int, tuple[int, int, int]] = {}  # generation, handle and losses
+        self._truncations_done: dict[
+            int, tuple[int, int, int]
+        ] = {}  # generation, handle and losses
         self._counts: dict[int, _Count] = {}
-        self._foreseen: set[int] = set()  # chunks cut by a truncate that may not be committed
-        # What the masters were told, by handle. Their answers may be from before that.
-        self._told: dict[int, int] = {}  # how many blocks have room, while only we change the file
+        self._speculative: set[int] = set()  # chunks with a truncation that may not be committed
+        # What was reported to the masters, by handle. Their answers may be from before that.
+        self._reported_blocks: dict[
+            int, int
+        ] = {}  # allocated blocks, while only we change the file
         self._filled: set[int] = set()  # no longer fresh
         self.changes = 0  # raised whenever this client begins or has made a change of a chunk
-        self._forgotten = 0  # raised to refuse answers to questions asked before
+        self._invalidations = 0  # raised so that answers to earlier requests are ignored
         self._asking = Lock()
 
     def about(self, index: int) -> str:
@@ -71,31 +75,32 @@ class ChunkLocations:
         return {"inode": self.inode, "chunk": f"{location.handle:x}", **more}
 
     def is_current(self, location: ChunkLocation) -> bool:
-        """Whether that is still the chunk's place and version. A cut may have been carried out."""
+        """Whether that is still the chunk's location and version. It may have been truncated."""
         known = self._known.get(location.index)
         return known is not None and _identity(known) == _identity(location)
 
     def is_fresh(self, location: ChunkLocation) -> bool:
         """Whether no write to the chunk was acknowledged, as far as is known here."""
-        is_told = location.handle in self._filled  # the location may be from before
+        is_reported = location.handle in self._filled  # the location may be from before
         is_written = self._written.get(location.index) == location.handle
-        return location.fresh and not is_told and not is_written
+        return location.fresh and not is_reported and not is_written
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """The file has changed elsewhere: ask again."""
         self._known.clear()
-        self._cuts_done.clear()  # the file may have other chunks, with cuts of the same generation
-        self._foreseen.clear()
+        # The file may have other chunks, with truncations of this generation.
+        self._truncations_done.clear()
+        self._speculative.clear()
         if not self._counts:  # else the changes are our own
-            self._told.clear()
-        self._forgotten += 1
+            self._reported_blocks.clear()
+        self._invalidations += 1
 
     # -- truncating
 
     def truncated(
         self, size_bytes: int, extents: Mapping[bytes, bytes | None] | None = None
     ) -> None:
-        """The file has been cut there; the masters count what is left of the last chunk.
+        """The file has been truncated there; the masters count what is left of the last chunk.
 
         `extents` are the rows that have changed, where that is known.
         """
@@ -104,10 +109,10 @@ class ChunkLocations:
             at: count for at, count in self._counts.items() if (at + 1) * CHUNK_BYTES <= size_bytes
         }
         if extents is None:
-            self.forget()
+            self.invalidate()
         else:
             self._extents_changed(extents)
-        self._told.clear()
+        self._reported_blocks.clear()
 
     async def learn_all(self, count: int) -> bool:
         """Learn all `count` chunks of the file, if there are few. Whether they are known now."""
@@ -146,24 +151,24 @@ class ChunkLocations:
         return not self.is_fresh(location) and location.blocks * BLOCK_BYTES >= length_bytes
 
     def _extents_changed(self, rows: Mapping[bytes, bytes | None]) -> None:
-        self._forgotten += 1
+        self._invalidations += 1
         for row_key, value in rows.items():
             index = key_number(row_key, 8)
-            self._cuts_done.pop(index, None)  # the chunk is gone, or has a new cut
+            self._truncations_done.pop(index, None)  # the chunk is gone, or has a new truncation
             location = self._known[index]
             if value is None or location is None:
                 self._known[index] = None
                 continue
             now = Extent.decode(value)
-            self._foreseen.add(index)
+            self._speculative.add(index)
             self._known[index] = replace(
                 location, generation=now.generation, cut_bytes=now.cut_bytes, blocks=now.blocks
             )
 
     async def committed(self, location: ChunkLocation) -> ChunkLocation:
-        """Return the chunk as the masters have it, who know of every cut."""
+        """Return the chunk as the masters have it, who know of every truncation."""
         async with self._asking:
-            if location.index in self._foreseen:
+            if location.index in self._speculative:
                 await self._fetch(location.index, 1)
             return self._known.get(location.index) or location
 
@@ -196,7 +201,7 @@ class ChunkLocations:
             return self._known.get(index) or await self._allocate(index)
 
     async def refetch(self, old: ChunkLocation) -> bool:
-        """Ask the masters again where the chunk is; whether that is news."""
+        """Ask the masters again where the chunk is; whether its location has changed."""
         async with self._asking:
             if self.is_current(old):
                 await self._fetch(old.index, 1)
@@ -208,16 +213,18 @@ class ChunkLocations:
         The masters change nothing when too few replicas would be left.
         """
         operation = DropReplicas(self.inode, old.index, old.handle, old.version, failed)
-        forgotten = self._forgotten
+        invalidations = self._invalidations
         answer = await self._shared.sessions.perform(operation)
-        if forgotten != self._forgotten:  # a snapshot may have frozen the chunk since that answer
+        if (
+            invalidations != self._invalidations
+        ):  # a snapshot may have frozen the chunk since that answer
             return await self.refetch(old)
         if self.is_current(old):
             self._take(answer, old.index, 1)
         return not self.is_current(old)
 
     async def move_away(self, old: ChunkLocation, full: tuple[int, ...]) -> None:
-        """Have the chunk's replicas on full servers replaced by others. ENOSPC without room."""
+        """Have the chunk's replicas on full servers replaced by others. ENOSPC without space."""
         await self._shared.sessions.commits.drained()  # or they may not know the chunk yet
         await self._shared.leader.call(MoveAway(old.handle, full), Done)
 
@@ -228,9 +235,9 @@ class ChunkLocations:
             self._take(answer, operation.index, 1)
 
     async def _fetch(self, index: int, count: int) -> None:
-        forgotten = -1
-        while forgotten != self._forgotten:
-            forgotten = self._forgotten
+        invalidations = -1
+        while invalidations != self._invalidations:
+            invalidations = self._invalidations
             await self._shared.sessions.commits.drained()  # or the masters lack what was done here
             answer = await self._shared.leader.call(GetChunks(self.inode, index, count), ChunkMap)
         self._take(answer, index, count)
@@ -247,68 +254,72 @@ class ChunkLocations:
         return location
 
     async def _allocate_here(self, index: int, avoid: tuple[int, ...]) -> ChunkLocation | None:
-        """Put the chunk at a reserved place without asking. None where the masters have to do it:
+        """Use a preallocated chunk, without asking. None where the masters have to do it:
         also when not all other chunks of the file are known."""
         others = self._count()
-        place = self._shared.places.take(avoid)
-        if place is None:
+        reserved = self._shared.places.take(avoid)
+        if reserved is None:
             return None
-        servers = tuple(replica.server for replica in place.replicas)
-        operation = AllocateChunks(self.inode, index, 1, (), (servers,), place.wanted, place.handle)
+        servers = tuple(replica.server for replica in reserved.replicas)
+        operation = AllocateChunks(
+            self.inode, index, 1, (), (servers,), reserved.wanted, reserved.handle
+        )
         if not await self._shared.local.allocate(operation, others):
             return None
-        location = ChunkLocation(index, place.handle, 1, 0, place.replicas, fresh=True)
+        location = ChunkLocation(index, reserved.handle, 1, 0, reserved.replicas, fresh=True)
         self._known[index] = location
         return location
 
     def _take(self, answer: object, first: int, count: int) -> None:
         """Learn a range of chunks from the masters' answer, which may be older than our reports.
 
-        A cut that was carried out here is not pending any more, unless the replicas have lost data
-        since: the cut may be lost too, and is carried out again.
+        A truncation that was carried out here is not pending any more, unless the replicas have
+        lost data since: it may be lost too, and is carried out again.
         """
         assert isinstance(answer, ChunkMap)
         self._known.update(dict.fromkeys(range(first, first + count)))
-        self._foreseen.difference_update(range(first, first + count))
+        self._speculative.difference_update(range(first, first + count))
         for chunk in answer.chunks:
             if not first <= chunk.index < first + count:
                 continue
-            done = self._cuts_done.get(chunk.index)
-            is_cut = done == (chunk.generation, chunk.handle, chunk.losses)
-            if done is not None and not is_cut:
-                del self._cuts_done[chunk.index]
+            done = self._truncations_done.get(chunk.index)
+            is_truncated = done == (chunk.generation, chunk.handle, chunk.losses)
+            if done is not None and not is_truncated:
+                del self._truncations_done[chunk.index]
             self._known[chunk.index] = replace(
                 chunk,
-                cut_bytes=None if is_cut else chunk.cut_bytes,
+                cut_bytes=None if is_truncated else chunk.cut_bytes,
                 fresh=chunk.fresh and chunk.handle not in self._filled,
-                blocks=self._told.get(chunk.handle, chunk.blocks),
+                blocks=self._reported_blocks.get(chunk.handle, chunk.blocks),
             )
 
     # -- what this client has done to the chunks
 
-    def cut_done(self, old: ChunkLocation) -> ChunkLocation:
-        """The pending cut has been carried out on every replica."""
+    def truncation_done(self, old: ChunkLocation) -> ChunkLocation:
+        """The pending truncation has been carried out on every replica."""
         self.changes += 1
-        done = self._cuts_done[old.index] = old.generation, old.handle, old.losses
+        done = self._truncations_done[old.index] = old.generation, old.handle, old.losses
         known = self._known.get(old.index)  # perhaps in another version by now
         if known is not None and done == (known.generation, known.handle, known.losses):
             self._known[old.index] = replace(known, cut_bytes=None)
         return replace(old, cut_bytes=None)
 
     @property
-    def cuts_done(self) -> tuple[int, ...]:
-        """The cuts that the masters still take for pending: index and generation in turn."""
-        cuts = ((at, generation) for at, (generation, *_) in sorted(self._cuts_done.items()))
-        return tuple(chain(*cuts))
+    def truncations_done(self) -> tuple[int, ...]:
+        """Finished truncations that the masters consider pending: pairs of index, generation."""
+        truncations = (
+            (at, generation) for at, (generation, *_) in sorted(self._truncations_done.items())
+        )
+        return tuple(chain(*truncations))
 
-    def cuts_reported(self, cuts: tuple[int, ...]) -> None:
+    def truncations_reported(self, truncations: tuple[int, ...]) -> None:
         """The masters have committed that these are done."""
-        for index, generation in zip(cuts[::2], cuts[1::2], strict=True):
-            if self._cuts_done.get(index, (-1,))[0] == generation:
-                del self._cuts_done[index]
+        for index, generation in zip(truncations[::2], truncations[1::2], strict=True):
+            if self._truncations_done.get(index, (-1,))[0] == generation:
+                del self._truncations_done[index]
 
     def changed(self, location: ChunkLocation, blocks: int, *, clears: bool = False) -> None:
-        """A change of the chunk was acknowledged; so many of its blocks have room now.
+        """A change of the chunk was acknowledged; so many of its blocks are allocated now.
 
         Answers may arrive in another order than they were given in. So only a change that `clears`
         can make the blocks fewer.
@@ -319,16 +330,23 @@ class ChunkLocations:
             self._written[index] = handle
         count = self._counts.get(index)
         if count is None or count.handle != handle:
-            known, before = self._known.get(index), self._told.get(handle, location.blocks)
+            known, before = (
+                self._known.get(index),
+                self._reported_blocks.get(handle, location.blocks),
+            )
             if known is not None and known.handle == handle:
                 before = known.blocks
-            count = self._counts[index] = _Count(handle, before, self._told.get(handle, 0))
+            count = self._counts[index] = _Count(
+                handle, before, self._reported_blocks.get(handle, 0)
+            )
         count.now = blocks if clears else max(blocks, count.now)
 
     def report(self) -> Report:
         """Return the `written` and `blocks` of the next `CommitWrite`."""
         counts = sorted(self._counts.items())
-        blocks = [(at, count.now, count.told) for at, count in counts if count.now != count.told]
+        blocks = [
+            (at, count.now, count.reported) for at, count in counts if count.now != count.reported
+        ]
         written = sorted(self._written.items())
         return tuple(chain(*written)), tuple(chain(*blocks))
 
@@ -343,9 +361,11 @@ class ChunkLocations:
         for index, now in zip(blocks[::3], blocks[1::3], strict=True):
             count = self._counts.get(index)
             if count is not None:
-                count.told = self._told[count.handle] = now
+                count.reported = self._reported_blocks[count.handle] = now
                 self._correct(index, count.handle, blocks=now)
-        self._counts = {at: count for at, count in self._counts.items() if count.now != count.told}
+        self._counts = {
+            at: count for at, count in self._counts.items() if count.now != count.reported
+        }
 
     def _correct(self, index: int, handle: int, **changes: object) -> None:
         location = self._known.get(index)

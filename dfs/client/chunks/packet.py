@@ -1,6 +1,7 @@
 """Packets: the parts of a file that travel to and from chunkservers.
 
-A file is cut into slots of one packet, numbered from its beginning. No slot crosses a chunk border.
+A file is divided into slots of one packet, numbered from its beginning. No slot crosses a chunk
+border.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dfs.runtime.network import Buffer
 
 @dataclass(slots=True, eq=False)
 class Packet:
-    """Contiguous bytes of one slot on their way to the replicas."""
+    """Contiguous bytes of one slot bound for the replicas."""
 
     slot: int
     index: int  # of the chunk
@@ -26,7 +27,7 @@ class Packet:
     charge_bytes: int
     sync: bool = False
     sync_covers: int = 0
-    note: int = 0  # not 0: it tells the file's end (`dfs.client.file.deferred_size`)
+    note: int = 0  # not 0: it carries the file's end (`dfs.client.file.deferred_size`)
     end_bytes: int = 0
     newest: int = 0  # number of the newest write in it
 
@@ -75,7 +76,7 @@ class Grid:
         return start, min(start + self.packet_bytes, (index + 1) * CHUNK_BYTES)
 
     def pieces(self, start: int, stop: int) -> Iterator[tuple[int, int, int]]:
-        """Cut a range of the file at slot borders. Yields (slot, start, stop)."""
+        """Split a range of the file at slot borders. Yields (slot, start, stop)."""
         while start < stop:
             slot = self.slot_at(start)
             end = min(self.bounds(slot)[1], stop)

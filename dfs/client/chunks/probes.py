@@ -1,7 +1,7 @@
 """Finds out which chunkservers are silent, so that writes do not wait for them in vain.
 
-A server that hangs is told from a slow one by a question that needs no time: what its replica of a
-chunk is. Whoever does not answer that within `limits.probe_timeout_s` is silent.
+A probe distinguishes a hung server from a slow one. It is a request that needs no work: the state
+of a replica. A server that does not answer that within `limits.probe_timeout_s` is silent.
 """
 
 from __future__ import annotations

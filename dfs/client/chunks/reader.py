@@ -2,7 +2,7 @@
 
 If a replica fails, stays silent or answers what does not match its checksums, the next one is
 asked. Zeros stand only for holes: chunks never written, and what lies beyond a replica's end or a
-pending cut. Without any good replica the read fails with EIO.
+pending truncation. Without any good replica the read fails with EIO.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)
 
-_LASTING = (Code.CORRUPT, Code.DISK, Code.NO_REPLICA)  # what waiting does not mend
+_LASTING = (Code.CORRUPT, Code.DISK, Code.NO_REPLICA)  # what waiting does not fix
 
 
 class ChunkReader:
@@ -31,7 +31,7 @@ class ChunkReader:
     def __init__(self, shared: Shared, locations: ChunkLocations) -> None:
         self._shared = shared
         self._locations = locations
-        self._neighbours = LocalChunks(shared.local_replicas, locations)
+        self._local_chunks = LocalChunks(shared.local_replicas, locations)
         self.is_cached = False  # the last read needed no server: reading ahead would not help
 
     async def read(self, index: int, offset: int, length_bytes: int) -> Buffer:
@@ -47,7 +47,7 @@ class ChunkReader:
             if not readable:
                 return bytes(length_bytes)
             if readable == length_bytes:
-                found = await self._neighbours.read(location, offset, length_bytes)
+                found = await self._local_chunks.read(location, offset, length_bytes)
                 self.is_cached = found is not None
                 if found is not None:
                     return found
@@ -66,18 +66,18 @@ class ChunkReader:
         location = self._locations.known(index)
         if location is None or location.cut_bytes is not None:
             return None
-        return self._neighbours.read_at_once(location, offset, length_bytes)
+        return self._local_chunks.read_at_once(location, offset, length_bytes)
 
     async def load(self, index: int, offset: int, length_bytes: int) -> None:
         """Prepare a replica on this machine for reads of that range. This is a hint."""
         with suppress(Failure):  # a read of the range will meet it, too
             location = await self._locations.for_read(index)
             if location is not None and not self._locations.is_fresh(location):
-                await self._neighbours.load(location, offset, length_bytes)
+                await self._local_chunks.load(location, offset, length_bytes)
 
     def leave(self) -> None:
         """Close the files of replicas on this machine. They are opened again when needed."""
-        self._neighbours.forget()
+        self._local_chunks.invalidate()
 
     async def _from_any(
         self, location: ChunkLocation, offset: int, readable: int, length_bytes: int
@@ -119,17 +119,17 @@ class ChunkReader:
         try:
             verify(received.payload, message.offset, data.checksums, about)
         except Failure:
-            await self._complain(replica, message)
+            await self._report_damage(replica, message)
             raise
         shared.servers.gave_data(replica.server)
 
-    async def _complain(self, replica: Replica, read: ReadChunk) -> None:
-        """Have a server check blocks that it took for good, so that they are mended."""
+    async def _report_damage(self, replica: Replica, read: ReadChunk) -> None:
+        """Have a server check blocks that it took for good, so that they are repaired."""
         try:
             connection = await self._shared.pool.get(replica.address)
         except Failure as error:
             name = self._shared.env.name
-            log.info("%s: %s not told of damage: %s", name, replica.address, error.message)
+            log.info("%s: cannot report damage to %s: %s", name, replica.address, error.message)
             return
         message = CheckBlocks(read.handle, read.version, read.offset, read.length_bytes)
         connection.notify(message)

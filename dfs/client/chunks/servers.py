@@ -1,4 +1,4 @@
-"""What this client has lately seen of each chunkserver: whom to ask first, whom to avoid.
+"""Tracks the recent failures of chunkservers, to decide which to ask first and which to avoid.
 
 These are hints. Nothing here decides whether data is good.
 """
@@ -39,7 +39,7 @@ class Servers:
         self.answered(server)
 
     def took_write(self, server: int) -> None:
-        """The server has carried out a write, a sync or a cut."""
+        """The server has carried out a write, a sync or a truncation."""
         for failures in (self._failed_at, self._failed_write_at, self._silent_at):
             failures.pop(server, None)
 

@@ -1,4 +1,4 @@
-"""Tells the log when written data cannot go out because servers are away.
+"""Logs a warning while written data cannot be sent because servers are unavailable.
 
 The first message comes when it takes longer than any failover. More follow now and then, and one
 when the data goes out again. Only hard clients keep data for so long (`Shared.hard`).
@@ -19,13 +19,13 @@ LOG_EVERY_S = 600.0  # at least so often
 
 
 class Stalls:
-    """One client's. `waiting_bytes` tells how much is written and not on its replicas."""
+    """The stalled writes of one client. `waiting_bytes` returns the size of its dirty data."""
 
     def __init__(self, env: Env, waiting_bytes: Callable[[], int]) -> None:
         self._env, self._waiting_bytes = env, waiting_bytes
         self._waiting: dict[Hashable, float] = {}  # requests and since when they fail, oldest first
         # Of the outage, which lasts until nothing waits any more:
-        self._since, self._told_next_s = 0.0, LOG_AFTER_S
+        self._since, self._log_next_s = 0.0, LOG_AFTER_S
         self._servers: dict[str, None] = {}  # that have failed since the last message
 
     @property
@@ -40,27 +40,27 @@ class Stalls:
         return self.seconds >= LOG_AFTER_S
 
     def failed(self, request: Hashable, failure: Failure, servers: Iterable[str]) -> None:
-        """An attempt at the request has failed, at these servers or for want of a master."""
+        """An attempt at the request has failed, at these servers or because no master answers."""
         now = self._env.clock.monotonic()
         if not self._waiting:
             self._since = now
         self._waiting.setdefault(request, now)
         self._servers.update(dict.fromkeys(servers))
-        if self.seconds >= self._told_next_s:
-            self._tell(failure)
+        if self.seconds >= self._log_next_s:
+            self._log(failure)
 
     def over(self, request: Hashable) -> None:
         """The request has ended, whether it succeeded or not."""
         if self._waiting.pop(request, None) is None or self._waiting:
             return
-        if self._told_next_s > LOG_AFTER_S:
+        if self._log_next_s > LOG_AFTER_S:
             text = "%s: what was written goes out again, after %.0f s"
             log.warning(text, self._env.name, self._env.clock.monotonic() - self._since)
-        self._told_next_s, self._servers = LOG_AFTER_S, {}
+        self._log_next_s, self._servers = LOG_AFTER_S, {}
 
-    def _tell(self, failure: Failure) -> None:
+    def _log(self, failure: Failure) -> None:
         log.warning(
-            "%s: %.1f MiB written here cannot go out for %.0f s now, for want of %s. They are kept,"
+            "%s: %.1f MiB written here cannot go out for %.0f s now, waiting for %s. They are kept,"
             " and programs wait; see `dfs status`: %s",
             self._env.name,
             self._waiting_bytes() / (1 << 20),
@@ -68,5 +68,5 @@ class Stalls:
             ", ".join(sorted(self._servers)) or "masters",
             failure.message,
         )
-        self._told_next_s = self.seconds + min(self.seconds, LOG_EVERY_S)
+        self._log_next_s = self.seconds + min(self.seconds, LOG_EVERY_S)
         self._servers.clear()

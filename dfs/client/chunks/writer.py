@@ -1,14 +1,14 @@
-"""Changes and syncs of chunks, sent along the chain of their replicas until all have taken them.
+"""Sends writes and syncs along a chunk's chain of replicas, and recovers from failures.
 
 A request goes to the first replica, which forwards it. If a link fails, the master takes it out of
 the chunk's replica set (`DropReplicas`), which raises the version. The request is then repeated
-under the new version; writing the same bytes twice is harmless. What cannot be mended fails with
-EIO after `limits.retry_for_s`. A hard client does not count the time in which servers are away
-(`Shared.hard`).
+under the new version; writing the same bytes twice is harmless. What cannot be repaired fails with
+EIO after `limits.retry_for_s`. A hard client does not count the time in which servers are
+unavailable (`Shared.hard`).
 
-How a failed link is told from a slow one:
-- A primary that goes on acknowledging requests is slow, not dead (`patience`). When it is silent,
-  the client probes every server of the chain before it drops one.
+How a failed link is distinguished from a slow one:
+- A primary that goes on acknowledging requests is slow, not dead (`silence_s` in `dfs.rpc.calls`).
+  When it is silent, the client probes every server of the chain before it drops one.
 - A lost connection is dialled once more. A sync is not repeated there: the server may have lost its
   page cache in a restart, and would then have nothing to sync.
 - A sync that failed at a disk stays an error, though a later one succeeds: the disk may have lost
@@ -17,7 +17,7 @@ How a failed link is told from a slow one:
 - A replica may not serve a new version yet. The client waits the whole timeout for the first such
   version, and a part of it for later ones, so that it does not undo what repair has just done.
 - A server with a full disk leaves the set only while two replicas remain. Otherwise the masters
-  replace it, and where no server has room the writer gets ENOSPC.
+  replace it, and where no server has space the writer gets ENOSPC.
 """
 
 from __future__ import annotations
@@ -55,12 +55,12 @@ from dfs.runtime.network import Buffer
 log = logging.getLogger(__name__)
 
 STALE_AGAIN = 0.125  # of the timeout, for versions after the first that does not come to serve
-MEND_AGAIN_S = 1.0  # in a long outage, for each chunk
-KEPT_WHEN_FULL = 2  # replicas that must remain when one leaves for want of space
+REPAIR_AGAIN_S = 1.0  # in a long outage, for each chunk
+KEPT_WHEN_FULL = 2  # replicas that must remain when one leaves for lack of space
 
 _LINK_FAILED = (*SILENT, Code.DISK, Code.UNAUTHENTICATED)
 _NOT_NOW = (Code.UNAVAILABLE, Code.OVERLOADED)
-_AWAY = (Code.CHAIN_BROKEN, Code.UNAUTHENTICATED)  # a server is away, though not `retryable`
+_SERVER_DOWN = (Code.CHAIN_BROKEN, Code.UNAUTHENTICATED)  # though not `retryable`
 
 Send = Callable[[ChunkLocation], Awaitable[None]]
 
@@ -98,17 +98,18 @@ class ChunkWriter:
         self,
         shared: Shared,
         locations: ChunkLocations,
-        report_cuts: Callable[[], Awaitable[None]] | None = None,
+        report_truncations: Callable[[], Awaitable[None]] | None = None,
         on_copied: Callable[[ChunkLocation], None] = lambda _: None,
     ) -> None:
-        """`report_cuts` has the masters commit which cuts are done. Only truncates need none."""
-        self._shared, self._locations, self._report_cuts = shared, locations, report_cuts
-        self._recovering, self._cutting, self._copying = Lock(), Lock(), Lock()
+        """`report_truncations` has the masters commit finished truncations. Writes need it."""
+        self._shared, self._locations = shared, locations
+        self._report_truncations = report_truncations
+        self._recovering, self._truncating, self._copying = Lock(), Lock(), Lock()
         self._session = shared.sessions.current  # only this one has a right to write
         self._copies = partial(Copies, shared, locations, self._session, on_copied)
         self._stopped: Failure | None = None
         self._attempts: dict[trio.CancelScope, ChunkLocation] = {}
-        self._in_vain: dict[int, float] = {}  # by chunk: until when the masters cannot help
+        self._hopeless: dict[int, float] = {}  # by chunk: until when the masters cannot help
 
     def stop(self, reason: Failure) -> None:
         """Make no further attempts: what is being written fails with `reason`."""
@@ -172,20 +173,20 @@ class ChunkWriter:
         return await self._carry_out(_Request(index, self._shared.backoff(), send, syncs=True))
 
     async def finish_truncate(self, size_bytes: int) -> None:
-        """Cut the replicas of the chunk that a truncate went through, as far as possible now.
+        """Truncate the replicas of the chunk in which the file now ends, if possible now.
 
-        Until they are cut, a client with an older map could still write to them. What it writes
-        beyond the cut would be taken for what was cut off.
+        Until then, a client with an older map could still write to them. What it writes
+        beyond the new end would be mistaken for truncated data.
         """
         index, within = divmod(size_bytes, CHUNK_BYTES)
         if not within:
             return
         try:
-            await self._carry_out(_Request(index, self._shared.backoff()))  # it begins with cuts
+            await self._carry_out(_Request(index, self._shared.backoff()))  # truncates first
         except Failure as failure:
-            # The cut stays pending at the masters. Readers and writers take it into account.
+            # The truncation stays pending at the masters. Readers and writers allow for it.
             about = self._locations.about(index)
-            log.warning("%s: not cut to %d bytes: %s", about, within, failure.message)
+            log.warning("%s: not truncated to %d bytes: %s", about, within, failure.message)
 
     async def _carry_out(self, request: _Request) -> ChunkLocation | None:
         """Return the location that took the request; None for a hole, where nothing was sent."""
@@ -193,7 +194,7 @@ class ChunkWriter:
             location = await retry(partial(self._try, request), partial(self._recover, request))
         finally:
             self._shared.stalls.over(request)
-            self._in_vain.pop(request.index, None)
+            self._hopeless.pop(request.index, None)
         if location is not None:
             _check_syncs(location, request)
         return location
@@ -214,8 +215,8 @@ class ChunkWriter:
             if location is None or not request.changes:
                 return location
             if not location.shared:
-                if self._locations.cuts_done and self._report_cuts is not None:
-                    await self._report_cuts()
+                if self._locations.truncations_done and self._report_truncations is not None:
+                    await self._report_truncations()
                 return location
             await self._until_valid()
             async with self._copying:
@@ -243,14 +244,14 @@ class ChunkWriter:
                 self._must_go_on()
                 await self._probe_suspects(location)
                 if location.cut_bytes is not None and not location.shared:
-                    location = await self._carry_out_cut(location)
+                    location = await self._truncate(location)
                     if request.changes:
-                        return False  # the masters have to know of the cut before
+                        return False  # the masters have to know of the truncation first
                 await request.send(location)
             finally:
                 del self._attempts[scope]
         if scope.cancelled_caught:
-            return False  # called off: the location was replaced meanwhile
+            return False  # cancelled: the location was replaced meanwhile
         for replica in location.replicas:
             self._shared.servers.took_write(replica.server)
         return True
@@ -289,18 +290,18 @@ class ChunkWriter:
             if self._shared.servers.is_suspect(replica.server) and replica.address:
                 await probe(self._shared, location.handle, replica)
 
-    async def _carry_out_cut(self, location: ChunkLocation) -> ChunkLocation:
-        async with self._cutting:
-            # The cut must be in the log first. Else a crash could leave the file at its old length,
-            # with something else at its end.
+    async def _truncate(self, location: ChunkLocation) -> ChunkLocation:
+        async with self._truncating:
+            # The truncation must be in the log first. Else a crash could leave the file at its old
+            # length, with something else at its end.
             location = await self._locations.committed(location)
             self._must_go_on()
             if location.cut_bytes is None or location.shared:
                 return location
             message = CutChunk(**self._about(location), length_bytes=location.cut_bytes)
-            # The replicas answer once the cut is durable, so the master may forget it then.
+            # The replicas answer once it is durable, so the masters may then mark it as done.
             await self._call(location, message)
-            return self._locations.cut_done(location)
+            return self._locations.truncation_done(location)
 
     # -- recovery
 
@@ -311,29 +312,29 @@ class ChunkWriter:
         try:
             if location is None:
                 raise failure  # a master's answer
-            mended = await self._mend_in_turn(location, failure, request)
+            repaired = await self._repair_in_turn(location, failure, request)
         except Failure as last:
             is_full = last is failure and last.errno == errno.ENOSPC
             if is_full and clock.monotonic() > failed_at + FULL_FOR_S:
                 return  # it has waited while the masters freed space
-            if not self._excuse(last, request):
+            if not self._keeps_waiting(last, request):
                 if location is not None and request.changes:
-                    await self._settle(location)
+                    await self._resync(location)
                 raise
-            mended = False
-        if not mended:
+            repaired = False
+        if not repaired:
             await request.backoff.wait()
 
-    def _excuse(
+    def _keeps_waiting(
         self, failure: Failure, request: _Request, location: ChunkLocation | None = None
     ) -> bool:
-        """Whether a hard client goes on waiting, because a server is away and has refused nothing.
+        """Whether a hard client goes on waiting, because a server is down and has refused nothing.
 
-        The request then gets its whole time again, and the log tells of the outage.
+        The request then gets its whole time again, and the log reports the outage.
         """
         waits = self._shared.hard and (request.syncs or request.changes)
-        is_away = failure.retryable or failure.code in _AWAY
-        if not (waits and is_away) or self._stopped is not None:
+        is_down = failure.retryable or failure.code in _SERVER_DOWN
+        if not (waits and is_down) or self._stopped is not None:
             return False
         request.backoff.extend()
         servers = () if location is None else _to_blame(location, failure)
@@ -341,10 +342,10 @@ class ChunkWriter:
         self._shared.stalls.failed(request, failure, at)
         return True
 
-    async def _mend_in_turn(
+    async def _repair_in_turn(
         self, location: ChunkLocation, failure: Failure, request: _Request
     ) -> bool:
-        """As `_mend`, unless another request has mended the location by now."""
+        """As `_repair`, unless another request has repaired the location by now."""
         if failure.code is Code.NO_SESSION:  # no master may say so: a leader died while ending it
             self._shared.sessions.lose(self._session)
         if failure.code is Code.DISK and request.syncs:
@@ -352,22 +353,26 @@ class ChunkWriter:
                 request.unsynced[server, location.version] = failure
         self._must_go_on()
         # A version that has changed during a long wait for free space is no reason to give up.
-        is_news = failure.code is Code.STALE_VERSION and request.stale_version != location.version
-        if not self._excuse(failure, request, location) and request.backoff.is_over and not is_news:
+        is_new = failure.code is Code.STALE_VERSION and request.stale_version != location.version
+        if (
+            not self._keeps_waiting(failure, request, location)
+            and request.backoff.is_over
+            and not is_new
+        ):
             raise self._gave_up(location, failure)
         async with self._recovering:
             if not self._locations.is_current(location):
                 return True
             self._note(location, failure)
             clock, index = self._shared.env.clock, location.index
-            if clock.monotonic() < self._in_vain.get(index, 0.0):
+            if clock.monotonic() < self._hopeless.get(index, 0.0):
                 return False  # in a long outage packets do not each ask the masters
-            mended = await self._mend(location, failure, request)
-            if not mended and self._shared.stalls.is_long:
-                self._in_vain[index] = clock.monotonic() + MEND_AGAIN_S
+            repaired = await self._repair(location, failure, request)
+            if not repaired and self._shared.stalls.is_long:
+                self._hopeless[index] = clock.monotonic() + REPAIR_AGAIN_S
             if not self._locations.is_current(location):
-                self._call_off(location)
-            return mended
+                self._cancel_attempts(location)
+            return repaired
 
     def _note(self, location: ChunkLocation, failure: Failure) -> None:
         self._shared.meter.failed_writes += 1
@@ -381,18 +386,18 @@ class ChunkWriter:
             extra=self._locations.extra(location, code=failure.code.name),
         )
 
-    def _call_off(self, old: ChunkLocation) -> None:
+    def _cancel_attempts(self, old: ChunkLocation) -> None:
         """End the attempts along the old chain: they would wait too long for its dead link."""
         for scope, location in self._attempts.items():
             if location.handle == old.handle and location.version == old.version:
                 scope.cancel()
 
-    async def _mend(self, location: ChunkLocation, failure: Failure, request: _Request) -> bool:
+    async def _repair(self, location: ChunkLocation, failure: Failure, request: _Request) -> bool:
         """Do something about the failure; whether to try again at once."""
         if failure.code in _NOT_NOW:
             return False
         if failure.code in (Code.STALE_VERSION, Code.NO_REPLICA):
-            return await self._mend_stale(location, failure, request)
+            return await self._repair_stale(location, failure, request)
         if failure.code is Code.CORRUPT:
             request.mismatches += 1
             return request.mismatches > 1 and await self._drop(location, failure)
@@ -403,10 +408,10 @@ class ChunkWriter:
             if not request.syncs:
                 return True
         if failure.code is Code.TIMEOUT:
-            return await self._mend_silence(location, failure, request)
+            return await self._repair_silence(location, failure, request)
         return await self._drop(location, failure)
 
-    async def _mend_silence(
+    async def _repair_silence(
         self, location: ChunkLocation, failure: Failure, request: _Request
     ) -> bool:
         """Find out which server is silent: the primary may have waited for another link itself."""
@@ -416,7 +421,7 @@ class ChunkWriter:
             return False
         return await self._drop(location, failure, silent)
 
-    async def _mend_stale(
+    async def _repair_stale(
         self, location: ChunkLocation, failure: Failure, request: _Request
     ) -> bool:
         """Look for a newer location. Drop a replica that does not come to serve this version."""
@@ -459,8 +464,8 @@ class ChunkWriter:
             raise failure from refusal
         return await self._locations.refetch(location)
 
-    async def _settle(self, location: ChunkLocation) -> None:
-        """Have the replicas made equal after a change that only some may have taken.
+    async def _resync(self, location: ChunkLocation) -> None:
+        """Have the replicas resynced after a change that only some may have taken.
 
         Nobody else reads the file before. Otherwise some clients would read, and cache, what
         others do not.
@@ -471,7 +476,7 @@ class ChunkWriter:
             try:
                 await self._locations.drop(location, ())
             except Failure as failure:
-                log.debug("chunk %x is not settled: %s", location.handle, failure.message)
+                log.debug("chunk %x is not resynced: %s", location.handle, failure.message)
 
     def _gave_up(self, location: ChunkLocation, last: Failure) -> Failure:
         text = (
@@ -502,7 +507,7 @@ def _check_syncs(location: ChunkLocation, request: _Request) -> None:
 
 
 def _to_blame(location: ChunkLocation, failure: Failure) -> tuple[int, ...]:
-    """Return the servers that a failure speaks against: those it names, else the primary."""
+    """Return the servers to blame for a failure: those it names, else the primary."""
     unknown = tuple(r.server for r in location.replicas if not r.address)
     named = tuple(r.server for r in location.replicas if r.address == failure.detail)
     return unknown or named or (location.replicas[0].server,)

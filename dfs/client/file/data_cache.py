@@ -1,8 +1,8 @@
-"""What this client knows of one open inode's data.
+"""Caches one open inode's data, and invalidates it when other clients change the file.
 
 The file is what its row says, plus what was written here and is not part of the row yet. The row is
-held here or asked for, and has this client's own changes in it. Chunk locations, cached data and a
-small file's bytes are dropped as soon as the row shows that other clients have changed the data
+cached here or asked for, and has this client's own changes in it. Chunk locations, cached data and
+a small file's bytes are dropped as soon as the row shows that other clients have changed the data
 (`History.version`).
 """
 
@@ -40,7 +40,7 @@ class KnownFile:
         self._shared = shared
         self.inode = attributes.inode
         self.quota = attributes.quota  # against which the file counts, as far as is known
-        self._cuts = 0  # raised when data that was read may not be the file's any more
+        self._invalidations = 0  # raised when data that was read may not be the file's any more
         self._clones = attributes.clones
         self.history = history
         self.lost: Failure | None = None
@@ -96,7 +96,7 @@ class KnownFile:
         return self._writes.is_clean
 
     async def _look(self) -> Attributes:
-        """Return the inode's row as it is now. Forgets data that other clients have changed."""
+        """Return the inode's row as it is now. Invalidates data that other clients have changed."""
         leases = self._shared.leases
         row = leases.attributes(self.inode)
         if row is None:
@@ -106,7 +106,7 @@ class KnownFile:
         return row
 
     def _look_at_once(self) -> Attributes | None:
-        """Like `_look`, but None if that would have to wait or to forget anything."""
+        """Like `_look`, but None if that would have to wait or to invalidate anything."""
         row = self._shared.leases.attributes(self.inode)
         if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
             return None
@@ -149,33 +149,33 @@ class KnownFile:
         self.quota = row.quota
         if self._clones != row.clones:
             self._clones = row.clones
-            self._locations.forget()  # the chunks are shared now
+            self._locations.invalidate()  # the chunks are shared now
         if self.history.version == row.data_version:
             return True
         self.history.others_synced = not row.size_bytes
         self._locations.committed_bytes = row.size_bytes
-        self._know_nothing()
+        self._invalidate_all()
         self.history.version = row.data_version
         return False
 
-    def forget_chunks(self) -> None:
+    def invalidate_chunks(self) -> None:
         """The file's data is the same, but its chunks may be shared now."""
-        self._locations.forget()
+        self._locations.invalidate()
 
-    def _forget(self) -> None:
-        self._small.forget()
-        self._locations.forget()
+    def _invalidate(self) -> None:
+        self._small.invalidate()
+        self._locations.invalidate()
         self._has_lost()
 
     def _has_lost(self) -> None:
         """Drop cached data, which may not be the file's any more."""
-        self._reader.forget()
-        self._cuts += 1
+        self._reader.invalidate()
+        self._invalidations += 1
 
-    def _know_nothing(self) -> None:
-        """Forget all of the file's data: other clients may have changed it."""
+    def _invalidate_all(self) -> None:
+        """Invalidate all of the file's data: other clients may have changed it."""
         self.history.version, self._tail_clean_at = None, -1
-        self._forget()
+        self._invalidate()
 
     def shown(self, row: Attributes) -> Attributes:
         """Return the inode as programs here see it: its row, and writes that are not in it yet."""
@@ -195,7 +195,7 @@ class KnownFile:
         )
 
     async def _load_small(self) -> bytes | None:
-        """Return the file's bytes if the masters keep them and none are on their way to chunks."""
+        """Return the file's bytes if the masters keep them and none are being moved to chunks."""
         if not self._writes.is_clean:
             return None
         self._small.doubt(self.errors.count)

@@ -1,9 +1,10 @@
-"""What this client knows of one file's data, while it is open and after its last handle is closed.
+"""Tracks a file's data version and unsynced chunks, also after its last handle is closed.
 
 `version` is that of the data that was read, written or cached here. Each change raises the file's
 `data_version` by one, and this client counts its own changes (`WriteBack.make_part`). So another
-version in the inode's row means that other clients have changed the file. `version` is None, too,
-from the moment when another client may write to the file: it may die before its data counts.
+version in the inode's row means that other clients have changed the file. `version` is None once
+they may write: one of them may die before the row shows its writes. from the moment when another
+client may write to the file: it may die before its data counts.
 
 Data that other clients wrote and closed is on its replicas, but perhaps on none of their disks.
 fsync promises all of the file's data. So it covers every chunk until all data of other clients is
@@ -30,8 +31,8 @@ class Unsynced:
 
     A sync covers the packets that were acknowledged before it began, so packets are numbered. It
     cannot vouch for a chunk whose `losses` (see `ChunkLocation`) have changed since the first of
-    them: all replicas have lost power. That is told once, then the chunk counts as it is now. A
-    chunk with another handle is a new one: the old one was cut off.
+    them: all replicas have lost power. That is reported once, then the chunk counts as it is now. A
+    chunk with another handle is a new one: the old one was truncated away.
     """
 
     __slots__ = ("_marks", "acknowledged")
@@ -77,7 +78,7 @@ class Unsynced:
 
 @dataclass(slots=True)
 class History:
-    """One inode's."""
+    """What is remembered of one inode."""
 
     version: int | None = None  # None: not known
     others_synced: bool = False

@@ -1,4 +1,4 @@
-"""Tells a file's end to the chunk in which the file ends, instead of committing it at each fsync.
+"""Deferred size: sends a file's end to its last chunk instead of committing it at each fsync.
 
 A log, a database or a mail server appends and calls fsync, again and again. The data has to reach
 all replicas, durably. The new size would have to reach a majority of the masters as well, which
@@ -8,18 +8,18 @@ the replicas store it beside the data.
 
 The rules:
 
-1. A commit notes the file as open-ended (`master.state.deferred_sizes`). Its note is the
-   `data_version` that this commit gives the file. Once the commit is durable, ends may be told
+1. A commit marks the file's size as deferred (`master.state.deferred_sizes`). Its note is the
+   `data_version` that this commit gives the file. Once the commit is durable, ends may be sent
    under this note. The next change of the file's data at the masters makes the note void.
-2. An end is told to one chunk only: that in which the file ended with the note. It is told with a
+2. An end is sent to one chunk only: that in which the file ended with the note. It is sent with a
    message that is synced at once, and only if all earlier writes are on their replicas.
-3. While ends are told, the masters lack nothing but the size, the times and the number of blocks. A
-   chunk that is new to them, and a cut, need a commit.
-4. What was told stays uncommitted here. It is committed a moment later, or before anybody else gets
-   the file.
+3. While the size is deferred, the masters lack nothing but the size, the times and the number of
+   blocks. A chunk that is new to them, and a truncation, need a commit.
+4. A deferred size stays uncommitted here. It is committed a moment later, or before anybody else
+   gets the file.
 5. If this client dies, the leader asks the chunk (`master.leases.size_recovery`).
-6. A told end cannot undo a later change of attributes. The masters do not know who wrote, so a file
-   with set-id bits is never open-ended. A call that sets such bits or the mtime voids the note.
+6. A deferred size cannot undo a later change of attributes. The masters do not know who wrote, so a
+   file with set-id bits never has one. A call that sets such bits or the mtime voids the note.
 
 It pays only for files that are synced often, so a single fsync commits as usual.
 """
@@ -42,7 +42,7 @@ OFTEN_S = 0.25  # between two syncs of a file; with more, its commits cost littl
 
 
 class DeferredSize:
-    """What one open file needs to tell its end to a chunk."""
+    """What one open file needs to defer its size."""
 
     def __init__(
         self, shared: Shared, inode: int, locations: ChunkLocations, history: History
@@ -50,12 +50,13 @@ class DeferredSize:
         self._shared, self._inode = shared, inode
         self._locations, self._history = locations, history
         self._session: ClientSession | None = None
-        self._note = 0  # 0: the file is not open-ended
+        self._note = 0  # 0: the size is not deferred
         self._mark = 0  # so many changes of the session are committed when the note is
         self._chunk = 0  # the index of the chunk in which the file ends
         self._end = 0  # of the file
         self._synced_at = -math.inf  # monotonic
-        self._untold = 0  # packets on replicas, neither committed nor told
+        # Packets on replicas, neither committed nor covered by a deferred size.
+        self._unreported = 0
 
     # -- the note
 
@@ -67,20 +68,20 @@ class DeferredSize:
         return is_often and self._shared.sessions.level >= LEVEL and not self._shared.sync
 
     def may_note(self) -> bool:
-        """Whether a commit may make the file open-ended."""
+        """Whether a commit may mark the file's size as deferred."""
         row = self._shared.leases.attributes(self._inode)
         return row is not None and not row.mode & (stat.S_ISUID | stat.S_ISGID)
 
     def committing(self, *, has_all: bool) -> None:
         """A commit begins, which makes the note void. `has_all`: of what is on replicas."""
-        self._note, self._untold = 0, int(not has_all)
+        self._note, self._unreported = 0, int(not has_all)
 
     def known(self, *, has_all: bool) -> None:
         """The masters know what is on replicas, if `has_all`: only times had changed."""
-        self._untold *= not has_all
+        self._unreported *= not has_all
 
     def committed(self, end_bytes: int) -> None:
-        """A commit has noted the file as open-ended. It will be durable with the session's others.
+        """A commit has marked the size as deferred. It will be durable with the session's others.
 
         `end_bytes`: the file's size since then.
         """
@@ -90,21 +91,22 @@ class DeferredSize:
 
     @property
     def is_noted(self) -> bool:
-        """Whether the masters have this file as open-ended, or will."""
+        """Whether the masters have this file's size marked as deferred, or will."""
         return self._note > 0 and self._note == self._history.version
 
-    # -- telling
+    # -- sending the end
 
-    def may_tell(self) -> bool:
-        """Whether the next message may tell the end, if it is the only one."""
+    def may_send_end(self) -> bool:
+        """Whether the next message may carry the end, if it is the only one."""
         session = self._session
-        if not self.is_noted or session is None or session.is_over or self._untold:
+        if not self.is_noted or session is None or session.is_over or self._unreported:
             return False
         written, _ = self._locations.report()
-        return session.commits.done >= self._mark and not (written or self._locations.cuts_done)
+        needs_commit = written or self._locations.truncations_done
+        return session.commits.done >= self._mark and not needs_commit
 
-    def tell(self, message: Sequence[Packet]) -> None:
-        """Have a message that will be synced tell the end, if it concerns the right chunk."""
+    def attach_end(self, message: Sequence[Packet]) -> None:
+        """Have a message that will be synced carry the end, if it concerns the right chunk."""
         if message[0].index != self._chunk:
             return
         end = max(self._end, *(packet.stop for packet in message))
@@ -116,4 +118,4 @@ class DeferredSize:
         if packet.note and packet.note == self._note:
             self._end = max(self._end, packet.stop)
         else:
-            self._untold += 1
+            self._unreported += 1

@@ -1,4 +1,4 @@
-"""One file's written data until it is part of the file. Pure bookkeeping without I/O.
+"""Buffers one file's dirty data until it is committed. Pure bookkeeping without I/O.
 
 `DirtyBuffer` has the data that is not on its replicas yet, and `Uncommitted` the packets between
 their answer and a commit. Every write has a number, so a flush can wait for all writes before it.
@@ -23,7 +23,7 @@ from dfs.layout import BLOCK_BYTES
 from dfs.runtime.network import Buffer
 
 PIECE_OVERHEAD_BYTES = 256  # what a piece costs besides its data
-UNTOLD = 1 << 62  # above the number of any write
+UNKNOWN_WRITE = 1 << 62  # above the number of any write
 FOLD = 1024  # answered packets, after which those are merged that may be committed together
 
 
@@ -55,9 +55,9 @@ class _Load:
         self.packets += sum(1 for _ in _runs(slot.pieces))
         self.length_bytes += slot.covered_bytes
 
-    def fits(self, most: int, room_bytes: int) -> bool:
+    def fits(self, most: int, capacity_bytes: int) -> bool:
         """Whether one message takes it."""
-        return self.packets <= most and self.length_bytes <= room_bytes
+        return self.packets <= most and self.length_bytes <= capacity_bytes
 
 
 class DirtyBuffer:
@@ -97,7 +97,7 @@ class DirtyBuffer:
             self.due[slot] = None
 
     def mark_syncs(self, covers: int, most: int = 1) -> bool:
-        """Have chunks with one message to go, and none on its way, synced along with it.
+        """Have chunks with one message to go, and none in flight, synced along with it.
 
         `covers` is kept with its packets (`Packet.sync_covers`). `most` is as in `next_messages`.
         Returns whether that is the only message which is left at all.
@@ -108,8 +108,8 @@ class DirtyBuffer:
         is_only = len(unsent) == 1 and not self._in_flight
         for number in self._in_flight:
             unsent.pop(self._grid.chunk_of(number), None)
-        room = self._grid.packet_bytes
-        self._syncs = {index: covers for index, load in unsent.items() if load.fits(most, room)}
+        capacity = self._grid.packet_bytes
+        self._syncs = {index: covers for index, load in unsent.items() if load.fits(most, capacity)}
         return is_only and len(self._syncs) == 1
 
     def next_messages(self, most: int = 1) -> list[list[Packet]]:
@@ -135,20 +135,20 @@ class DirtyBuffer:
 
     def _together(self, first: int, most: int) -> list[int]:
         """Return the slots that go out with the due slot `first`, and that one."""
-        slots, load, room = [first], _Load(), self._grid.packet_bytes
+        slots, load, capacity = [first], _Load(), self._grid.packet_bytes
         load.add(self._slots[first])
-        if most == 1 or not load.fits(most, room - 1):
+        if most == 1 or not load.fits(most, capacity - 1):
             return slots
         for number in self._grid.slots_beside(first):
             if number in self.due and number not in self._in_flight:
                 load.add(self._slots[number])
-                if not load.fits(most, room):
+                if not load.fits(most, capacity):
                     break
                 slots.append(number)
         return slots
 
     def finished(self, message: Sequence[Packet]) -> None:
-        """These packets are on their replicas, or have failed for good: forget them."""
+        """These packets are on their replicas, or have failed for good: drop them."""
         for packet in message:
             others = self._in_flight[packet.slot]
             others.remove(packet)
@@ -224,7 +224,7 @@ class Uncommitted:
     def __bool__(self) -> bool:
         return bool(self._packets)
 
-    def add(self, oldest: int, end_bytes: int, newest: int = UNTOLD) -> None:
+    def add(self, oldest: int, end_bytes: int, newest: int = UNKNOWN_WRITE) -> None:
         """A packet is on its replicas."""
         self._packets.append((oldest, newest, end_bytes))
         if not len(self._packets) % FOLD:
@@ -232,25 +232,27 @@ class Uncommitted:
             if end is not None:
                 self.put_back(end)
 
-    def take(self, told: int = 0) -> int | None:
+    def take(self, committed: int = 0) -> int | None:
         """Remove what may be committed now. Returns where it ends in the file; None for nothing.
 
-        Writes up to number `told` need no commit any more.
+        Writes up to number `committed` need no commit any more.
         """
         before = self._unfinished()
-        ends = [end for oldest, newest, end in self._packets if oldest < before and newest > told]
+        ends = [
+            end for oldest, newest, end in self._packets if oldest < before and newest > committed
+        ]
         self._packets = [p for p in self._packets if p[0] >= before]
         return max(ends, default=None)
 
     def put_back(self, end_bytes: int) -> None:
         """What was taken was perhaps not committed: the next commit tries again."""
-        self._packets.append((0, UNTOLD, end_bytes))
+        self._packets.append((0, UNKNOWN_WRITE, end_bytes))
 
     def end(self) -> int:
         """Return the end of the furthest byte, 0 for none."""
         return max((end for *_, end in self._packets), default=0)
 
-    def cut(self, size_bytes: int) -> None:
+    def truncate(self, size_bytes: int) -> None:
         self._packets = [(o, n, min(end, size_bytes)) for o, n, end in self._packets]
 
     def clear(self) -> None:
@@ -273,8 +275,8 @@ def _insert(slot: _Slot, start: int, stop: int, data: Buffer) -> None:
     before, after = list[Piece](), list[Piece]()
     for piece in pieces[low:high]:
         slot.covered_bytes -= min(piece.stop, stop) - max(piece.start, start)  # counted again below
-        before += _cut(piece, piece.start, start)
-        after += _cut(piece, stop, piece.stop)
+        before += _slice(piece, piece.start, start)
+        after += _slice(piece, stop, piece.stop)
     slot.covered_bytes += stop - start
     pieces[low:high] = [*before, Piece(start, stop, _own(data)), *after]
 
@@ -295,7 +297,7 @@ def _own(data: Buffer) -> Buffer:
     return data if type(data) is bytes else bytes(data)
 
 
-def _cut(piece: Piece, start: int, stop: int) -> list[Piece]:
+def _slice(piece: Piece, start: int, stop: int) -> list[Piece]:
     """Return what lies in [start, stop) of a piece, without keeping a much larger buffer alive."""
     if start >= stop:
         return []

@@ -1,12 +1,13 @@
-"""The bytes of a small file, which the masters keep as a row (`CONTENTS_MAX_BYTES`).
+"""Inline data: the bytes of a small file, stored as a row (`CONTENTS_MAX_BYTES`).
 
 Each write replaces the whole row by one operation. A client that owns the file carries it out by
 itself, so the write waits neither for a chunkserver nor for a commit. A file that grows beyond the
 limit moves to chunks, and stays there.
 
-fallocate(2) replaces the row as well. Room within the file is kept as zeros in the row, so later
-writes there make it no longer. The row has no place for room behind the end. This client remembers
-that room while the file is open, and accepts writes there even if the masters lack room.
+fallocate(2) replaces the row as well. Space within the file is allocated as zeros in the row, so
+later writes there make it no longer. The row cannot record space behind the end. This client
+remembers that allocation while the file is open, and accepts writes there even if the masters are
+full.
 """
 
 from __future__ import annotations
@@ -50,9 +51,9 @@ class SmallFile:
         self._shared, self._inode, self._make_part = shared, inode, make_part
         self._data: bytes | None = b"" if is_new else None  # None: the file has chunks
         self._known = is_new
-        self._turn = 0  # raised to refuse answers to questions asked before
+        self._turn = 0  # raised so that answers to earlier requests are ignored
         self._errors = 0  # that there had been when the file moved to chunks
-        self._room_bytes = 0  # up to there fallocate(2) has promised room
+        self._allocated_bytes = 0  # up to there fallocate(2) has promised space
 
     async def load(self) -> bytes | None:
         """Return the bytes, without the zeros at the end; None for a file with chunks."""
@@ -70,8 +71,8 @@ class SmallFile:
         self._data, self._known = data, True
         self._turn += 1
 
-    def forget(self) -> None:
-        """The bytes may be others now."""
+    def invalidate(self) -> None:
+        """The bytes may have changed."""
         self._known = False
         self._turn += 1
 
@@ -88,11 +89,11 @@ class SmallFile:
     def takes(self, stop: int) -> bool:
         """Whether a file with bytes up to there stays small.
 
-        Masters without room for more small files still keep the bytes that they have.
+        Masters without space for more small files still keep the bytes that they have.
         """
         if stop > CONTENTS_MAX_BYTES:
             return False
-        has_space = stop <= max(self._room_bytes, len(self._data or b""))
+        has_space = stop <= max(self._allocated_bytes, len(self._data or b""))
         return has_space or self._shared.leases.small_files
 
     async def write(self, offset: int, data: Buffer, size_bytes: int, caller: Credentials) -> None:
@@ -114,11 +115,11 @@ class SmallFile:
         if clearing is not Clearing.HOLE and self.takes(stop):
             size_bytes = max(size_bytes, stop * grows)
             data = data.ljust(min(stop, size_bytes), b"\0")
-            self._room_bytes = max(self._room_bytes, stop)
+            self._allocated_bytes = max(self._allocated_bytes, stop)
         await self._replace(data, size_bytes, caller)
 
     async def _replace(self, data: bytes, size_bytes: int, caller: Credentials) -> None:
         operation = SetContents(self._inode, data, size_bytes, checksum(data), caller)
-        self.forget()  # a caller that is cancelled does not know whether this was done
+        self.invalidate()  # a caller that is cancelled does not know whether this was done
         await self._make_part(operation)
         self._learn(data)

@@ -6,7 +6,7 @@ Invariants:
 - A small file's bytes are a row of the masters, until it outgrows that. Then they move to chunks
   first, and all later writes go there.
 - What lies beyond the end of a file never becomes part of it. A client that died, or a write that
-  failed, may have left bytes there. So before a file grows over a gap, the masters cut them off.
+  failed, may have left bytes there. So before a file grows over a gap, the masters truncate them.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from dfs.runtime.network import Buffer
 
 T = TypeVar("T")
 SET_ID_BITS = stat.S_ISUID | stat.S_ISGID
-ROOM_BEHIND_BYTES = 1 << 40  # of a file, up to where room behind its end is looked for
+ALLOCATED_END_BYTES = 1 << 40  # of a file, up to where allocated space behind its end is looked for
 
 
 class ChangingFile(KnownFile):
@@ -44,7 +44,7 @@ class ChangingFile(KnownFile):
 
     async def write(self, offset: int, data: Buffer, caller: Credentials) -> None:
         """See `OpenFile.write`."""
-        await self._until_told(partial(self._begin_write, caller))
+        await self._until_answered(partial(self._begin_write, caller))
         try:
             stop = offset + len(data)
             announces = self._shared.sizes.is_needed(self.inode) and stop > await self.size()
@@ -76,7 +76,7 @@ class ChangingFile(KnownFile):
         return True
 
     def _is_simple(self, start: int, stop: int) -> bool:
-        """Whether a write goes to chunks, and needs neither room in a quota nor a look at a gap.
+        """Whether a write goes to chunks, and needs no quota reservation and no check for a gap.
 
         Nor does it give the file a size that has to be announced.
         """
@@ -91,18 +91,18 @@ class ChangingFile(KnownFile):
 
     async def append(self, data: Buffer, caller: Credentials) -> int:
         """See `OpenFile.append`."""
-        await self._until_told(partial(self._begin_write, caller))
+        await self._until_answered(partial(self._begin_write, caller))
         try:
             async with self._appending:
-                offset = await self._until_told(self.size)
+                offset = await self._until_answered(self.size)
                 await self._write(offset, data, caller)
         finally:
             self._shared.leases.end_write(self.inode)
         await self.announce_size(offset + len(data))
         return offset
 
-    async def _until_told(self, ask: Callable[[], Awaitable[T]]) -> T:
-        """Wait for masters that are away, but not for another client that keeps the file."""
+    async def _until_answered(self, ask: Callable[[], Awaitable[T]]) -> T:
+        """Wait for masters that are unavailable, but not for another client that keeps the file."""
         return await self._shared.patiently(ask, clients=False)
 
     async def _begin_write(self, caller: Credentials) -> None:
@@ -137,7 +137,7 @@ class ChangingFile(KnownFile):
             return
         if offset + len(data) > FILE_MAX_BYTES:
             raise os_failure(errno.EFBIG, f"inode {self.inode}")
-        await self._until_told(partial(self._take, offset, data, caller))
+        await self._until_answered(partial(self._take, offset, data, caller))
         self._shared.meter.written_bytes += len(data)
 
     async def _take(self, offset: int, data: Buffer, caller: Credentials) -> None:
@@ -159,7 +159,7 @@ class ChangingFile(KnownFile):
             self._writes.expected -= 1
 
     async def _reserve(self, offset: int, length_bytes: int) -> None:
-        """Reserve room in the file's quota for what a write may need. Raises EDQUOT."""
+        """Reserve quota for what a write may need. Raises EDQUOT."""
         row, stop = await self._look(), offset + length_bytes
         if self._writes.is_clean:
             self._blocks_touched = 0
@@ -219,13 +219,13 @@ class ChangingFile(KnownFile):
         """Change a file of ours without waiting for its writes, whose commit keeps the times.
 
         None where the commit would take set-id bits away, or change the size. None also where
-        the end of an open-ended file would replace the new mtime after a crash.
+        a deferred size would replace the new mtime after a crash.
         """
         mode = operation.mode or 0
         if operation.size_bytes is not None or not self.is_ours or mode & SET_ID_BITS:
             return None
         sets_mtime = operation.mtime_ns is not None or operation.mtime_now
-        async with self._writes.committing:  # a commit under way has the times from before
+        async with self._writes.committing:  # a commit in progress has the times from before
             if sets_mtime and self._writes.has_deferred_size:
                 return None
             answer = await self._shared.local.perform(operation)
@@ -255,17 +255,17 @@ class ChangingFile(KnownFile):
             self._truncated(answer, old_end)
         if answer.size_bytes < old_end:
             self._tail_clean_at = self.errors.count
-        cutting = partial(self._writes.carry_out_cuts, old_end, answer.size_bytes)
+        truncating = partial(self._writes.finish_truncations, old_end, answer.size_bytes)
         if here is None:
-            await cutting()
+            await truncating()
         else:
-            self._shared.nursery.start_soon(cutting)
+            self._shared.nursery.start_soon(truncating)
         return answer
 
     async def _set_size_here(self, operation: SetAttributes, old_end: int) -> Attributes | None:
         """Truncate a file of ours with few chunks. None where the masters have to do it.
 
-        They do it also when the size stays the same: only they know of room behind the end.
+        They do it also when the size stays the same: only they know of space behind the end.
         """
         leases = self._shared.leases
         if not (self.is_ours and leases.owns(self.inode)) or operation.size_bytes == old_end:
@@ -278,7 +278,7 @@ class ChangingFile(KnownFile):
         if not isinstance(answer, Attributes):
             return None
         self.history.version = answer.data_version
-        self._cuts += 1
+        self._invalidations += 1
         self._reader.changed(min(old_end, answer.size_bytes), max(old_end, answer.size_bytes))
         self._writes.truncated(answer.size_bytes, extents.changed)
         return answer
@@ -294,7 +294,7 @@ class ChangingFile(KnownFile):
     async def _grow(self, offset: int, caller: Credentials) -> None:
         """Let the file end at `offset` before a write there leaves a gap.
 
-        The masters cut off what may lie in the gap: uncommitted data of a client that died, or
+        The masters truncate what may lie in the gap: uncommitted data of a client that died, or
         parts of a failed write of ours. Once is enough: later only this client writes there.
         """
         operation = SetAttributes(
@@ -309,7 +309,7 @@ class ChangingFile(KnownFile):
         if version is not None and answer.size_bytes != old_end:
             self.history.version = version + 1
         if self.learn(answer):
-            self._forget()
+            self._invalidate()
         self._writes.truncated(answer.size_bytes)
 
     # -- fallocate(2)
@@ -332,14 +332,14 @@ class ChangingFile(KnownFile):
     async def _clear_small(self, request: Fallocate) -> bool:
         """Clear part of a small file, as one write. False: its bytes have to go to chunks.
 
-        Only there is room for larger files, and does a quota count room behind the end.
+        Only chunks can hold larger files, and only there does a quota count space behind the end.
         """
         _, stop, clearing, caller, grows = request
         async with self._writing_small:
             small = None if self._writes.expected else await self._load_small()
             if small is None:
                 return False
-            if clearing is Clearing.HOLE and not small:  # a row of no bytes would take room
+            if clearing is Clearing.HOLE and not small:  # a row of no bytes would take space
                 await self._change_nothing(caller)
                 return True
             size = await self.size()
@@ -380,7 +380,7 @@ class ChangingFile(KnownFile):
         for begin, until in edges:
             await self._write(begin, bytes(until - begin), caller)
         if clearing is Clearing.HOLE:
-            last = min(last, await self._last_room(size))
+            last = min(last, await self._allocated_end(size))
         if first < last:
             await self._clear_blocks(first, last, end, request)
         elif end > await self.size():
@@ -405,9 +405,9 @@ class ChangingFile(KnownFile):
                     await self._writes.clear(max(first, used), last, behind, end, caller)
             finally:
                 self._reader.changed(first * BLOCK_BYTES, last * BLOCK_BYTES)
-                self._cuts += 1
+                self._invalidations += 1
 
-    async def _last_room(self, size: int) -> int:
-        """Return the first block behind which no room can be given back, as far as is known."""
+    async def _allocated_end(self, size: int) -> int:
+        """Return the first block behind which no space can be freed, as far as is known."""
         has_more = (await self._look()).allocated_bytes > size
-        return -(-max(size, ROOM_BEHIND_BYTES * has_more) // BLOCK_BYTES)
+        return -(-max(size, ALLOCATED_END_BYTES * has_more) // BLOCK_BYTES)

@@ -21,7 +21,7 @@ from dfs.runtime.network import Buffer
 class OpenFile:
     """An open file. Every method raises Failure, its errno fit for the application.
 
-    `attributes` are those at open. `unchanged` tells that the file's data is the same as when this
+    `attributes` are those at open. `unchanged` says that the file's data is the same as when this
     client last knew it, so pages kept from then are good. Methods that change the file take the
     `caller`, by default the one who has opened it.
     """
@@ -103,7 +103,7 @@ class OpenFile:
         *,
         grows: bool = False,
     ) -> None:
-        """fallocate(2): punch a hole, put zeros, or make sure of room. See `Clearing`.
+        """fallocate(2): punch a hole, put zeros, or allocate space. See `Clearing`.
 
         With `grows` the file ends there at the earliest. ENOSPC.
         """

@@ -1,7 +1,7 @@
-"""Clean, verified data of files: one bounded cache per client. What was not used for longest goes.
+"""A client's LRU cache of clean, verified file data.
 
-The cache keeps pieces per inode and slot of the packet grid. A piece never changes: a write cuts
-what it covers out of the pieces. Pure bookkeeping without I/O.
+The cache keeps pieces per inode and slot of the packet grid. A piece never changes: a write evicts
+the range that it covers. Pure bookkeeping without I/O.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections import OrderedDict
 
 from dfs.runtime.network import Buffer
 
-PIECES_PER_SLOT = 64  # a slot that is cut up more finely is dropped
+PIECES_PER_SLOT = 64  # a slot that is fragmented more finely is dropped
 
 Piece = tuple[int, memoryview]  # where it begins in the file, and its data
 
@@ -27,7 +27,7 @@ class ReadCache:
         self._reserved_bytes = 0
 
     def reserve(self, size_bytes: int) -> bool:
-        """Make room for data that is to be fetched. False when too much is being fetched."""
+        """Reserve space for data that is to be fetched. False when too much is being fetched."""
         if self._reserved_bytes + size_bytes > self._limit_bytes:
             return False
         self._reserved_bytes += size_bytes
@@ -65,8 +65,8 @@ class ReadCache:
         self.used_bytes += len(data)
         self._free_up_space()
 
-    def cut_out(self, inode: int, slot: int, start: int, stop: int) -> None:
-        """Forget bytes [start, stop), which have been overwritten."""
+    def evict(self, inode: int, slot: int, start: int, stop: int) -> None:
+        """Evict bytes [start, stop), which have been overwritten."""
         pieces = self._slots.get((inode, slot))
         if pieces is None:
             return

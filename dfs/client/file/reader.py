@@ -1,8 +1,8 @@
 """The read side of one open file: cache, read-ahead, and this client's own unsent writes on top.
 
 A read sees every write that returned before it began. So a fetch lays the writes that are unsent
-when it begins over what the replicas answer. A later write cuts what it covers out of the cache,
-and ends the sharing of fetches under way there. They still answer the readers that wait already,
+when it begins over what the replicas answer. A later write evicts what it covers from the cache,
+and ends the sharing of fetches in flight there. They still answer the readers that wait already,
 whose reads began before that write returned. But they answer no later reader, and are not cached.
 """
 
@@ -23,13 +23,13 @@ from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.runtime.network import Buffer
 
-MOST_CUT_OUT = 64  # slots of the cache, beyond which all of the file is forgotten
+MOST_EVICTED = 64  # slots of the cache, beyond which all of the file is evicted
 
 
 class ReadAhead:
     """How far to read ahead of one handle: nothing for random access, ever more for sequential.
 
-    A kernel that reads ahead has several requests under way, in no strict order. So an offset near
+    A kernel that reads ahead has several requests in flight, in no strict order. So an offset near
     the expected one counts as sequential.
     """
 
@@ -52,7 +52,7 @@ class ReadAhead:
 
 @dataclass(slots=True, eq=False)
 class _Fetch:
-    """A slot's data on its way here."""
+    """A slot's data that is being fetched."""
 
     slot: int
     start: int
@@ -106,7 +106,7 @@ class FileReader:
         fetch = self._fetches.get(slot)
         if fetch is not None and fetch.start < stop and start < fetch.stop:
             del self._fetches[slot]
-        self._shared.cache.cut_out(self._inode, slot, start, stop)
+        self._shared.cache.evict(self._inode, slot, start, stop)
 
     def sent(self, packet: Packet) -> None:
         """A packet is on its replicas now. Caches the last one of a file.
@@ -120,33 +120,33 @@ class FileReader:
 
     def changed(self, start: int, stop: int) -> None:
         """The file has other bytes there now, or none."""
-        if stop - start > MOST_CUT_OUT * self._shared.grid.packet_bytes:
-            self.forget()
+        if stop - start > MOST_EVICTED * self._shared.grid.packet_bytes:
+            self.invalidate()
             return
         for piece in self._shared.grid.pieces(start, stop):
             self.written(*piece)
 
     def leave(self) -> None:
-        """The file is closed, so nobody tells of writes: cache nothing that is still fetched."""
+        """The file is closed and sees no more writes: cache nothing that is still fetched."""
         self._is_left = True
         self._fetches.clear()
         self._chunks.leave()
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """All of the file's data may have changed."""
         self._fetches.clear()
         self._chunks.leave()
         self._shared.cache.drop(self._inode)
 
     async def _piece(self, slot: int, start: int, stop: int) -> Buffer:
-        cached = await self._at_hand(slot, start, stop)
+        cached = await self._cached(slot, start, stop)
         if cached is not None:
             self._shared.meter.cache_hits += 1
             return cached
         self._shared.meter.cache_misses += 1
         return await self._fetched(start, stop)
 
-    async def _at_hand(self, slot: int, start: int, stop: int) -> Buffer | None:
+    async def _cached(self, slot: int, start: int, stop: int) -> Buffer | None:
         """Return the range if it is cached, unsent, or being fetched already."""
         cached = self._shared.cache.get(self._inode, slot, start, stop)
         if cached is not None:

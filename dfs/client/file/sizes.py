@@ -1,7 +1,7 @@
 """Announces a file's new size to the other mounts that have it open.
 
 A kernel uses the size that it knows, without asking its mount, for page faults, copy_file_range(2),
-sendfile(2), splice(2) and the position of an append. A recall cannot make it forget that size. So a
+sendfile(2), splice(2) and the position of an append. A recall cannot invalidate that size. So a
 call that extends or truncates a file returns only when these mounts have given the new size to
 their kernels (`fuse.sizes`).
 

@@ -2,7 +2,7 @@
 
 After the removal its chunks may be deleted, and its inode numbers used again. So a read counts only
 if the snapshot is still there when the bytes have arrived. The row's `clones` is the snapshot's
-number, which tells it from a later one in the same slot.
+number, which distinguishes it from a later one in the same slot.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class SnapshotFile(OpenFile):
         try:
             result = await work
         except Failure as failure:
-            if not failure.retryable:  # otherwise the masters may be away
+            if not failure.retryable:  # otherwise the masters may be unavailable
                 await self._must_be_source()
             raise
         await self._state.must_be_in(self.attributes.clones)

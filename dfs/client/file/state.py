@@ -1,7 +1,7 @@
 """One inode that is open on this client, for all its handles: reading, syncing, and its end.
 
 `dfs.client.file.data_cache` has what the file is, `dfs.client.file.modification` how it changes.
-This module adds the file's life: it lasts until the last handle is closed and everything is
+This module adds the file's lifecycle: it stays until the last handle is closed and everything is
 written, or until the session ends and takes along what was not written.
 """
 
@@ -32,7 +32,7 @@ from dfs.runtime.network import Buffer
 from dfs.runtime.shielding import run_shielded
 
 AGAIN_S = 1.0  # until a closed file is tried again that could not be committed
-READ_ROUNDS = 6  # of a file that is cut again and again
+READ_ROUNDS = 6  # of a file that is truncated again and again
 
 
 class FileState(ChangingFile):
@@ -54,19 +54,19 @@ class FileState(ChangingFile):
     async def read(self, ahead: ReadAhead, offset: int, length_bytes: int) -> bytes | memoryview:
         """See `OpenFile.read`.
 
-        Holes are filled up to the size that the file had before. If it was cut meanwhile, there
-        would be zeros that nobody has written: then it is read again.
+        Holes are filled up to the size that the file had before. If it was truncated meanwhile,
+        there would be zeros that nobody has written: then it is read again.
         """
         for _ in range(READ_ROUNDS):
             size_bytes = await self.size()
-            cuts = self._cuts
+            invalidations = self._invalidations
             self.must_not_be_lost()
             data = await self._read(
                 ahead, offset, min(offset + length_bytes, size_bytes), size_bytes
             )
             if len(data):
                 await self._look()
-            if cuts == self._cuts:
+            if invalidations == self._invalidations:
                 break
         self._shared.meter.read_bytes += len(data)
         return data
@@ -110,13 +110,13 @@ class FileState(ChangingFile):
         is_awaited = True
 
         async def run() -> None:
-            is_told = False  # if it is, the kernel drops its pages by itself
+            is_reported = False  # if it is, the kernel drops its pages by itself
             try:
                 await self._clear_in_turn(request)
-                is_told = is_awaited
+                is_reported = is_awaited
             finally:
-                if not is_told:
-                    self._know_nothing()
+                if not is_reported:
+                    self._invalidate_all()
                     await self._shared.leases.caches.invalidate((Changing(self.inode),))
                 self.release()
 
@@ -176,7 +176,7 @@ class FileState(ChangingFile):
                 raise
             finally:
                 for file in both:
-                    file._know_nothing()
+                    file._invalidate_all()
             return length
 
     async def seek(self, offset: int, whence: int) -> int:
@@ -201,15 +201,15 @@ class FileState(ChangingFile):
         """
         await self._shared.commit(for_data=only_data)
         patiently = self._shared.patiently
-        row = await patiently(self._look)  # without a lease nobody tells of others' writes
+        row = await patiently(self._look)  # without a lease others' writes go unreported
         synced = self.history.others_synced
         chunks = () if synced else await patiently(partial(chunks_with_data, self._shared, row))
-        errors, cuts = self.errors.count, self._cuts
+        errors, invalidations = self.errors.count, self._invalidations
         await self._writes.sync(chunks, times=not only_data)
         await self._shared.commit(for_data=only_data)  # the size that goes with it
         self.must_not_be_lost()
         is_known = self.history.version is not None  # else others may have written meanwhile
-        if errors == self.errors.count and cuts == self._cuts and is_known:
+        if errors == self.errors.count and invalidations == self._invalidations and is_known:
             self.history.others_synced = True
 
     async def sync_own(self) -> None:
@@ -235,7 +235,7 @@ class FileState(ChangingFile):
 
     async def _finish(self) -> None:
         await self.flush()
-        while self.lost is None and not self._writes.is_clean:  # no leader can be told just now
+        while self.lost is None and not self._writes.is_clean:  # no leader can be reached just now
             await self._shared.env.clock.sleep(AGAIN_S)
             await self.flush()
         self._let_go()
@@ -255,6 +255,6 @@ class FileState(ChangingFile):
         text = f"inode {self.inode}: the session has expired, the file must be opened again"
         self.lost = Failure(Code.NO_SESSION, text, errno=errno.ESTALE)
         self.history.version, self.history.others_synced = None, False
-        self._reader.forget()
+        self._reader.invalidate()
         text = f"inode {self.inode}: the session has expired, what was written last is lost"
         self._writes.abandon(Failure(Code.NO_SESSION, text, errno=errno.EIO))

@@ -8,8 +8,8 @@ A commit covers only writes that are on their replicas with all earlier ones. So
 leaves a prefix of its writes behind (C4). Times alone may be committed earlier (`_commit_times`).
 
 An error of a packet, a commit or a sync is counted (`WriteErrors`), and the data is gone then, as
-with a local file system. To a hard client (`Shared.hard`) it is no error that servers are away: the
-data waits here, and so do flushes and syncs.
+with a local file system. To a hard client (`Shared.hard`) it is no error that servers are
+unavailable: the data waits here, and so do flushes and syncs.
 """
 
 from __future__ import annotations
@@ -63,18 +63,18 @@ class WriteBack:
         self._history, self._on_committed = history, on_committed
         self._on_lost, self._on_sent = on_lost, on_sent
         self._unsynced, self._errors = history.unsynced, history.errors
-        self._writer = ChunkWriter(shared, locations, self._report_cuts, self._copied)
+        self._writer = ChunkWriter(shared, locations, self._report_truncations, self._copied)
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
         self._uncommitted = Uncommitted(self._dirty.oldest)
         self.committing = Lock()  # by a commit, or by who changes what one would change
-        self._committing_end: int | None = None  # of the file with the commit under way, if any
-        self._open_end = DeferredSize(shared, inode, locations, history)
-        self._tells = False  # whether the next packet tells the file's end
-        self._progress = Broadcast()  # told whenever a packet is finished
+        self._committing_end: int | None = None  # of the file with the commit in progress, if any
+        self._deferred_size = DeferredSize(shared, inode, locations, history)
+        self._sends_end = False  # whether the next packet carries the file's end
+        self._progress = Broadcast()  # notified whenever a packet is finished
         self._pausing = Lock()  # held while writers wait
-        self._resumed = Broadcast()  # told whenever it is released
-        self._told = 0  # number of the newest write of which the masters know the time
+        self._resumed = Broadcast()  # notified whenever it is released
+        self._time_committed = 0  # number of the newest write of which the masters know the time
         self._is_aging = False  # a task waits to flush what nobody else does
         self.caller: Credentials = ROOT  # of what is not committed; root only if all writers are
         # Since the masters knew all: where the writes end, and how many bytes they had.
@@ -85,7 +85,8 @@ class WriteBack:
         self._moving: int | None = None
         self._abandoned = False
         self._is_left = False
-        self.expected = 0  # writes on their way here; not 0: the file is not a small one any more
+        # Writes about to be put here; not 0: the file is not a small one any more.
+        self.expected = 0
 
     # -- what the file asks
 
@@ -97,7 +98,7 @@ class WriteBack:
     @property
     def has_deferred_size(self) -> bool:
         """Whether the masters would ask a chunk for the file's end if this client died."""
-        return self._open_end.is_noted
+        return self._deferred_size.is_noted
 
     @property
     def end(self) -> int:
@@ -162,7 +163,7 @@ class WriteBack:
             self.caller = caller
 
     async def _age(self) -> None:
-        while not self.is_clean or self._open_end.is_noted:
+        while not self.is_clean or self._deferred_size.is_noted:
             await self._shared.env.clock.sleep(self._shared.limits.write_behind_s)
             await self.flush()
         self._is_aging = False
@@ -177,36 +178,36 @@ class WriteBack:
         if not self.is_clean:
             await self._drain()
             await self._commit()
-        if self._open_end.is_noted:
-            await self._close_end()
-        self._settle()
+        if self._deferred_size.is_noted:
+            await self._void_note()
+        self._release_quota()
 
-    def _settle(self) -> None:
-        """Give back the room reserved in a quota, once no data is on its way."""
+    def _release_quota(self) -> None:
+        """Give back the quota reservation, once no data is in flight."""
         if self.is_clean and not (self._pausing.locked() or self.expected or self._is_left):
-            self._shared.quotas.settle(self.inode)
+            self._shared.quotas.release(self.inode)
 
     def leave(self) -> None:
-        """The file is closed. Opening it again makes another `WriteBack`, which reserves room."""
+        """The file is closed. Opening it again makes another `WriteBack`, which reserves quota."""
         self._is_left = True
 
     async def sync(self, chunks: Collection[int] = (), *, times: bool = True) -> None:
         """As `flush`, and durable. Also syncs these `chunks`, which other clients may have written.
 
-        A chunk with one message to go needs only one round trip. If the message also tells the
+        A chunk with one message to go needs only one round trip. If the message also carries the
         file's end, nothing has to be committed now. Otherwise the caller waits for the masters'
         commit; without `times` only if data depends on it.
         """
-        is_often = self._open_end.begin_sync()
+        is_often = self._deferred_size.begin_sync()
         covers, most = self._unsynced.acknowledged, self._most_together()
         is_one = self._dirty.mark_syncs(covers, most) and self._moving is None
-        tells = self._tells = is_one and self._open_end.may_tell()
+        sends_end = self._sends_end = is_one and self._deferred_size.may_send_end()
         self.send_all()
-        if times and not tells and self._changes_only_times():
+        if times and not sends_end and self._changes_only_times():
             await self._commit_times(open_ended=is_often)
         await self._drain()
         due = dict.fromkeys([*chunks, *self._unsynced.chunks()])
-        if tells and not due and self._open_end.may_tell():
+        if sends_end and not due and self._deferred_size.may_send_end():
             return
         if not due:
             await self._commit(open_ended=is_often)
@@ -231,7 +232,7 @@ class WriteBack:
                 yield
         finally:
             self._resumed.notify_all()
-            self._settle()
+            self._release_quota()
 
     async def clear(
         self, start: int, stop: int, clearing: Clearing, end: int, caller: Credentials
@@ -257,7 +258,7 @@ class WriteBack:
             self._uncommitted.put_back(end if is_done else 0)
             await self._commit()
 
-    async def carry_out_cuts(self, old_end: int, size_bytes: int) -> None:
+    async def finish_truncations(self, old_end: int, size_bytes: int) -> None:
         """The file has another size now: see `ChunkWriter.finish_truncate`."""
         if size_bytes // CHUNK_BYTES > old_end // CHUNK_BYTES:
             await self._writer.finish_truncate(old_end)
@@ -275,9 +276,9 @@ class WriteBack:
     def truncated(
         self, size_bytes: int, extents: Mapping[bytes, bytes | None] | None = None
     ) -> None:
-        """The file has been cut, while paused. `extents` are as in `ChunkLocations.truncated`."""
+        """The file was truncated, while paused. `extents`: see `ChunkLocations.truncated`."""
         self._end = min(self._end, size_bytes)
-        self._uncommitted.cut(size_bytes)
+        self._uncommitted.truncate(size_bytes)
         self._locations.truncated(size_bytes, extents)
 
     # -- sending
@@ -294,9 +295,9 @@ class WriteBack:
             if not messages:
                 return
             for message in messages:
-                if self._tells and message[0].sync:
-                    self._open_end.tell(message)
-                self._tells = False
+                if self._sends_end and message[0].sync:
+                    self._deferred_size.attach_end(message)
+                self._sends_end = False
                 self._count_in_flight(message, 1)
                 self._shared.nursery.start_soon(self._send, message)
 
@@ -329,7 +330,7 @@ class WriteBack:
         else:
             self._unsynced.written(location)
         if not self._abandoned:  # else others may have changed the file since
-            self._open_end.sent(packet)
+            self._deferred_size.sent(packet)
             self._uncommitted.add(packet.oldest, packet.stop, packet.newest)
             self._on_sent(packet)
 
@@ -385,7 +386,7 @@ class WriteBack:
         )
 
     async def _commit_times(self, *, open_ended: bool) -> None:
-        """Tell the masters of writes while these are on their way to the replicas.
+        """Commit the times of writes while their data is still in flight to the replicas.
 
         So an fsync waits for both at once. Nobody sees the new times early: another client gets the
         file only from this one, which writes it out before. If this client dies in between, the
@@ -393,18 +394,18 @@ class WriteBack:
         a local file system may leave the same after a crash.
         """
         async with self.committing:
-            open_ended = open_ended and self._open_end.may_note()
-            told, about = self._dirty.writes, (self.inode, self._end, self.caller, self.mtime_ns)
+            open_ended = open_ended and self._deferred_size.may_note()
+            newest, about = self._dirty.writes, (self.inode, self._end, self.caller, self.mtime_ns)
             operation = CommitWrite(*about, written_ns=self.written_ns, open_ended=open_ended)
-            self._open_end.committing(has_all=True)
+            self._deferred_size.committing(has_all=True)
             try:
                 await self.make_part(operation)
             except Failure as failure:  # the commit that follows the data tries again
                 log.debug("%s: times not committed: %s", self._shared.env.name, failure.message)
                 return
-            self._told = told
+            self._time_committed = newest
             if open_ended:
-                self._open_end.committed(self._locations.committed_bytes)
+                self._deferred_size.committed(self._locations.committed_bytes)
         self._shared.sessions.commits.send_now()
 
     async def make_part(
@@ -432,15 +433,17 @@ class WriteBack:
     async def _commit(self, *, open_ended: bool = False) -> None:
         """Make what is on its replicas part of the file.
 
-        `open_ended`: from then on its end is told to a chunk, if that is possible.
+        `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
-            end = self._uncommitted.take(0 if any(self._locations.report()) else self._told)
+            end = self._uncommitted.take(
+                0 if any(self._locations.report()) else self._time_committed
+            )
             if end is None:
-                self._open_end.known(has_all=not self._uncommitted)
+                self._deferred_size.known(has_all=not self._uncommitted)
                 return
             self._committing_end = end
-            self._open_end.committing(has_all=not self._uncommitted)
+            self._deferred_size.committing(has_all=not self._uncommitted)
             try:
                 if not await self._has_moved():
                     self._committing_end = 0
@@ -449,7 +452,7 @@ class WriteBack:
                 if self._abandoned:
                     return
                 report = self._locations.report()
-                open_ended = open_ended and self._open_end.may_note()
+                open_ended = open_ended and self._deferred_size.may_note()
                 written, blocks = report
                 about = self.inode, end, self.caller, self.mtime_ns
                 operation = CommitWrite(*about, (), written, self.written_ns, blocks, open_ended)
@@ -472,37 +475,37 @@ class WriteBack:
                 size = max(self._locations.committed_bytes, end)
                 self._locations.committed_bytes = size
                 if open_ended:
-                    self._open_end.committed(size)
+                    self._deferred_size.committed(size)
             finally:
                 self._committing_end = None
 
-    async def _close_end(self) -> None:
-        """Make the note void under which the end was to be told to a chunk: nothing was."""
+    async def _void_note(self) -> None:
+        """Void the note of a deferred size that was never used."""
         async with self.committing:
             row = self._shared.leases.attributes(self.inode)
-            if self._open_end.is_noted and self.is_clean and row is not None:
-                self._open_end.committing(has_all=True)
+            if self._deferred_size.is_noted and self.is_clean and row is not None:
+                self._deferred_size.committing(has_all=True)
                 nothing = CommitWrite(
                     self.inode, 0, ROOT, mtime_ns=row.mtime_ns, written_ns=row.ctime_ns
                 )
                 with suppress(Failure):  # the masters will ask the chunk in vain
                     await self.make_part(nothing)
 
-    async def _report_cuts(self) -> None:
-        """Return once the masters have committed which cuts are done. Writes behind a cut wait.
+    async def _report_truncations(self) -> None:
+        """Commit which truncations are done. Writes behind a truncation point wait for this.
 
-        Otherwise this session could be lost with the report. The next owner would find the cut
-        pending, and replicas ignore a second cut of the same generation. So what was written behind
-        the cut, and never committed, would appear in the file.
+        Otherwise this session could be lost with the report. The next owner would find the
+        truncation pending, and replicas ignore a second one of the same generation. So what was
+        written behind that point, and never committed, would appear in the file.
         """
         async with self.committing:
-            cuts = self._locations.cuts_done
-            if cuts and self._moving is None:
+            truncations = self._locations.truncations_done
+            if truncations and self._moving is None:
                 about = self.inode, 0, self.caller, self.mtime_ns or None
-                await self.make_part(CommitWrite(*about, cuts, (), self.written_ns or None))
+                await self.make_part(CommitWrite(*about, truncations, (), self.written_ns or None))
                 # `commit` would also raise the loss of changes that have nothing to do with this.
                 await self._shared.sessions.commits.drained()
-                self._locations.cuts_reported(cuts)
+                self._locations.truncations_reported(truncations)
 
     async def _has_moved(self) -> bool:
         """Whether the chunks have all bytes of a small file that is moving, and durably.

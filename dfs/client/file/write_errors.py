@@ -1,4 +1,4 @@
-"""The write errors of one file, and who has been told of which.
+"""Counts the write errors of one file, and decides which calls report them.
 
 An error is counted when a packet, a commit or a sync fails for good. The data is gone then, as with
 a local file system, and programs have to hear of it:
@@ -23,11 +23,11 @@ from dfs.rpc.calls import copy_of
 class WriteErrors:
     """One file's errors. They outlive its handles."""
 
-    __slots__ = ("_newest", "count", "raised", "told")
+    __slots__ = ("_newest", "count", "raised", "reported")
 
     def __init__(self) -> None:
         self.count = 0
-        self.told = 0  # up to which of them a `write` or `sync` has reported
+        self.reported = 0  # up to which of them a `write` or `sync` has reported
         self.raised = 0  # up to which of them any call has, even one whose errors are often ignored
         self._newest: Failure | None = None
 
@@ -40,10 +40,10 @@ class WriteErrors:
         assert self._newest is not None, "no write error"
         return copy_of(self._newest)
 
-    def tell_who_relies_on_it(self) -> None:
+    def raise_unreported(self) -> None:
         """Raise what no `write` or `sync` has reported yet."""
-        if self.told < self.count:
-            self.told = self.raised = self.count
+        if self.reported < self.count:
+            self.reported = self.raised = self.count
             raise self.newest()
 
 
@@ -54,12 +54,12 @@ class ErrorCursor:
         self._errors = errors
         self._opened_at = errors.count
         self._by_write = self._by_any = errors.count
-        self._by_sync = errors.told
+        self._by_sync = errors.reported
 
     def before_write(self) -> None:
         if self._by_write < self._errors.count:
             self._by_write = self._errors.count
-            self._tell()
+            self._report()
 
     def after_flush(self) -> None:
         if max(self._by_sync, self._opened_at) < self._errors.count:
@@ -68,14 +68,14 @@ class ErrorCursor:
     def after_sync(self) -> None:
         if self._by_sync < self._errors.count:
             self._by_sync = self._by_write = self._errors.count
-            self._tell()
+            self._report()
 
     def at_close(self) -> None:
         if self._by_any < self._errors.count:
             self._raise()
 
-    def _tell(self) -> None:
-        self._errors.told = self._errors.count
+    def _report(self) -> None:
+        self._errors.reported = self._errors.count
         self._raise()
 
     def _raise(self) -> None:

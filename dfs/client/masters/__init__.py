@@ -1,2 +1,6 @@
-"""Conversations with masters. `leader` finds the one that leads, `session` has each operation done
-once, over failovers; `asking` asks masters as they are, all or a single one."""
+"""The client's requests to the masters.
+
+`leader` finds the one that leads. `sessions` has each operation applied once across failovers, in a
+`session`. `commit_queue` and `merging` batch the changes that were made locally. `direct_queries`
+asks single masters, whether they lead or not.
+"""

@@ -1,6 +1,6 @@
 """The queue of changes that this client has carried out and the masters have not committed.
 
-One batch is under way at a time, while the next one gathers. A batch is repeated under its numbers
+One batch is in flight at a time, while the next one gathers. A batch is repeated under its numbers
 until a leader has committed it. So each change happens once and in its place, and a client that
 dies loses only the last changes. If the masters refuse a change, its answer here was wrong: that is
 a defect, or the session has lost what it owned. Then nothing after it is sent.
@@ -43,9 +43,9 @@ class Sender(Protocol):
 
 @dataclass(slots=True)
 class Loss:
-    """The last Failure that has lost changes, until a caller is told. It outlives the session."""
+    """The last Failure that has lost changes, until it is reported. It outlives the session."""
 
-    untold: Failure | None = None
+    unreported: Failure | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,16 +101,16 @@ class CommitQueue:
 
     @property
     def uncommitted(self) -> int:
-        """How many changes wait, or are on their way."""
+        """How many changes wait, or are in flight."""
         return self.added - self.done
 
     @property
     def is_full(self) -> bool:
-        """Whether so much is waiting that no more may be added before `room` returns."""
+        """Whether so much is waiting that no more may be added before `wait_for_space` returns."""
         limits = self._limits
         return len(self._waiting) > limits.behind_changes or self._bytes > limits.behind_bytes
 
-    async def room(self) -> None:
+    async def wait_for_space(self) -> None:
         """Return when so little is waiting that more may be added."""
         while self.is_full:
             await self._next_progress(self._sender.patience_s)
@@ -125,9 +125,9 @@ class CommitQueue:
         Raises the Failure that has lost changes: to all tasks that wait, or else to the next one.
         """
         await self._until_done(self._needed if for_data else self.added)
-        lost = self._lost or self._loss.untold
-        if lost is self._loss.untold:
-            self._loss.untold = None
+        lost = self._lost or self._loss.unreported
+        if lost is self._loss.unreported:
+            self._loss.unreported = None
         if lost is not None:
             raise copy_of(lost)
 
@@ -151,7 +151,7 @@ class CommitQueue:
         if self.done < self.added:
             text = "%s: %d changes of names and attributes are lost: %s"
             log.error(text, self._env.name, self.added - self.done, failure.message)
-            self._lost = self._loss.untold = failure
+            self._lost = self._loss.unreported = failure
         for change in self._waiting:
             self._on_over(change.inodes)
         self._waiting.clear()
@@ -173,7 +173,7 @@ class CommitQueue:
         """
         if not (self._hurry.is_set() or self._is_batch()):
             await self._env.clock.wait(self._hurry, self._limits.gather_s)
-        if self._waiting:  # otherwise a wish to hurry counts for the next change
+        if self._waiting:  # otherwise a request to hurry counts for the next change
             self._hurry = trio.Event()
         return bool(self._waiting)
 
@@ -184,10 +184,10 @@ class CommitQueue:
 
     def _next_batch(self) -> list[_Change]:
         batch: list[_Change] = []
-        room = self._limits.submit_bytes
+        left_bytes = self._limits.submit_bytes
         while self._waiting and len(batch) < self._limits.behind_at_once:
-            room -= self._waiting[0].size_bytes
-            if batch and room < 0:
+            left_bytes -= self._waiting[0].size_bytes
+            if batch and left_bytes < 0:
                 break
             batch.append(self._waiting.popleft())
             self._bytes -= batch[-1].size_bytes

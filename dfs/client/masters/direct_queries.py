@@ -1,4 +1,4 @@
-"""Questions to single masters, whether they lead or not: for status commands and `dfs meta`.
+"""Queries single masters, whether they lead or not: for status commands and `dfs meta`.
 
 The client library begins a session, looks for the leader and retries. Here each master is asked
 once, and all at the same time. So a cluster without a majority still says how it is. Members that
@@ -39,7 +39,7 @@ _AGAIN_S = 0.25
 class Answer:
     """The answer of one master. `status` is None if it could not be asked: `problem` says why.
 
-    Only the leader tells `repair`. It is None if the leader was not asked, or could not tell:
+    Only the leader reports `repair`. It is None if the leader was not asked, or could not answer:
     `repair_problem` says why.
     """
 
@@ -138,15 +138,15 @@ def _may_get_leader(answers: list[Answer]) -> bool:
         return leader.status.lacks_lease
     if view is None:
         return any(answer.code is Code.TIMEOUT for answer in answers)
-    told = sum(answer.status is not None for answer in answers)
-    return 2 * told > len(view.masters) or named_leader(answers) is not None
+    answered = sum(answer.status is not None for answer in answers)
+    return 2 * answered > len(view.masters) or named_leader(answers) is not None
 
 
 def named_leader(answers: Iterable[Answer]) -> MasterStatus | None:
     """The master whom those of the highest term follow, and have a working link to."""
-    told = [answer.status for answer in answers if answer.status is not None]
-    term, heard = max((s.term for s in told), default=0), [s.master for s in told]
-    named = (m for s in told if s.term == term for m in s.masters if m.id == s.leader)
+    answered = [answer.status for answer in answers if answer.status is not None]
+    term, heard = max((s.term for s in answered), default=0), [s.master for s in answered]
+    named = (m for s in answered if s.term == term for m in s.masters if m.id == s.leader)
     return next((m for m in named if m.reachable and m.id not in heard), None)
 
 
@@ -158,9 +158,9 @@ def leader_among(answers: Iterable[Answer]) -> Answer | None:
 
 def best_answer(answers: Iterable[Answer]) -> Answer | None:
     """The answer that counts for the group: the leader's, or else the one of the newest state."""
-    told = [answer for answer in answers if answer.status is not None]
-    newest = max(told, key=lambda a: a.status.applied_index if a.status else 0, default=None)
-    return leader_among(told) or newest
+    answered = [answer for answer in answers if answer.status is not None]
+    newest = max(answered, key=lambda a: a.status.applied_index if a.status else 0, default=None)
+    return leader_among(answered) or newest
 
 
 def best_view(answers: Iterable[Answer]) -> ClusterStatus | None:

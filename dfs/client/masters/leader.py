@@ -5,7 +5,7 @@ one. After silence or a lost connection the next known master is asked, with jit
 between, until `limits.retry_for_s` are over. So an election shows as a stall. A server that does
 not have our key, or is no master, is skipped, unless all of them are like that.
 
-The leader keeps volatile state of this client, such as its open inodes. `introduce` tells it that
+The leader keeps volatile state of this client, such as its open inodes. `introduce` sends it that
 state on each new connection, before any other request. It does so again after a master has said
 that it does not lead: a master that leads again begins with an empty memory.
 """
@@ -73,7 +73,7 @@ class Leader:
         self._introducing = trio.Lock()
         self._answered = Broadcast()
         self._has_met_one = False  # a master of ours, so our key is right
-        self._last_told = ""  # in the log: which master leads; "" for none
+        self._last_logged = ""  # in the log: which master leads; "" for none
         self.waits_for_first = False  # without end: no master has answered this client yet
 
     async def call(self, message: Message, answer: type[A]) -> A:
@@ -114,9 +114,9 @@ class Leader:
 
     async def learn_masters(self) -> None:
         """Ask for the masters' addresses, which may all change over time."""
-        told = await self.call(GetMasters(), Masters)
-        if self._masters.learn(told.addresses):
-            log.info("%s: the masters are %s", self._env.name, ", ".join(told.addresses))
+        masters = await self.call(GetMasters(), Masters)
+        if self._masters.learn(masters.addresses):
+            log.info("%s: the masters are %s", self._env.name, ", ".join(masters.addresses))
 
     async def begin(self, without_after_s: float | None) -> None:
         """As `ready`, but give up after that time. Then all calls wait for the first answer."""
@@ -156,7 +156,7 @@ class Leader:
             self._answered.notify_all()
             self._meter.unanswered_since = None
             self.waits_for_first = False
-            self._tell(attempts.address)
+            self._log_leader(attempts.address)
             return answer
 
         async def recover(failure: Failure) -> None:
@@ -192,15 +192,15 @@ class Leader:
         now = self._env.clock.monotonic()
         if self._meter.unanswered_since is None:
             self._meter.unanswered_since = now
-        elif self._last_told and now - self._meter.unanswered_since >= LOG_AFTER_S:
-            self._last_told = ""
+        elif self._last_logged and now - self._meter.unanswered_since >= LOG_AFTER_S:
+            self._last_logged = ""
             text = "%s: no master has led for %.0f s, programs wait; see `dfs status`: %s"
             log.info(text, self._env.name, LOG_AFTER_S, failure.message)
 
-    def _tell(self, address: str) -> None:
+    def _log_leader(self, address: str) -> None:
         """Log each new leader once. In trouble clients introduce themselves many times a second."""
-        if address != self._last_told:
-            self._last_told = address
+        if address != self._last_logged:
+            self._last_logged = address
             log.info("%s: the leading master is %s", self._env.name, address)
 
     async def _wait(self, backoff: Backoff) -> None:
@@ -216,7 +216,7 @@ class Leader:
         connection = self._introduced_on
         return connection is not None and connection.notify(message)
 
-    def forget_introduction(self) -> None:
+    def reset_introduction(self) -> None:
         """Have `introduce` run again before the next request."""
         self._introduced_on = None
 

@@ -8,15 +8,15 @@ It has no number until the masters open it. What is done in between belongs to i
 that is opened then is the first thing that the masters hear of.
 
 **A session ends** once, in `Sessions.lose`, in one step: nothing waits in there. What the client
-has beside (leases, locks, open files, the connection to the leader) is told in the same step.
+has beside (leases, locks, open files, the connection to the leader) is notified in the same step.
 
 If a session ends while
 
     a batch is being sent      its operations go to the next session, unless one of them may have
                                been carried out: that one fails
-    an answer is on its way    the task that waits for it holds the session that is over, so what
+    an answer is in flight     the task that waits for it holds the session that is over, so what
                                the answer gives is lost with that session
-    a leader is told of it     the introduction fails, and the next session is opened in its place
+    it is being introduced the introduction fails, and the next session is opened in its place
     a caller is cancelled      nothing changes: operations run in the client's nursery
     another task ends it, too  the second one has no effect: it names the session that it means
 """
@@ -49,7 +49,7 @@ class SequenceNumbers:
         return sequence
 
     def answered_below(self) -> int:
-        """All numbers below this one have their answers: masters may forget those."""
+        """All numbers below this one have their answers: masters may delete those."""
         return next(iter(self.unanswered), self.following)
 
     def span(self) -> int:
@@ -61,7 +61,7 @@ class Opens:
     """The handles of a session by inode, and which of these inodes the leader knows to be open.
 
     A file is opened under a lease without asking the leader. The leader hears of it with the next
-    sign of life, or when it recalls the lease, which it does before it removes the last name.
+    heartbeat, or when it recalls the lease, which it does before it removes the last name.
 
     A file that programs have closed stays open until its data is written out. That holds if its
     last name is removed meanwhile, too: the trash may keep the file.
@@ -69,7 +69,7 @@ class Opens:
 
     def __init__(self) -> None:
         self._handles: Counter[int] = Counter()
-        self._told: set[int] = set()
+        self._reported: set[int] = set()
 
     def __contains__(self, inode: int) -> bool:
         return inode in self._handles
@@ -84,19 +84,19 @@ class Opens:
             self._handles[inode] -= 1
             return False
         del self._handles[inode]
-        is_told = inode in self._told
-        self._told.discard(inode)
-        return is_told
+        is_reported = inode in self._reported
+        self._reported.discard(inode)
+        return is_reported
 
-    def tell(self, inode: int) -> bool:
-        """Tell the leader whether the inode is open."""
+    def report(self, inode: int) -> bool:
+        """Return whether the inode is open, and record that the leader is about to learn that."""
         if inode in self._handles:
-            self._told.add(inode)
+            self._reported.add(inode)
         return inode in self._handles
 
-    def tell_all(self) -> tuple[int, ...]:
-        """Tell the leader all open inodes."""
-        self._told = set(self._handles)
+    def report_all(self) -> tuple[int, ...]:
+        """Return all open inodes, and record that the leader is about to learn them."""
+        self._reported = set(self._handles)
         return tuple(self._handles)
 
 
@@ -112,7 +112,7 @@ class PreallocatedChunk:
 
 @dataclass(slots=True)
 class QuotaReservation:
-    """The room in one quota that this client may still use, without what is reserved.
+    """The part of one quota that this client may still use, less what files have reserved.
 
     Commits may use more bytes than were reserved for them. Then `bytes` can be negative.
     """
@@ -132,10 +132,10 @@ class ClientSession:
     sequence: SequenceNumbers = field(default_factory=SequenceNumbers)
     opens: Opens = field(default_factory=Opens)
 
-    # Taken from the masters ahead, by `Numbers`, `Places` and `QuotaRoom`:
+    # Taken from the masters in advance, by `Numbers`, `ChunkPreallocator` and `QuotaReservations`:
     inode_numbers: deque[int] = field(default_factory=deque)  # replaced for each leader
     places: deque[PreallocatedChunk] = field(default_factory=deque)
-    rooms: defaultdict[int, QuotaReservation] = field(
+    reservations: defaultdict[int, QuotaReservation] = field(
         default_factory=lambda: defaultdict(QuotaReservation)
     )  # by quota
     # By inode: a quota, and how many of its bytes are reserved for data that is not committed.

@@ -71,13 +71,13 @@ from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 
-CROWDED_PART = 0.2  # of the time between signs of life, while leases wait to be returned with them
-LEARN_MASTERS_EVERY = 8  # signs of life
+CROWDED_PART = 0.2  # of the time between heartbeats, while leases wait to be returned with them
+LEARN_MASTERS_EVERY = 8  # heartbeats
 # Operations on a file's data. A recall may wait for one of them, while an operation that was sent
 # before waits for that recall. So they go out at once, each in a request of its own: the answers to
 # one request come together.
 OF_DATA = (CommitWrite, SetContents, AllocateChunks, DropReplicas, ReplaceChunk, TakeRoom)
-AGAIN_S = 0.05  # until the answers that are due are counted again
+AGAIN_S = 0.05  # until the answers that are outstanding are counted again
 
 
 @dataclass(slots=True, eq=False)
@@ -123,7 +123,7 @@ class Sessions:
         self._loss = Loss()
         self.current = self._begin()
         self._waiting: deque[_Pending] = deque()
-        self._submits = 0  # requests under way with operations that have waited
+        self._submits = 0  # requests in flight with operations that have waited
         self._introductions = 0
         self._ends = False
         self.pause: Pause  # `Shared` sets it
@@ -150,16 +150,16 @@ class Sessions:
             await self._env.clock.sleep(self._env.clock.about(part * self._limits.sign_of_life_s))
             await self._keep_alive()
             if beat % LEARN_MASTERS_EVERY == 0:
-                with suppress(Failure):  # the next sign of life tells that no leader answers
+                with suppress(Failure):  # the next heartbeat shows that no leader answers
                     await self._leader.learn_masters()
 
     def keep_now(self) -> None:
-        """Give a sign of life at once."""
+        """Send a heartbeat at once."""
         if not self._ends:
             self._nursery.start_soon(self._keep_alive)
 
     async def end(self) -> None:
-        """Tell the leader that the session is over; if that cannot be told, it expires."""
+        """Close the session at the leader. If that fails, it expires."""
         if not self.id:
             return
         self._ends = True
@@ -173,9 +173,9 @@ class Sessions:
     # -- open inodes
 
     async def open_inode(self, inode: int) -> bool:
-        """Count one more handle. Returns whether the leader had to be told. ENOENT.
+        """Count one more handle. Returns whether the leader had to be notified. ENOENT.
 
-        Under a lease the leader need not be told: it recalls the lease before anybody can remove
+        Under a lease the leader need not know: it recalls the lease before anybody can remove
         the inode. The handle is counted first, so that a new leader hears of it in any case. It is
         lost if the session ends meanwhile.
         """
@@ -183,7 +183,7 @@ class Sessions:
         session.opens.add(inode)
         if known is not None and known.nlink:
             return False
-        session.opens.tell(inode)
+        session.opens.report(inode)
         try:
             await self._leader.ask(lambda: OpenInode(self.id, inode), Attributes)
         except BaseException as error:
@@ -252,7 +252,7 @@ class Sessions:
     async def submit_done(self, operations: tuple[Numbered, ...]) -> None:
         """Have operations committed in order that were already carried out here.
 
-        If one is refused, its answer here was wrong. Then no row that is held can be believed.
+        If one is refused, its answer here was wrong. Then no cached row can be trusted.
         """
         session = await self._opened()
         while not session.is_over and session.sequence.span() > self._limits.behind_span:
@@ -271,7 +271,7 @@ class Sessions:
             if failure.code is not Code.NO_SESSION:
                 text = "%s: no master takes what was changed here: %s"
                 log.error(text, self._env.name, failure.message)
-            self.lose(session)  # the rows held here contain changes that are lost
+            self.lose(session)  # the rows cached here contain changes that are lost
             raise
         for one in numbered:
             sequence.unanswered.pop(one.sequence, None)
@@ -303,10 +303,10 @@ class Sessions:
 
     def _next_batch(self) -> list[_Pending]:
         """Take what goes into the next Submit; nothing while too many numbers are unanswered."""
-        room = self._limits.sequence_window - self.current.sequence.span()
+        capacity = self._limits.sequence_window - self.current.sequence.span()
         batch: list[_Pending] = []
         size_bytes = 0
-        while self._waiting and len(batch) < min(room, self._limits.max_in_flight):
+        while self._waiting and len(batch) < min(capacity, self._limits.max_in_flight):
             size_bytes += len(encode(self._waiting[0].operation))
             if batch and size_bytes > self._limits.submit_bytes:
                 break
@@ -401,7 +401,7 @@ class Sessions:
         pending.outcome = outcome
         if isinstance(pending.operation, Create) and isinstance(outcome, Attributes):
             self.current.opens.add(outcome.inode)
-            self.current.opens.tell(outcome.inode)
+            self.current.opens.report(outcome.inode)
             if not pending.keep_open:
                 self.close_inode(outcome.inode)
         pending.done.set()
@@ -414,7 +414,7 @@ class Sessions:
     # -- beginning and losing the session
 
     async def introduce(self, connection: Connection) -> None:
-        """Tell a leader, before anything else, who we are, what we have open and leases on."""
+        """Report this client, its open files and its leases to a leader, before anything else."""
         if self._ends:  # a repeated `end` must not begin a new session
             return
         session, timeout_s = self.current, self._limits.metadata_timeout_s
@@ -438,7 +438,7 @@ class Sessions:
         await self._register(connection, introduces=True)
 
     async def _register(self, connection: Connection, *, introduces: bool = False) -> Registered:
-        """Give a sign of life, and say what is open."""
+        """Send a heartbeat, with the open inodes."""
         session, held, owned, number = self.current, b"", 0, 0
         locks: tuple[FileLocks, ...] = ()
         if introduces:
@@ -448,7 +448,7 @@ class Sessions:
             held, owned = self._leases.introducing()
             self._introductions += 1
             number, locks = self._introductions, self.locking.introducing()
-        opens = session.opens.tell_all()
+        opens = session.opens.report_all()
         about = number, owned, locks, OURS, self.follows_sizes
         message = RegisterOpens(session.number, opens, *about)
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
@@ -461,7 +461,7 @@ class Sessions:
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
         self.leader_passes_sizes = registered.passes_sizes
-        self.pause.told(registered, turn)
+        self.pause.answered(registered, turn)
         self._leases.confirmed(registered, sent_at)
         if introduces and registered.introduced:
             self._leases.introduced(connection)
@@ -488,18 +488,18 @@ class Sessions:
         session.commits.lose(expired())
         self._leases.lose()
         self.locking.lose()
-        self._leader.forget_introduction()
+        self._leader.reset_introduction()
         self._on_lost(changed)
 
     async def _keep_alive(self) -> None:
-        """Give a sign of life.
+        """Send a heartbeat.
 
-        A master that lost the leadership and won it back has forgotten us; nothing else tells.
+        A master that lost the leadership and won it back has forgotten us; only this reveals it.
         """
         session = self.current
         try:
-            if not (await self._leader.converse(self._sign_of_life)).introduced:
-                self._leader.forget_introduction()
+            if not (await self._leader.converse(self._heartbeat)).introduced:
+                self._leader.reset_introduction()
                 await self._leader.ready()
         except Failure as failure:
             if failure.code is Code.NO_SESSION:
@@ -507,7 +507,7 @@ class Sessions:
             else:
                 log.warning("%s: session not kept alive: %s", self._env.name, failure.message)
 
-    async def _sign_of_life(self, connection: Connection) -> Registered:
+    async def _heartbeat(self, connection: Connection) -> Registered:
         registered = await self._register(connection)
         while await self._leases.return_some(connection):
             pass  # a listing gets more leases in a second than one request returns

@@ -1,4 +1,4 @@
-"""Rows of the namespace in memory, as `Tables` that the rules and queries run on.
+"""Caches rows of the namespace, as `Tables` that the rules and queries run on.
 
 Owns what is known of each inode: its row, a link's target, extended attributes, a small file's
 bytes, and some or all names of a directory. A row that is not here raises `Missing`, which says
@@ -7,7 +7,7 @@ knows for how long the rows are true.
 
 Names are also kept in the order of their cookies, in which directories are listed. Cookies only
 rise, so new names come last. A listing is known for one range of cookies. Names in that range that
-were forgotten since are `unsure`: they are asked for one by one, and a listing begins anew.
+were invalidated since are `unsure`: they are asked for one by one, and a listing begins anew.
 """
 
 from __future__ import annotations
@@ -110,8 +110,8 @@ class Names:
             else:
                 self._order = None
 
-    def forget(self, name: bytes) -> None:
-        """Nothing is known of the name any more."""
+    def invalidate(self, name: bytes) -> None:
+        """Drop what is cached of the name."""
         self.entries.pop(name, None)
         self.spelled = None
         if self.ends or self.listed_to:
@@ -140,8 +140,8 @@ class Names:
         first, last = self.spelled or (rows.after_name, b"")
         if last is None or not first <= rows.after_name <= last:
             first = rows.after_name
-        last_told = rows.names[-1] if rows.names else rows.after_name
-        self.spelled = first, None if rows.ends else last_told
+        last_sent = rows.names[-1] if rows.names else rows.after_name
+        self.spelled = first, None if rows.ends else last_sent
 
     def in_order_after(self, name: bytes) -> tuple[list[tuple[bytes, bytes]], bool] | None:
         """The known names that sort behind that one, with their entries, and whether more follow.
@@ -206,7 +206,7 @@ class Names:
 class Known:
     """All that is known of one inode."""
 
-    # As the leader has told it, or as changed here. None: not known; b"": there is no such inode.
+    # As the leader has sent it, or as changed here. None: not known; b"": there is no such inode.
     row: bytes | Inode | None = None
     shown: Attributes | None = None  # what programs see of the row, once one has asked
     target: bytes = b""
@@ -247,10 +247,10 @@ class HeldRows:
     def __iter__(self) -> Iterator[int]:
         return iter(self._inodes)
 
-    # -- what is told, and taken back
+    # -- filling and invalidating
 
     def take(self, rows: InodeRows) -> None:
-        """Learn what the leader tells of an inode."""
+        """Learn what the leader has sent of an inode."""
         known = self._inodes.get(rows.inode)
         if known is None:
             known = self._inodes[rows.inode] = Known()
@@ -476,8 +476,8 @@ class HeldRows:
                 excess -= weight
         return found
 
-    def forget(self, inode: int, names: Iterable[bytes] = ()) -> None:
-        """Forget the inode's row, and these names in it."""
+    def invalidate(self, inode: int, names: Iterable[bytes] = ()) -> None:
+        """Invalidate the inode's row, and these names in it."""
         known = self._inodes.get(inode)
         if known is None:
             return
@@ -485,19 +485,19 @@ class HeldRows:
         known.xattrs = known.contents = None
         if known.names is not None:
             for name in names:
-                known.names.forget(name)
+                known.names.invalidate(name)
 
     def contents_bytes(self, inode: int) -> int:
         """The size of the record with a small file's bytes; 0 if none is here."""
         return len(self._inodes.get(inode, UNKNOWN).contents or b"")
 
-    def forget_contents(self, inode: int) -> None:
-        """Forget a small file's bytes, and nothing else of it."""
+    def evict_contents(self, inode: int) -> None:
+        """Evict a small file's bytes, and nothing else of it."""
         if inode in self._inodes:
             self._inodes[inode].contents = None
 
     def drop(self, inode: int) -> None:
-        """Forget all of the inode."""
+        """Evict all of the inode."""
         known = self._inodes.pop(inode, UNKNOWN)
         self._bytes -= known.names_bytes + known.xattrs_bytes
 

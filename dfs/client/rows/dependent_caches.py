@@ -16,10 +16,10 @@ class Attempt(Protocol):
     """An operation that keeps part of a cache locked while it waits for other clients."""
 
     def conflicts(self) -> bool:
-        """Whether the cache has to forget something that the operation keeps locked."""
+        """Whether the cache has to invalidate something that the operation keeps locked."""
 
     def watched(self) -> AbstractContextManager[None]:
-        """A block that is cancelled as soon as the operation is in the way."""
+        """A block that is cancelled as soon as the operation conflicts."""
 
     def begin_again(self) -> Failure:
         """The Failure that has the caller repeat the operation.
@@ -50,7 +50,7 @@ class Caches(Protocol):
         """The inodes of which the caches may know anything."""
 
     def invalidate_all(self) -> None:
-        """Have the caches forget everything. Does not wait: what they hold has expired."""
+        """Have the caches drop everything. Does not wait: what they hold has expired."""
 
     async def take_size(self, size: NewSize) -> bool:
         """Return once the caches know a file's new size: whether they need the next one, too."""

@@ -1,4 +1,4 @@
-"""Inode numbers for what is created here, taken from the masters ahead."""
+"""Inode numbers for what is created here, taken from the masters in advance."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dfs.messages.metadata import InodesTaken, TakeInodes
 
 
 class Numbers:
-    """Takes numbers for one client. They belong to its session (`Session.inode_numbers`)."""
+    """Takes numbers for one client. They belong to its session (`ClientSession.inode_numbers`)."""
 
     def __init__(
         self, leader: Leader, limits: ClientLimits, nursery: trio.Nursery, sessions: Sessions

@@ -1,4 +1,4 @@
-"""What this client owns of the namespace, and what is under way there: one record for each inode.
+"""Per-inode state: whether this client owns the inode, and what is in progress on it.
 
 `Leases` decides and waits; the records here only keep count. They know no clock and no network.
 An inode has a record only while there is something to say of it. One that this client merely shares
@@ -53,16 +53,16 @@ class InodeState:
     # go on afterwards: a release waits for them.
     writes: int = 0
     # Changes made here that the masters have not committed. While there are any, rows from the
-    # leader do not replace those held here.
+    # leader do not replace those cached here.
     uncommitted: int = 0
     # Requests to the leader, not answered yet, that may change the inode or return its lease.
     # Meanwhile rows from the leader are not taken, and the inode is not changed here.
     requests: int = 0
     # Those of the requests that may take chunks from the file. Meanwhile no write begins.
-    cuts: int = 0
-    # Recalls that wait until caches (a kernel's) have forgotten the inode. Until then it counts as
-    # leased, though no row of it may be held any more.
-    forgetting: int = 0
+    truncations: int = 0
+    # Recalls that wait until caches (a kernel's) have invalidated the inode. Until then it counts
+    # as leased, though no row of it may be held any more.
+    invalidating: int = 0
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
 
@@ -70,7 +70,7 @@ class InodeState:
     def is_over(self) -> bool:
         """Whether there is nothing left to say of the inode."""
         return self.ownership is NONE and not (
-            self.uncommitted or self.requests or self.writes or self.forgetting
+            self.uncommitted or self.requests or self.writes or self.invalidating
         )
 
     @property

@@ -1,10 +1,10 @@
-"""Which rows this client may answer from, and change, and until when (`docs/internals/leases.md`).
+"""Leases: which rows this client may use or change, and until when (`docs/internals/leases.md`).
 
-Owns the rows, the right to answer from them, and the answers to recalls. What is under way for each
-inode lies in `inode_state`. Invariants:
+Owns the rows, the right to answer from them, and the answers to recalls. What is in progress for
+each inode lies in `inode_state`. Invariants:
 
 - The client takes rows in the order of their arrival. It takes them only from the connection on
-  which it has told the leader what it holds.
+  which it has reported its leases to the leader.
 - While the leader carries out an operation for this client, the client takes no rows of the inodes
   that the operation may change.
 - Rows from the leader never replace changes that are made here and not committed.
@@ -75,20 +75,21 @@ class Leases:
         self._written = Broadcast()  # the last write to a file has ended
         self._writes = 0  # that have begun and not ended, of all files
         self.writes_are_held = False  # for a snapshot: `dfs.client.snapshot_pause`
-        self._cut = Broadcast()  # a request has ended that may have taken chunks from a file
+        # A request has ended that may have taken chunks from a file.
+        self._truncation_ended = Broadcast()
         self._pauses = 0  # tasks that need that nothing is changed here
         self._resumed = Broadcast()  # the last pause has ended, or another client wants an inode
         self._valid_until = 0.0  # boottime
-        self._confirmed = Broadcast()  # a sign of life was answered, or the session is lost
+        self._confirmed = Broadcast()  # a heartbeat was answered, or the session is lost
         self.session: ClientSession  # the current one, which `Sessions` sets
         self._share = 0  # how many leases the leader lets this client keep; 0 for no such limit
         self.small_files = False  # whether the masters store the bytes of small files
-        self.full = False  # whether the masters have no room for more names
+        self.full = False  # whether the masters have no space for more names
         # How far the leader's clock is ahead of this machine's boottime. The wall clock is no use:
         # people may set it at any time.
         self._ahead_ns = env.clock.wall_ns() - _in_ns(self._boottime())
         self._last_ns = 0
-        # On which the leader was told what this client holds.
+        # On which this client has reported its leases.
         self._connection: Connection | None = None
 
     # -- answering
@@ -107,11 +108,11 @@ class Leases:
         return self.held.knows_row(inode) and self.valid()
 
     def inode_at(self, directory: int, name: bytes) -> int | None:
-        """The inode that the name leads to, 0 for none; None if only the leader can tell."""
+        """The inode that the name leads to, 0 for none; None if only the leader knows."""
         return self.held.lead(directory, name) if self.valid() else None
 
     def attributes(self, inode: int) -> Attributes | None:
-        """The inode's attributes; None if there is no such inode, or only the leader can tell."""
+        """The inode's attributes; None if there is no such inode, or only the leader knows."""
         return self.held.attributes(inode) if self.valid() else None
 
     def attributes_at(self, directory: int, name: bytes) -> Attributes | None:
@@ -120,23 +121,23 @@ class Leases:
         return self.held.attributes(inode) if inode else None
 
     def left_s(self) -> float:
-        """For how long caches may keep the rows that are held here."""
+        """For how long caches may keep the rows that are cached here."""
         return max(0.0, self._valid_until - self._boottime())
 
     def arrived(self, connection: Connection, rows: Rows) -> None:
         """Take rows that the leader has sent. Rows and recalls have to come here in their order."""
         if connection is not self._connection or not self.valid():
             return
-        for told in rows.inodes:
-            inode, state = told.inode, self._states.get(told.inode, NO_STATE)
-            if told.leased and not (state.requests or state.uncommitted):
-                self.held.take(told)
-                if told.contents:
+        for sent in rows.inodes:
+            inode, state = sent.inode, self._states.get(sent.inode, NO_STATE)
+            if sent.leased and not (state.requests or state.uncommitted):
+                self.held.take(sent)
+                if sent.contents:
                     self._contents.count(inode)
             elif self.owns(inode):
-                self.held.learn_names(told)
+                self.held.learn_names(sent)
                 state.last_used = self._boottime()
-            if told.owned and state.ownership is NONE and not state.requests:
+            if sent.owned and state.ownership is NONE and not state.requests:
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
                 self._states[inode].grant = Grant(inode in rows.only_user)
@@ -145,7 +146,7 @@ class Leases:
         """Give leases back if there are too many, least recently used first.
 
         Inodes that are in use stay. The client takes no rows of the others until the leader has
-        answered, because rows that it sent before may be on their way. Returns whether to go on.
+        answered, because rows that it sent before may be in flight. Returns whether to go on.
         """
         most = self._limits.leased_inodes
         count = len(self.held) - min(most, self._share or most)
@@ -205,11 +206,16 @@ class Leases:
     def begin_write(self, inode: int) -> bool:
         """Begin to write data if this client owns the file. It owns the file until `end_write`.
 
-        False as well while the masters may still cut the file on this client's request, even if the
-        program has given up on it: they would take away the chunk that is written to.
+        False as well while the masters may still truncate the file on this client's request, even
+        if the program has given up on it: they would take away the chunk that is written to.
         """
         state = self._states.get(inode, NO_STATE)
-        if state.ownership is not OWNED or state.cuts or self.writes_are_held or not self.valid():
+        if (
+            state.ownership is not OWNED
+            or state.truncations
+            or self.writes_are_held
+            or not self.valid()
+        ):
             return False
         state.writes += 1
         self._writes += 1
@@ -231,7 +237,7 @@ class Leases:
         self._written.notify_all()
 
     async def until_writes_end(self) -> None:
-        """Return when no write is under way."""
+        """Return when no write is in progress."""
         while self._writes:
             await self._written.wait()
 
@@ -260,7 +266,7 @@ class Leases:
                     self._states.tidy(inode)
 
     def drop_if_gone(self, inode: int) -> None:
-        """Forget the inode if it has no name and is not open here: it is not needed again."""
+        """Evict the inode if it has no name and is not open here: it is not needed again."""
         known = None if self._is_in_use(inode) else self.held.inode(inode)
         if known is not None and not known.nlink:
             self._drop(inode)
@@ -280,7 +286,7 @@ class Leases:
         return known is None or not known.nlink
 
     def is_changing(self, inode: int) -> bool:
-        """Whether a change of the inode is on its way, be it made here or by the leader."""
+        """Whether a change of the inode is pending, be it made here or by the leader."""
         state = self._states.get(inode, NO_STATE)
         return state.uncommitted > 0 or state.requests > 0
 
@@ -328,7 +334,7 @@ class Leases:
         """Prepare for an operation that the leader carries out for this client.
 
         Nothing that it may change is changed here until `end_request`. Earlier changes are
-        committed first, and the rows are forgotten. Returns the inodes that the operation may
+        committed first, and the rows are invalidated. Returns the inodes that the operation may
         change and does not name, as far as this client knows: `end_request` and the leader need
         them.
         """
@@ -338,23 +344,23 @@ class Leases:
         beside = tuple(i for i in led_to if i and i not in about and i not in opens)
         for inode in (*about, *beside):
             self._states.add(inode).requests += 1
-        for inode in _cut_by(operation):
-            self._states[inode].cuts += 1
+        for inode in _truncated_by(operation):
+            self._states[inode].truncations += 1
         try:
             await self.session.commits.drained()
         except BaseException:
             self.end_request(operation, beside)
             raise
         for inode in (*about, *beside):
-            self.held.forget(inode, about.get(inode, ()))
+            self.held.invalidate(inode, about.get(inode, ()))
         return beside
 
     def end_request(self, operation: Operation, beside: Iterable[int]) -> None:
         """The operation is answered, or was never sent."""
-        for inode in _cut_by(operation):
-            self._states[inode].cuts -= 1
+        for inode in _truncated_by(operation):
+            self._states[inode].truncations -= 1
         self._end_requests((*named(operation), *beside))
-        self._cut.notify_all()
+        self._truncation_ended.notify_all()
 
     def _end_requests(self, inodes: Iterable[int]) -> None:
         for inode in inodes:
@@ -371,23 +377,24 @@ class Leases:
         self._meter.recalls += 1
         self._check_session(message)
         ahead = self._ahead(rows.inode for rows in message.changing)
-        if ahead or self._may_cut(message):
+        if ahead or self._may_truncate(message):
             return self._committed(message, ahead)
-        return self._forget(message)
+        return self._invalidate(message)
 
     def _check_session(self, message: Recall) -> None:
         """Raise NO_SESSION if the session is lost: chunkservers have to hear of its end first."""
         if message.session not in (0, self.session.number):
-            text = f"session {message.session:#x} is over, and may have data on its way"
+            text = f"session {message.session:#x} is over, and may have data in flight"
             raise Failure(Code.NO_SESSION, text)
 
-    def _may_cut(self, message: Recall) -> bool:
-        """Whether the masters may still cut a recalled file on this client's request.
+    def _may_truncate(self, message: Recall) -> bool:
+        """Whether the masters may still truncate a recalled file on this client's request.
 
-        The program that asked for it may be dead. What others write afterwards must not be cut.
+        The program that asked for it may be dead. What others write afterwards must not be
+        truncated.
         """
         wholly = (rows.inode for rows in message.changing if rows.wholly)
-        return any(self._states.get(inode, NO_STATE).cuts for inode in wholly)
+        return any(self._states.get(inode, NO_STATE).truncations for inode in wholly)
 
     def _ahead(self, inodes: Iterable[int]) -> list[int]:
         """Those of the inodes that the masters may not know as they are."""
@@ -407,10 +414,10 @@ class Leases:
         self._release(ahead)
         for inode in ahead:
             await self.until_released(inode)
-        while self._may_cut(message):
-            await self._cut.wait()
+        while self._may_truncate(message):
+            await self._truncation_ended.wait()
         self._check_session(message)  # it may have been lost meanwhile
-        answer = self._forget(message)
+        answer = self._invalidate(message)
         return answer if isinstance(answer, Recalled) else await answer
 
     def _turn_left_s(self, inodes: Iterable[int]) -> float:
@@ -422,7 +429,7 @@ class Leases:
     def _release(self, wanted: Iterable[int]) -> None:
         """Release the inodes: change them no more, and commit their changes.
 
-        One release serves all recalls of an inode, and goes on when a recall is called off. The
+        One release serves all recalls of an inode, and goes on when a recall is cancelled. The
         client that wants the inode asks again after a while, and would never get an inode that was
         changed again meanwhile. Each open file is released by itself: it may have much data to
         write, and the other inodes do not wait for that.
@@ -453,40 +460,42 @@ class Leases:
                 self._states.end_release(inode, released)
             released.set()
 
-    def _forget(self, message: Recall) -> Recalled | Awaitable[Recalled]:
+    def _invalidate(self, message: Recall) -> Recalled | Awaitable[Recalled]:
         changing = [rows for rows in message.changing if not rows.read]
         for rows in changing:
             inode = rows.inode
             if self.held.knows_row(inode) and not rows.wholly:
-                self.held.forget(inode, rows.names)
+                self.held.invalidate(inode, rows.names)
             else:
                 self._drop(inode)  # all of it is recalled, or it was not used since the last recall
             if rows.wholly:
                 self._others_may_write(inode)
         cached = [rows for rows in changing if self.caches.holds(rows.inode)]
-        return self._forgotten(changing, cached) if cached else self._recalled(changing)
+        return self._invalidate_caches(changing, cached) if cached else self._recalled(changing)
 
-    async def _forgotten(self, changing: list[Changing], cached: list[Changing]) -> Recalled:
+    async def _invalidate_caches(
+        self, changing: list[Changing], cached: list[Changing]
+    ) -> Recalled:
         for rows in cached:
-            self._states.add(rows.inode).forgetting += 1
+            self._states.add(rows.inode).invalidating += 1
         try:
             await self.caches.invalidate(cached)
         finally:
             for rows in cached:
-                self._states[rows.inode].forgetting -= 1
+                self._states[rows.inode].invalidating -= 1
                 self._states.tidy(rows.inode)
         return self._recalled(changing)
 
     def _recalled(self, changing: list[Changing]) -> Recalled:
         """The answer. It returns the leases on inodes of which nothing is known here any more."""
         inodes = [rows.inode for rows in changing]
-        opens = tuple(inode for inode in inodes if self.session.opens.tell(inode))
+        opens = tuple(inode for inode in inodes if self.session.opens.report(inode))
         returned = tuple(
             i for i in inodes if not self.caches.holds(i) and not self.held.has_names(i)
         )
         for inode in returned:
             self._drop(inode)
-            self._others_may_write(inode)  # the leader will not tell of it
+            self._others_may_write(inode)  # the leader will not report it
         return Recalled(returned, opens)
 
     # -- the right to answer
@@ -495,29 +504,29 @@ class Leases:
         """The report to a new leader: all leased inodes, and how many of them this client owns.
 
         The owned ones come first. Inodes that only caches still know are among the others. The
-        client takes no rows until the leader has been told.
+        client takes no rows until the leader has the report.
         """
         self._connection = None
         if not self.valid():
-            self._forget_shared()
-        forgetting = (inode for inode, state in self._states.items() if state.forgetting)
+            self._invalidate_shared()
+        invalidating = (inode for inode, state in self._states.items() if state.invalidating)
         ahead = tuple(self._states.ahead())
-        known = dict.fromkeys((*ahead, *self.held, *self.caches.inodes(), *forgetting))
+        known = dict.fromkeys((*ahead, *self.held, *self.caches.inodes(), *invalidating))
         inodes = array("Q", known)
         if sys.byteorder == "little":
             inodes.byteswap()
         return inodes.tobytes(), len(ahead)
 
     def introduced(self, connection: Connection) -> None:
-        """The leader has been told, on this connection, what this client holds."""
+        """The leases were reported to the leader on this connection."""
         self._connection = connection
 
     def confirmed(self, registered: Registered, sent_at: float) -> None:
-        """The leader has answered the sign of life that was sent at `sent_at` (boottime)."""
+        """The leader has answered the heartbeat that was sent at `sent_at` (boottime)."""
         if not registered.holds:
-            self._forget_all()
+            self._invalidate_all()
         elif sent_at >= self._valid_until:
-            self._forget_shared()
+            self._invalidate_shared()
         if registered.introduced:
             until = sent_at + SAFE_PART * registered.lease_ttl_s
             self._valid_until = max(self._valid_until, until)
@@ -527,7 +536,7 @@ class Leases:
         self._confirmed.notify_all()
 
     def _set_clock(self, now_ns: int, sent_at: float) -> None:
-        """The leader's clock showed `now_ns` at some time between the sign of life and now.
+        """The leader's clock showed `now_ns` at some time between the heartbeat and now.
 
         If what this client knows already agrees with that, it stays: a slow answer would set the
         clock back, and changes made here would seem older than earlier changes by others.
@@ -537,27 +546,27 @@ class Leases:
         if self._last_ns - (_in_ns(self._boottime()) + self._ahead_ns) > SET_BACK_NS:
             self._last_ns = 0
 
-    def _forget_shared(self) -> None:
-        """The right to answer has run out: forget the inodes that other clients may have changed.
+    def _invalidate_shared(self) -> None:
+        """The leases have expired: invalidate the inodes that other clients may have changed.
 
         The client owns its inodes until its session ends, so it keeps them.
         """
         own = self._states.ownership
-        self._forget_rows([inode for inode in self.held if own(inode) is not OWNED])
+        self._invalidate_rows([inode for inode in self.held if own(inode) is not OWNED])
 
     def lose(self) -> None:
-        """The session is lost: forget all rows, and take none that are on their way."""
+        """The session is lost: invalidate all rows, and take none that are in flight."""
         self._connection = None
-        self._forget_all()
+        self._invalidate_all()
 
-    def _forget_all(self) -> None:
-        """Forget all rows, and own nothing."""
+    def _invalidate_all(self) -> None:
+        """Invalidate all rows, and own nothing."""
         self._states.lose()  # or the next session would claim what others may own by now
-        self._forget_rows(list(self.held))
+        self._invalidate_rows(list(self.held))
         self.caches.doubt_sizes()
         self._confirmed.notify_all()
 
-    def _forget_rows(self, inodes: list[int]) -> None:
+    def _invalidate_rows(self, inodes: list[int]) -> None:
         for inode in inodes:
             self.held.drop(inode)
             self._others_may_write(inode)
@@ -565,7 +574,7 @@ class Leases:
             self.caches.invalidate_all()
 
 
-def _cut_by(operation: Operation) -> Collection[int]:
+def _truncated_by(operation: Operation) -> Collection[int]:
     """The files from which the operation may take chunks."""
     sets_size = isinstance(operation, SetAttributes) and operation.size_bytes is not None
     return named(operation) if sets_size or isinstance(operation, CloneChunks) else ()

@@ -38,7 +38,7 @@ class Listings:
 
     def __init__(self, rows: RowReader, leases: Leases, nursery: trio.Nursery) -> None:
         self._rows, self._leases, self._nursery = rows, leases, nursery
-        self._ahead: dict[int, trio.Event] = {}  # directories of which a page is on its way
+        self._ahead: dict[int, trio.Event] = {}  # directories of which a page is in flight
         self._shown = array("q", bytes(8 * SLOTS))
 
     async def page(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
@@ -82,7 +82,7 @@ class Listings:
         return await self._rows.ask(question, _listing(inode, max(after_cookie, begun), limit))
 
     async def _ask_ahead(self, inode: int, after_cookie: int, limit: int) -> None:
-        """Fetch the page that follows the one behind that cookie, unless it is known or on its way.
+        """Fetch the page that follows the one behind that cookie, unless it is known or in flight.
 
         The request goes out before the program gets the next page: the leader needs about as long
         for a page as the program does.

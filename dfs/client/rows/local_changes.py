@@ -1,7 +1,7 @@
-"""Changes of the namespace carried out here, by the masters' own rules, on rows that are ours.
+"""Applies namespace changes locally, by the masters' rules, to rows that this client owns.
 
-The client answers a change at once if it owns every inode whose rows the change touches, and may
-believe all other rows that the rules look at. The change then waits in the session's commit queue
+The client answers a change at once if it owns every inode whose rows the change touches, and has
+leases on all other rows that the rules look at. The change then waits in the session's commit queue
 (`dfs.client.masters.commit_queue`). The masters carry it out again on the same rows, under the same
 number and time. The client first asks for what it does not own. If it cannot get that, because
 other clients change it too, the leader carries out the operation.
@@ -119,7 +119,7 @@ class LocalChanges:
         if kind is None or (type(operation) is AllocateChunks and not operation.first_handle):
             return None
         if self._leases.session.commits.is_full:
-            await self._leases.session.commits.room()
+            await self._leases.session.commits.wait_for_space()
         wanted: dict[int, Wanted] = {}
         for _ in range(ROUNDS):
             if self._leases.is_paused:
@@ -145,14 +145,14 @@ class LocalChanges:
                 wanted.setdefault(more.inode, more)
             missing = {more.inode for more in outcome}
             asked = (one for one in wanted.values() if one.inode in missing or not self._has(one))
-            told = await self._own(operation, tuple(asked))
-            if told is not None:
+            fetched = await self._own(operation, tuple(asked))
+            if fetched is not None:
                 if not isinstance(operation, OF_FILE):
-                    self._raise_refusal(operation, kind, told)
+                    self._raise_refusal(operation, kind, fetched)
                 return None
         return None
 
-    def _raise_refusal(self, operation: Operation, kind: _Kind, told: HeldRows) -> None:
+    def _raise_refusal(self, operation: Operation, kind: _Kind, fetched: HeldRows) -> None:
         """Raise the Failure with which the operation ends on these rows, if it does.
 
         The rows are true at this moment. That is enough for a refusal: it changes nothing, so it
@@ -160,15 +160,15 @@ class LocalChanges:
         """
         number = self._numbers.next() if kind.creates else 0
         if kind.creates and not number:
-            return  # the leader will tell
+            return  # the leader will decide
         with suppress(Missing):
-            kind.rule(_RowsHere(told, self._leases.now_ns(), number), operation)
+            kind.rule(_RowsHere(fetched, self._leases.now_ns(), number), operation)
 
     async def _own(self, operation: Operation, wanted: tuple[Wanted, ...]) -> HeldRows | None:
         """Ask for what the operation needs; see `RowReader.own`.
 
         Raises ESTALE if the operation has to begin again, because it keeps something locked in the
-        caches that has to be forgotten.
+        caches that has to be invalidated.
         """
         attempt = self._leases.caches.attempt(operation)
         if attempt is None:
@@ -213,8 +213,8 @@ class LocalChanges:
     def _removed_next(self, operation: Operation, lacking: list[int], now_ns: int) -> list[Wanted]:
         """Files that are likely to be removed next, and that other clients know as well.
 
-        Otherwise each of these clients would be asked to forget one file after the other. The more
-        files have just been removed, the more are asked for, and none after a single removal.
+        Otherwise each of these clients would be asked to invalidate one file after the other. The
+        more files have just been removed, the more are asked for, and none after a single removal.
         """
         if not isinstance(operation, Unlink) or lacking == [operation.parent]:
             return []
@@ -242,7 +242,7 @@ class LocalChanges:
     def _try(
         self, operation: Operation, kind: _Kind, extents: Extents | None
     ) -> Attributes | Done | list[Wanted] | Use | None:
-        """Carry out the operation, or return what is missing: rows, or else room in a quota.
+        """Carry out the operation, or return what is missing: rows, or else a quota reservation.
 
         None: only the leader can do it.
         """
@@ -271,7 +271,7 @@ class LocalChanges:
         commit = operation if type(operation) is CommitWrite else None
         needed = self._quotas.needed(touched)
         if needed:
-            use = self._quotas.lacking(needed) if commit is None else None  # it has reserved room
+            use = self._quotas.lacking(needed) if commit is None else None  # it has its reservation
             if use is not None:
                 return use
             self._quotas.spend(needed, 0 if commit is None else commit.inode)

@@ -1,9 +1,9 @@
-"""Room in directories' quotas that this client may fill by itself.
+"""Reserves parts of directory quotas, so that this client can make changes locally.
 
-A change that is answered here cannot be refused later. So the client takes room from the masters
-before (`TakeRoom`). A new name uses it in the step in which the rows change, as at the masters.
-Data is committed later: until then its file keeps room reserved. Room that is not reserved is given
-back after a while, so that other clients are not refused for it.
+A change that is answered here cannot be refused later. So the client first reserves quota at the
+masters (`TakeRoom`). A new name uses the reservation in the step in which the rows change, as at
+the masters. Data is committed later: until then a part is set aside for its file. The rest is
+returned after a while, so that other clients are not refused because of it.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from dfs.runtime.shielding import run_shielded
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
-AGAIN_S = 0.25  # between two attempts, while other clients may give room back
+AGAIN_S = 0.25  # between two attempts, while other clients may return their reservations
 MORE_FILES, MORE_BYTES = 1000, 256 << 20  # taken in addition to what is needed
 
 
 class QuotaReservations:
-    """Reserves parts of quotas for one client, and returns them (`ClientSession.rooms`)."""
+    """Reserves parts of quotas for one client, and returns them (`ClientSession.reservations`)."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class QuotaReservations:
     # -- names and small files
 
     def needed(self, touched: Iterable[Inode]) -> list[Use]:
-        """The room that inodes need which are about to change."""
+        """The quota that inodes need which are about to change."""
         found: list[Use] = []
         for inode in touched:
             if inode.quota:
@@ -65,15 +65,15 @@ class QuotaReservations:
         return found
 
     def lacking(self, needed: Iterable[Use]) -> Use | None:
-        """One of these for which there is not enough room here."""
+        """One of these for which this client has not reserved enough."""
         for use in needed:
-            room = self._sessions.current.rooms[use.quota]
-            if room.files < use.files or room.bytes < use.bytes:
+            reservation = self._sessions.current.reservations[use.quota]
+            if reservation.files < use.files or reservation.bytes < use.bytes:
                 return use
         return None
 
     def spend(self, needed: Iterable[Use], inode: int) -> None:
-        """Use room for a change that is made now: first the room reserved for that inode's data."""
+        """Use quota for a change that is made now: first what is set aside for that inode."""
         session = self._sessions.current
         for use in needed:
             size = max(0, use.bytes)
@@ -81,15 +81,15 @@ class QuotaReservations:
             if quota == use.quota:
                 session.reserved[inode] = quota, max(0, reserved - size)
                 size = max(0, size - reserved)
-            session.rooms[use.quota].files -= max(0, use.files)
-            session.rooms[use.quota].bytes -= size
+            session.reservations[use.quota].files -= max(0, use.files)
+            session.reservations[use.quota].bytes -= size
 
     async def take(self, use: Use) -> None:
-        """Have so much room. Raises EDQUOT."""
+        """Make sure that so much is reserved. Raises EDQUOT."""
         await self.patiently(partial(self._in_turn, partial(self._take, use)))
 
     async def patiently(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        """Repeat the attempt while it fails only for room that clients may give back."""
+        """Repeat the attempt while it fails only for quota that other clients may return."""
         give_up_at = self._env.clock.monotonic() + self._limits.quota_patience_s
         while True:
             try:
@@ -102,10 +102,10 @@ class QuotaReservations:
             await self._env.clock.sleep(AGAIN_S)
 
     async def _in_turn(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Ask the masters for one thing at a time, and see it through.
+        """Ask the masters for one thing at a time, shielded from cancellation.
 
         The program that waits may be killed. If the client then missed an answer, it would never
-        give that room back.
+        return that reservation.
         """
 
         async def run() -> None:
@@ -116,8 +116,8 @@ class QuotaReservations:
 
     async def _take(self, use: Use) -> None:
         session = self._sessions.current
-        room = session.rooms[use.quota]
-        files, size = max(0, use.files - room.files), max(0, use.bytes - room.bytes)
+        reservation = session.reservations[use.quota]
+        files, size = max(0, use.files - reservation.files), max(0, use.bytes - reservation.bytes)
         if not files and not size:
             return
         operation = TakeRoom(use.quota, files, size, MORE_FILES, MORE_BYTES)
@@ -125,14 +125,14 @@ class QuotaReservations:
             taken = await self._sessions.perform(operation, session=session)
         except Failure as failure:
             if failure.code is Code.NO_SESSION:
-                return  # the next session has no room yet: the caller looks again
+                return  # the next session has no reservation yet: the caller looks again
             raise
         finally:
             self._taken.notify_all()  # also after a failure: it may have been taken all the same
         assert isinstance(taken, RoomTaken)
-        room = session.rooms[use.quota]  # it may have been given back meanwhile
-        room.files += taken.files
-        room.bytes += taken.bytes
+        reservation = session.reservations[use.quota]  # it may have been given back meanwhile
+        reservation.files += taken.files
+        reservation.bytes += taken.bytes
 
     # -- data
 
@@ -142,20 +142,20 @@ class QuotaReservations:
             session = self._sessions.current
             of, had = session.reserved.get(inode, (quota, 0))
             if of != quota:
-                self.settle(inode)
-            elif session.rooms[quota].bytes + had >= size_bytes:
-                session.rooms[quota].bytes += had - size_bytes
+                self.release(inode)
+            elif session.reservations[quota].bytes + had >= size_bytes:
+                session.reservations[quota].bytes += had - size_bytes
                 session.reserved[inode] = quota, size_bytes
                 return
             else:
                 await self.take(Use(quota, 0, size_bytes - had))
 
-    def settle(self, inode: int) -> None:
+    def release(self, inode: int) -> None:
         """All data of the file is committed, or lost: release what is still reserved."""
         session = self._sessions.current
         quota, reserved = session.reserved.pop(inode, (0, 0))
         if reserved:
-            session.rooms[quota].bytes += reserved
+            session.reservations[quota].bytes += reserved
 
     def used_up(self, inode: int) -> None:
         """The masters have counted the file's data: what was reserved for it is used."""
@@ -166,36 +166,36 @@ class QuotaReservations:
     async def run(self) -> None:
         """Give back what is not reserved, every `limits.quota_keep_s`, until cancelled.
 
-        A busy client does that, too: other clients may need the room, and it can take more.
+        A busy client does that, too: other clients may need the quota, and it can take more.
         """
         while True:
             taken = self._taken.next()
-            if not self._sessions.current.rooms:
+            if not self._sessions.current.reservations:
                 await taken.wait()
             await self._env.clock.sleep(self._limits.quota_keep_s)
             await self._give_back_all()
 
     async def _give_back_all(self) -> None:
         session = self._sessions.current
-        for quota in list(session.rooms):
+        for quota in list(session.reservations):
             await self._in_turn(partial(self._give_back, session, quota))
 
     async def _give_back(self, session: ClientSession, quota: int) -> None:
-        """Give back one quota's room. Earlier changes reach the masters first and use theirs."""
-        room = session.rooms.get(quota)
-        if room is None or session.is_over:
+        """Give back one reservation. Earlier changes reach the masters first and use theirs."""
+        reservation = session.reservations.get(quota)
+        if reservation is None or session.is_over:
             return
         if any(size and of == quota for of, size in session.reserved.values()):
-            back = TakeRoom(quota, room.files, max(0, room.bytes), back=True)
+            back = TakeRoom(quota, reservation.files, max(0, reservation.bytes), back=True)
             if not (back.files or back.bytes):
                 return
-            room.files, room.bytes = 0, min(room.bytes, 0)
+            reservation.files, reservation.bytes = 0, min(reservation.bytes, 0)
         else:
             back = TakeRoom(quota, back=True)  # all
-            del session.rooms[quota]
+            del session.reservations[quota]
         try:
             await self._sessions.perform(back, session=session)
         except Failure as failure:
-            text = "%s: room in quota %d is not given back yet: %s"
+            text = "%s: the reservation in quota %d is not returned yet: %s"
             log.debug(text, self._env.name, quota, failure.message)
-            session.rooms.setdefault(quota, QuotaReservation())  # to be tried again
+            session.reservations.setdefault(quota, QuotaReservation())  # to be tried again

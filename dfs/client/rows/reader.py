@@ -1,4 +1,4 @@
-"""Questions about the namespace, answered from rows that are held here or else asked for.
+"""Answers queries about the namespace from cached rows, and fetches the rows that are missing.
 
 A question is a function over rows (`dfs.namespace.queries`). If the rows held under leases do not
 suffice, the client asks the leader for all that the question needs, and answers from those rows
@@ -49,7 +49,7 @@ class RowReader:
         self._leader, self._leases, self._meter = leader, leases, meter
 
     def known(self, question: Callable[..., A], *about: object) -> A | None:
-        """The answer, or None if the rows held here do not suffice. Raises its Failure."""
+        """The answer, or None if the rows cached here do not suffice. Raises its Failure."""
         if not self._leases.valid():
             return None
         try:
@@ -93,7 +93,7 @@ class RowReader:
                 with suppress(Missing):  # a lease may have been taken back again
                     return question(self._leases.held)
             try:
-                return question(_told(answer))
+                return question(_rows_of(answer))
             except Missing as missing:
                 asked[missing.wanted.inode] = _both(asked, missing.wanted)
         raise Failure(Code.UNAVAILABLE, f"inode {about} changes faster than it can be read")
@@ -107,7 +107,7 @@ class RowReader:
         answer = await self.fetch(more) if more else Rows(())
         if all(self._leases.owns(one.inode) for one in wanted if one.own and not one.along):
             return None
-        return _told(answer)
+        return _rows_of(answer)
 
     async def _learn_names(self, wanted: Wanted) -> bool:
         """Ask for names of a directory that this client owns. Returns whether they are known now.
@@ -131,7 +131,7 @@ class RowReader:
                 await Backoff(self._env, self._rpc).wait()
             await self._leases.until_released(inode)
             rows = await self.fetch((Wanted(inode, own=True),))
-            if any(told.inode == inode and not told.row for told in rows.inodes):
+            if any(fetched.inode == inode and not fetched.row for fetched in rows.inodes):
                 raise os_failure(errno.ENOENT, f"inode {inode}")
 
     async def fetch(self, wanted: Iterable[Wanted]) -> Rows:
@@ -183,12 +183,12 @@ async def by_halves(limit: int, ask: Callable[[int], Awaitable[A]]) -> A:
         limit = -(-limit // 2)
 
 
-def _told(answer: Rows) -> HeldRows:
+def _rows_of(answer: Rows) -> HeldRows:
     """The rows of one answer, and no others."""
-    told = HeldRows()
+    fetched = HeldRows()
     for rows in answer.inodes:
-        told.take(rows)
-    return told
+        fetched.take(rows)
+    return fetched
 
 
 def _both(asked: dict[int, Wanted], more: Wanted) -> Wanted:

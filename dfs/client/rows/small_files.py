@@ -1,6 +1,6 @@
 """Bounds the bytes of small files that a client holds as rows (`limits.small_files_bytes`).
 
-A file counts from when the masters have its bytes, too. The bytes that came first are forgotten
+A file counts from when the masters have its bytes, too. The bytes that came first are evicted
 first. The inode and its lease stay, and the next read asks the leader again.
 """
 
@@ -23,7 +23,7 @@ class SmallFiles:
         self._bytes = 0
 
     def count(self, inode: int) -> None:
-        """Count the bytes that are held of the inode now, if any, and forget what is too much."""
+        """Count the bytes that are held of the inode now, if any, and evict what is too much."""
         self._bytes -= self._sizes.pop(inode, 0)
         size = self._held.contents_bytes(inode)
         if size:
@@ -36,4 +36,4 @@ class SmallFiles:
             oldest, freed = self._sizes.popitem(last=False)
             self._bytes -= freed
             if not self._is_dirty(oldest):  # else it is counted again when it is committed
-                self._held.forget_contents(oldest)
+                self._held.evict_contents(oldest)

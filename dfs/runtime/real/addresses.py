@@ -1,4 +1,4 @@
-"""Parses and resolves addresses: `host:port`, `[IPv6]:port`, or with a name for the resolver."""
+"""Parses and resolves addresses: `IPv4:port`, `[IPv6]:port` and `hostname:port`."""
 
 from __future__ import annotations
 

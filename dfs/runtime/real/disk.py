@@ -1,4 +1,4 @@
-"""Files, with the operating system's calls.
+"""Implements `Disk` and `File` with the operating system's calls.
 
 Every descriptor is O_CLOEXEC. Files are created with mode 0600 and directories with 0700, since
 they contain users' data and the cluster's key. `write_file` leaves a `.tmp` sibling when the

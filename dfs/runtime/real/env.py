@@ -163,4 +163,4 @@ def _call_soon(token: trio.lowlevel.TrioToken, call: Callable[[], None]) -> None
     try:
         token.run_sync_soon(call)
     except trio.RunFinishedError:
-        log.debug("the event loop beside has ended by itself")
+        log.debug("the separate event loop has already ended")

@@ -1,4 +1,4 @@
-"""Streams over non-blocking TCP sockets.
+"""Implements `Network` with streams over non-blocking TCP sockets.
 
 The system call comes first; epoll is used only after EAGAIN.
 

@@ -44,4 +44,4 @@ def notify(state: str) -> None:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.sendto(state.encode(), address)
     except OSError as error:
-        log.warning("the service manager cannot be told %s: %s", state.split("\n")[0], error)
+        log.warning("cannot send %s to the service manager: %s", state.split("\n")[0], error)

@@ -191,7 +191,7 @@ def test_a_name_that_was_recalled_is_asked_for_again_and_the_others_stay() -> No
     scene.ask(Wanted(ROOT_INODE, (b"a",), neighbours=True))
     scene.do(Unlink(ROOT_INODE, b"a", ROOT))
     new = scene.create(b"c")
-    scene.held.forget(ROOT_INODE, (b"a", b"c"))
+    scene.held.invalidate(ROOT_INODE, (b"a", b"c"))
     missing(lambda: queries.lookup(scene.held, ROOT_INODE, b"b"))  # the directory's own row is gone
     scene.ask(Wanted(ROOT_INODE))
     queries.lookup(scene.held, ROOT_INODE, b"b")
@@ -209,7 +209,7 @@ def test_a_replaced_name_keeps_its_place_in_the_listing() -> None:
         scene.create(name)
     scene.ask(Wanted(ROOT_INODE, neighbours=True))
     scene.do(Rename(ROOT_INODE, b"c", ROOT_INODE, b"a", 0, ROOT))
-    scene.held.forget(ROOT_INODE, (b"a", b"c"))
+    scene.held.invalidate(ROOT_INODE, (b"a", b"c"))
     scene.ask(Wanted(ROOT_INODE, (b"a", b"c")))
     assert names(queries.read_directory(scene.held, ROOT_INODE, 0, 9)) == [b".", b"..", b"a", b"b"]
 
@@ -261,7 +261,7 @@ def test_names_are_listed_in_the_order_of_their_bytes() -> None:
     assert all_by_name(scene, 7) == expected
     scene.do(Unlink(ROOT_INODE, expected[3], ROOT))
     scene.create(b"00 new")
-    scene.held.forget(ROOT_INODE, (expected[3], b"00 new"))
+    scene.held.invalidate(ROOT_INODE, (expected[3], b"00 new"))
     assert all_by_name(scene, 7) == sorted({*expected, b"00 new"} - {expected[3]})
 
 

@@ -8,7 +8,7 @@ import trio
 from dfs.client.rows.inode_state import NONE, OWNED, RELEASING, InodeState, InodeStates
 
 INODE = 5
-COUNTS = ("writes", "uncommitted", "requests", "forgetting")
+COUNTS = ("writes", "uncommitted", "requests", "invalidating")
 
 
 def owned() -> InodeStates:
@@ -87,7 +87,7 @@ def test_the_masters_may_not_know_what_is_owned_released_or_uncommitted() -> Non
     states.release(INODE + 1, trio.Event())
     states.add(INODE + 2).uncommitted += 1
     states.add(INODE + 3).requests += 1
-    states.add(INODE + 4).forgetting += 1
+    states.add(INODE + 4).invalidating += 1
     assert list(states.ahead()) == [INODE, INODE + 1, INODE + 2]
     assert [i for i, state in states.items() if state.is_awaited] == [INODE + 1, INODE + 2]
 

@@ -31,7 +31,7 @@ SILENT = ("isolate_client", "pause_client")
 @mutant("namespace", LINEARIZABLE, EXCLUSIVE, "no error", seeds=2)
 def answer_recalls_and_forget_nothing(taps: Taps) -> None:
     """A client says that it has forgotten rows, and goes on answering from them."""
-    taps.replace(HeldRows, "forget", lambda self, inode, names=(): None)
+    taps.replace(HeldRows, "invalidate", lambda self, inode, names=(): None)
 
 
 @mutant("namespace", LINEARIZABLE, EXCLUSIVE, seeds=2)

@@ -41,7 +41,7 @@ def keep_rows_of_a_lost_session(taps: Taps) -> None:
     def forget_all(self: Leases) -> None:
         self._states.lose()
 
-    taps.replace(Leases, "_forget_all", forget_all)
+    taps.replace(Leases, "_invalidate_all", forget_all)
 
 
 @mutant(
@@ -49,7 +49,7 @@ def keep_rows_of_a_lost_session(taps: Taps) -> None:
 )
 def own_on_in_the_next_session(taps: Taps) -> None:
     """A client whose session has ended takes what it owned for its own in the next one."""
-    taps.replace(Leases, "_forget_all", lambda self: None)
+    taps.replace(Leases, "_invalidate_all", lambda self: None)
 
 
 @mutant("logs", "logs hold", "no error", seeds=6, faults=AWAY, knobs=BEHIND)

@@ -101,7 +101,7 @@ def reap_what_is_open(taps: Taps) -> None:
 @mutant("turns", "files hold", seeds=3)
 def truncate_without_a_cut(taps: Taps) -> None:
     """What a truncate leaves of a chunk keeps its old end, for when the file grows again."""
-    taps.replace(extents, "_cut", lambda rows, inode, index, extent, within: None)
+    taps.replace(extents, "_truncate", lambda rows, inode, index, extent, within: None)
     taps.replace(extents, "clear_beyond_end", lambda rows, inode: True)
 
 

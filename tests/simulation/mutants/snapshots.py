@@ -45,13 +45,13 @@ def snapshot_without_a_pause(taps: Taps) -> None:
 @mutant("snapshots", "snapshots", seeds=1, knobs=BEHIND)
 def resume_with_old_locations(taps: Taps) -> None:
     """After a snapshot clients write to the chunks whose locations they know."""
-    taps.replace(KnownFile, "forget_chunks", lambda self: None)
+    taps.replace(KnownFile, "invalidate_chunks", lambda self: None)
 
 
 @mutant("snapshots", "snapshots", "files hold", seeds=2, knobs=BEHIND)
 def keep_frozen_places(taps: Taps) -> None:
     """After a snapshot clients make chunks at the places that they had reserved before."""
-    taps.replace(ChunkPreallocator, "forget", lambda self: None)
+    taps.replace(ChunkPreallocator, "invalidate", lambda self: None)
 
 
 @mutant("snapshots", "snapshots", "files hold", seeds=4, faults=WAITED_FOR, knobs=BEHIND)
