@@ -15,7 +15,7 @@ from dfs.namespace.operations import RULES
 from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
 from dfs.runtime.current import current_env
-from master.chunks.deletions import Deletions
+from master.chunks import deletions
 from master.clients.sessions import LiveSessions
 from master.state import effects, machine, replicas, sessions
 from master.state.transaction import Transaction
@@ -132,7 +132,7 @@ def keep_the_version(taps: Taps) -> None:
 @mutant("trees", "chunks.grace", seeds=3)
 def delete_without_grace(taps: Taps) -> None:
     """Replicas of what was deleted go at once."""
-    taps.replace(Deletions, "_grace_s", lambda self, server: 0.0)
+    taps.replace(deletions, "grace_s_of", lambda limits, server: 0.0)
 
 
 @mutant("turns", "what is due is done", "liveness", seeds=3)
