@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.crash import faults, power
-from tests.crash.cluster import Cluster
+from tests.crash.cluster import Cluster, Unmet
 from tests.crash.rounds import Rounds
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
@@ -71,7 +71,10 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
     """Whether rounds on a cluster with that fault report a loss before long."""
     rounds = Rounds(made(faults.faulty_cluster(base, fault)), faults.ALL[fault], replicas=False)
     outcomes = (rounds.run(seed) for seed in range(ROUNDS_TO_NOTICE))
-    return any(LOSS.search("\n".join(outcome.facts)) for outcome in outcomes)
+    try:
+        return any(LOSS.search("\n".join(outcome.facts)) for outcome in outcomes)
+    except Unmet:  # chunkservers refuse masters that have lost chunks, so the cluster stays down
+        return any("would delete" in log.read_text() for log in base.rglob("chunkserver-*.log"))
 
 
 @pytest.mark.parametrize(

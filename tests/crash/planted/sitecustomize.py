@@ -11,7 +11,7 @@ Faults that a kill shows:
 
 Faults that only a power cut shows:
 - chunkserver-skips-fsync: fdatasync of replicas does nothing.
-- master-skips-fsync: LMDB does not sync.
+- master-skips-fsync: neither LMDB nor its write-ahead log syncs.
 """
 
 from __future__ import annotations
@@ -90,6 +90,7 @@ def master_skips_fsync() -> None:
         return honest(*arguments, **{**options, "sync": False, "metasync": False})
 
     setattr(lmdb, "open", without_sync)  # noqa: B010
+    chunkserver_skips_fsync()  # the write-ahead log is such a file, too
 
 
 _FAULTS = {
