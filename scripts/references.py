@@ -161,7 +161,7 @@ def library(*paths: str) -> Iterator[str]:
             continue
         yield from (f"## {path}", inspect.getdoc(module) or "")
         exported = getattr(module, "__all__", None)
-        for name in exported or vars(module):
+        for name in exported or dict.fromkeys([*vars(module), *dir(module)]):  # with the lazy ones
             value = getattr(module, name)
             if name.startswith("_") or not (inspect.isclass(value) or inspect.isfunction(value)):
                 continue

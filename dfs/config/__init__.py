@@ -114,7 +114,7 @@ class Log:
     """Limits for repeated log lines, so that a log stays readable."""
 
     similar_lines: int = 10  # warnings of one kind per interval; further ones are only counted
-    similar_interval_s: float = 60.0
+    similar_interval_s: float = 60.0  # the length of that interval
     max_kinds: int = 1024  # kinds that are counted separately at a time
 
 
