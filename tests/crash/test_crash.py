@@ -61,6 +61,7 @@ def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None
         assert not outcome.facts, str(outcome)
 
 
+REFUSED = re.compile("would delete|is truncated")
 LOSS = re.compile(
     r"is lost|are safe|due is|bytes are there|No such file|not the file|the file was synced"
     r"|should not be"
@@ -73,8 +74,8 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
     outcomes = (rounds.run(seed) for seed in range(ROUNDS_TO_NOTICE))
     try:
         return any(LOSS.search("\n".join(outcome.facts)) for outcome in outcomes)
-    except Unmet:  # chunkservers refuse masters that have lost chunks, so the cluster stays down
-        return any("would delete" in log.read_text() for log in base.rglob("chunkserver-*.log"))
+    except Unmet:  # servers that notice the loss themselves keep the cluster down
+        return any(REFUSED.search(log.read_text()) for log in base.glob("root/logs/*.log"))
 
 
 @pytest.mark.parametrize(

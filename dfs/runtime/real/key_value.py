@@ -29,6 +29,7 @@ import lmdb.verify
 
 from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
+from dfs.runtime.write_ahead_log import SUFFIX
 
 LOCK_SUFFIX = "-lock"  # the suffix of LMDB's file with the table of readers
 _MAGIC = 0xBEEFC0DE
@@ -261,6 +262,8 @@ def verify_file(path: str) -> None:
     size_bytes = os.path.getsize(path)
     if size_bytes:
         _verify(path, size_bytes)
+    elif os.path.exists(path + SUFFIX):  # the log is made only after the file's first commit
+        raise Failure(Code.DISK, f"the store {path} is truncated: it is empty, but has a log")
 
 
 def _verify(path: str, size_bytes: int) -> None:
