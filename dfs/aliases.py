@@ -211,7 +211,7 @@ NAMES = {
     ),
     "chunkserver.disk.store": (
         "Entry=ReplicaEntry Store.cut=truncate Store.take_news=take_unreported "
-        "Store.unsettle=fence_until_resync"
+        "Store.unsettle=fence_until_resync Store.news=.has_unreported"
     ),
     "chunkserver.leader": "TOLD_AFTER_S=LOG_AFTER_S",
     "chunkserver.local_reads": "Neighbours=LocalReads",
@@ -229,11 +229,11 @@ NAMES = {
     "dfs.cli.measurements": "ROOM_BYTES=SPACE_BYTES forget_pages=drop_cached_pages",
     "dfs.cli.operators.chunkserver_queries": "Told=ServerReply",
     "dfs.cli.operators.drain": "Pace=DrainRate",
-    "dfs.cli.operators.fsck": "told=finding_line Repair.told=lines",
+    "dfs.cli.operators.fsck": "told=finding_line Repair.told=lines Repair.mended=.repaired",
     "dfs.cli.operators.fsck_client": "Checked.mendable=repairable Checks.mend=repair",
     "dfs.cli.operators.key": "Told=ServerKeys",
     "dfs.cli.operators.lease_tables": "WORTH_TELLING_S=SHOWN_FROM_S",
-    "dfs.cli.operators.notices": "Steady=Debouncer",
+    "dfs.cli.operators.notices": "Steady=Debouncer Debouncer.told=.reported",
     "dfs.cli.operators.watch": "Memory=StateFile StateFile.told=load",
     "dfs.cli.target": "Session=CommandSession",
     "dfs.client.chunks.holes": "told_data_map=reported_data_map",
@@ -246,6 +246,7 @@ NAMES = {
     "dfs.client.chunks.preallocation": (
         "Places=ChunkPreallocator ChunkPreallocator.forget=invalidate"
     ),
+    "dfs.client.chunks.reader": "ChunkReader.is_at_hand=.is_cached",
     "dfs.client.chunks.stalls": "TOLD_AFTER_S=LOG_AFTER_S TOLD_EVERY_S=LOG_EVERY_S",
     "dfs.client.chunks.writer": "MEND_AGAIN_S=REPAIR_AGAIN_S",
     "dfs.client.file.data_cache": "KnownFile.forget_chunks=invalidate_chunks",
@@ -276,8 +277,9 @@ NAMES = {
         "Names.forget=invalidate HeldRows.forget=invalidate HeldRows.forget_contents=evict_contents"
     ),
     "dfs.client.rows.dependent_caches": (
-        "Attempt.is_in_the_way=conflicts Caches.forget=invalidate Caches.forget_all=invalidate_all "
-        "NoCaches.forget=invalidate NoCaches.forget_all=invalidate_all"
+        "Attempt.is_in_the_way=conflicts Caches.forget=invalidate "
+        "Caches.forget_all=invalidate_all NoCaches.forget=invalidate "
+        "NoCaches.forget_all=invalidate_all"
     ),
     "dfs.client.rows.inode_state": "InodeState.cuts=truncations InodeState.forgetting=invalidating",
     "dfs.client.rows.quotas": "QuotaRoom=QuotaReservations QuotaReservations.settle=release",
@@ -332,7 +334,7 @@ NAMES = {
     "dfs.gateway.web.saving": (
         "ATTEMPTS=dfs.files.replacing: UMASK=dfs.retired: Destination.wish=.options"
     ),
-    "dfs.gateway.web.share_rights": "Loans=ShareRights",
+    "dfs.gateway.web.share_rights": "Loans=ShareRights ShareRights.heirs=.replacements",
     "dfs.gateway.web.shared_file_replacement": (
         "Heirs=Replacements Replacements.lent_at_name=shared_at_name SETTLE_S=RECORD_S "
         "Replacements.settle=record"
@@ -356,6 +358,7 @@ NAMES = {
         "stamps=dfs.gateway.s3.gateway:"
     ),
     "dfs.rpc.outbox": "Outbox.room=wait_for_space",
+    "dfs.rpc.peer": "Endpoint.guests=.inbound",
     "dfs.runtime.broadcast": "News=Broadcast Broadcast.tell=notify_all",
     "dfs.runtime.real.sd_notify": "tell=notify",
     "dfs.runtime.shielding": "see_through=run_shielded",
@@ -379,13 +382,15 @@ NAMES = {
     "fuse.root": "SETTLED_AFTER_S=CHECKS_END_AFTER_S Root.settle=end_checks",
     "fuse.set_id_credentials": "Changers=SetIdCredentials",
     "fuse.syscall_restarts": (
-        "Attempt.is_in_the_way=conflicts Words=Signature Restarts.until_forgotten=until_invalidated"
+        "Attempt.is_in_the_way=conflicts Words=Signature "
+        "Restarts.until_forgotten=until_invalidated Attempt.words=.signature"
     ),
     "fuse.xattrs": "Xattrs.forget_capability=invalidate_capability",
+    "master.backup.actions": "Fetch.tell=.progress",
     "master.backup.opening": "mending=remedy",
-    "master.check.audit": "Audit.tell=notify",
+    "master.check.audit": "Audit.tell=notify Audit.ledger=.collector Audit.news=.progress",
     "master.check.collector": "FindingCollector.mend_of=remedy_of Ledger=FindingCollector",
-    "master.check.findings": "Settle=ResyncChunk Mend=Remedy",
+    "master.check.findings": "Settle=ResyncChunk Mend=Remedy Found.mend=.remedy",
     "master.check.repair": "Mending=FindingRepair Tell=Dispatch",
     "master.check.replica_queries": "Asking=ReplicaQueries",
     "master.check.runner": "Driver=CheckRunner",
@@ -396,28 +401,40 @@ NAMES = {
     "master.chunks.reachability": "ServerReach=ServerReachability",
     "master.chunks.recovery": "Recovery.under_way=in_progress",
     "master.chunks.repair": (
-        "Repair.has_room_elsewhere=has_space_elsewhere Repair.let_stay=cancel_moves"
+        "Repair.has_room_elsewhere=has_space_elsewhere Repair.let_stay=cancel_moves "
+        "Repair.pace=.throttle"
     ),
     "master.chunks.repair_queue": (
         "Backoff.until_settled=until_resynced Rest=BackoffEntry Resting=Backoff "
         "Departure=PendingMove Departures=PendingMoves PendingMoves.let_stay=cancel_moves "
-        "PendingMoves.is_hurried=is_urgent"
+        "PendingMoves.is_hurried=is_urgent BackoffEntry.unsettled=.awaits_resync"
     ),
     "master.chunks.repair_throttle": "Pace=RepairThrottle",
     "master.chunks.replica_audit": "Census=ReplicaAudit",
     "master.chunks.resync": (
         "Entry=PendingResync Settling=Resync Resync.is_settled=is_resynced "
-        "Resync.until_settled=until_resynced"
+        "Resync.until_settled=until_resynced PendingResync.settled=.resynced "
+        "Resync.on_settled=.on_resynced"
     ),
-    "master.chunks.servers": "AWAY_EPOCHS=dfs.retired:",
+    "master.chunks.servers": (
+        "AWAY_EPOCHS=dfs.retired: Chunkservers.absences=.missing_replicas "
+        "Chunkservers.makes_room=.frees_space"
+    ),
     "master.clients.disk_space": "Room=DiskSpace",
     "master.clients.names": "NAMES_TOLD=NAMES_LISTED",
+    "master.clients.operations": "Operations.makes_room=.frees_space",
     "master.clients.reaper": "MENDED_S=UNREADABLE_RETRY_S RIPENING=WATCHED_BATCHES",
     "master.history.feed": "KEPT_WITHOUT_ROOM_NS=KEPT_WHEN_FULL_NS",
     "master.history.snapshots.retention": "Surplus=Retention",
+    "master.history.trash": "Trash.lacks_room=.lacks_space",
     "master.history.trash_limits": (
         "TrashLimits.lacks_room=lacks_space TrashLimits.makes_room=frees_space "
-        "TrashLimits.makes_room_for_names=frees_space_for_names"
+        "TrashLimits.makes_room_for_names=frees_space_for_names "
+        "TrashLimits.snapshots_give_way=.snapshots_can_free_space"
+    ),
+    "master.leadership": (
+        "Leadership.lock_book=.lock_table Leadership.settling=.resync "
+        "Leadership.upkeep=.maintenance"
     ),
     "master.leases.access_times": "Accesses=AccessTimes",
     "master.leases.claims": "overstepped=first_violation",
@@ -425,14 +442,15 @@ NAMES = {
     "master.leases.grants": (
         "LeaseSource.has_room=has_space Giver=LeaseGranter Giving=LeaseSource "
         "LeaseSource.may_give=may_grant LeaseGranter.give=grant "
-        "LeaseGranter.give_along=grant_along"
+        "LeaseGranter.give_along=grant_along LeaseGranter.in_the_way=.conflicts"
     ),
     "master.leases.holders": "LeaseHolders.all_told=all_reported",
     "master.leases.inode_numbers": "Numbers=InodeNumbers",
     "master.leases.lease_clock": "Attendance=LeaseClock",
     "master.leases.leases": (
         "Leases.has_room=has_space Leases.may_give=may_grant Leases.until_told=until_reported "
-        "Leases.until_more_told=until_next_report Leases.until_obeyed=until_confirmed"
+        "Leases.until_more_told=until_next_report Leases.until_obeyed=until_confirmed "
+        "Leases.attendance=.lease_clock Leases.book=.table Leases.keeper=.size_recovery"
     ),
     "master.leases.overdue": "OverdueRecalls.settle=resolve",
     "master.leases.overview": "HOLDERS_TOLD=HOLDERS_LISTED",
@@ -448,12 +466,14 @@ NAMES = {
     "master.leases.table": "LeaseBook=LeaseTable LeaseTable.give=grant",
     "master.locks.service": "LockService.ask_keepers=ask_delegates",
     "master.locks.table": (
-        "LockBook=LockTable LockedFile.in_the_way=first_conflict LockedFile.tell=update"
+        "LockBook=LockTable LockedFile.in_the_way=first_conflict LockedFile.tell=update "
+        "LockedFile.keeper=.delegate"
     ),
     "master.operators": "Upkeep=Maintenance",
     "master.raft.bootstrap": "Founding=Bootstrap",
     "master.raft.core": (
-        "Core.teach=add_learner Core.begin_anew=reset_learner Core.dismiss=remove_learner"
+        "Core.teach=add_learner Core.begin_anew=reset_learner Core.dismiss=remove_learner "
+        "Core.turns=.batching"
     ),
     "master.raft.follower_batching": "Turns=FollowerBatching",
     "master.raft.formats": "Entry=LogEntry",
@@ -463,6 +483,7 @@ NAMES = {
     "master.raft.membership_changes": (
         "MembershipChanges.give_way=transfer_if_unreachable Changes=MembershipChanges"
     ),
+    "master.raft.node": "RaftNode.rehearse=.dry_run",
     "master.raft.proposals": "Proposals.under_way=in_flight",
     "master.raft.reachability": (
         "Reachability.news=alive_message Reachability.told=reported Reach=Reachability"
@@ -529,10 +550,14 @@ def _load_with_old_names(execute: Callable[[ModuleType], None], module: ModuleTy
         if method:
             cls = vars(module)[owner]
             if new.startswith("."):
-                setattr(cls, method, property(attrgetter(new[1:])))
+                setattr(cls, method, property(attrgetter(new[1:]), partial(_set, new[1:])))
             else:
                 setattr(cls, method, forward(old) if ":" in new else vars(cls)[new])
     vars(module)["__getattr__"] = find
+
+
+def _set(name: str, instance: object, value: object) -> None:
+    setattr(instance, name, value)
 
 
 def install() -> None:

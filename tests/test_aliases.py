@@ -138,6 +138,14 @@ assert Visitor is Principal and dfs.s3.signing is sigv4 and sigv4.__spec__.name 
     subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True)
 
 
+def test_an_old_attribute_is_the_new_one():
+    from master.locks.table import LockedFile
+
+    file = LockedFile()
+    file.keeper = 7
+    assert (file.keeper, file.delegate) == (7, 7)
+
+
 def test_a_name_that_never_existed_is_an_ordinary_error():
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module("dfs.s3.nothing")

@@ -97,7 +97,7 @@ class Kind(enum.StrEnum):
     QUARANTINED = "quarantined"
 
     # Problems of the check and of repairs.
-    NOT_REPAIRED = "not-mended"
+    NOT_REPAIRED = NOT_MENDED = "not-mended"
 
 
 _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
