@@ -27,6 +27,7 @@ nav:
       - use/trash.md
       - use/snapshots.md
       - use/changes.md
+      - use/python.md
       - use/s3.md
       - use/sftp-smb-nfs.md
   - Operate:

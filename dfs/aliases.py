@@ -29,6 +29,10 @@ MODULES = {
     "chunkserver.settling": "chunkserver.resync",
     "chunkserver.waiting": "chunkserver.chain_waits",
     "dfs.checksums": "dfs.chunk.checksums",
+    "dfs.cli.files.access": "dfs.library.access",
+    "dfs.cli.files.cluster_side": "dfs.library.cluster_side",
+    "dfs.cli.files.holes": "dfs.library.holes",
+    "dfs.cli.files.sides": "dfs.library.sides",
     "dfs.cli.files.manner": "dfs.cli.files.copy_options",
     "dfs.cli.operators.asking": "dfs.cli.operators.chunkserver_queries",
     "dfs.cli.operators.checks": "dfs.cli.operators.fsck_client",
@@ -221,9 +225,13 @@ NAMES = {
     "chunkserver.scrub.precheck": "Survey=Precheck",
     "chunkserver.scrub.throttle": "Pace=Throttle",
     "dfs.cli.files.changes": "tell=print_changes",
-    "dfs.cli.files.cluster_side": (
+    "dfs.library.cluster_side": (
         "TOKEN_BYTES=dfs.files.user_files: CAPABILITY=dfs.retired: "
         "S3_RECORD=dfs.files.encrypted:RECORD inherit=dfs.retired:"
+    ),
+    "dfs.cli.files.trash": "HOW=dfs.library.cluster_history:",
+    "dfs.cli.files.versions": (
+        "Version=dfs.library.cluster_history:Earlier all_versions=dfs.library.cluster_history:"
     ),
     "dfs.cli.files.copy_options": "Manner=CopyOptions",
     "dfs.cli.measurements": "ROOM_BYTES=SPACE_BYTES forget_pages=drop_cached_pages",

@@ -84,6 +84,14 @@ class Failure(Exception):
         return f"Failure({self.code.name}, {self.errno}, {self.message!r}, {self.detail!r})"
 
 
+class ChangedError(Failure):
+    """The file was written to while it was read. `path` is for the message."""
+
+    def __init__(self, path: str = "the file") -> None:
+        text = f"{path} was written to while it was read: try again"
+        super().__init__(Code.ERRNO, text, errno=errnos.ESTALE)
+
+
 def os_failure(errno: int, about: str = "") -> Failure:
     """Return an error of the file system: `os_failure(ENOENT, "name b'x' in inode 7")`."""
     text = os.strerror(errno)

@@ -49,7 +49,7 @@ hypothesis.settings.load_profile(os.environ.get("DFS_HYPOTHESIS_PROFILE", "defau
 CLUSTER_FOLDERS = (
     ("acceptance", "crash", "disks", "whole"),
     ("cli", "local", "s3"),
-    ("leases", "web"),
+    ("leases", "library", "web"),
 )
 
 

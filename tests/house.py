@@ -37,7 +37,10 @@ LAYERS = {
     "retired": ("client", "files"),
     "gateway.common": _COMMON,
     **dict.fromkeys(_GATEWAYS, (*_COMMON, "admin", "gateway.accounts")),
-    **dict.fromkeys(("cli", "local"), (*_COMMON, *_GATEWAYS, "admin", "cli", "local")),
+    "rest": (),
+    "library": ("client", "files", "rest", "gateway.s3", "local"),  # S3's records; a default path
+    **dict.fromkeys(("aio", "fsspec"), ("library",)),
+    **dict.fromkeys(("cli", "local"), (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local")),
 }
 CYCLE_MODULES = 3  # no more may import each other in a circle
 
@@ -111,6 +114,12 @@ _PATH_METHODS = frozenset({"read_text", "write_text", "read_bytes", "write_bytes
 ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/config/key_file.py", "builtins.open"): "reads the key file, before any Env exists",
     ("dfs/config/loader.py", "builtins.open"): "reads the configuration, before any Env exists",
+    ("dfs/library/connection.py", ""): "the threads and futures of the program that uses it",
+    ("dfs/library/aio.py", ""): "waits in the event loop of the program that uses it",
+    ("dfs/library/blocking.py", "concurrent.futures"): "waits in the thread of its caller",
+    ("dfs/library/web_handles.py", "tempfile"): "the local copy of a file, on any system",
+    ("dfs/rest/", ""): "runs on systems where dfs/runtime does not",
+    ("dfs/fsspec.py", "concurrent.futures"): "parallel reads for a blocking caller",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",
     ("master/command.py", "sys.exit"): "the process's exit code",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import signal
 import sys
 from collections.abc import Iterator, Sequence
 from typing import NoReturn
@@ -21,7 +22,7 @@ from dfs import __version__
 from dfs.cli import output
 from dfs.cli.exits import Exit, exit_for
 from dfs.daemon import hangups
-from dfs.errors import Failure
+from dfs.errors import Code, Failure
 
 DEBUG_VARIABLE = "DFS_DEBUG"
 ENTRY_POINTS = "dfs.commands"
@@ -70,7 +71,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
         "key": "The cluster's keys: which process uses which.",
         "info": "Where a file's chunks are, and whether its replicas agree.",
-        "fsck": "Check that all is sound and fully redundant; --repair mends.",
+        "fsck": "Check that all is sound and fully redundant; --repair fixes it.",
         "scrub": "The background verification of all replicas; the quarantine.",
         "master": "Run and manage master servers.",
         "chunkserver": "Run chunkservers.",
@@ -89,6 +90,7 @@ PACKAGES = {
     "S3": "dfs.cli.operators",
     "In the browser": "dfs.cli.operators",
 }
+EVERYWHERE = ("Files, without a mount", "The shell")  # the small installation has these sections
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is
 # harmless.
 LONG_RUNNING = frozenset({"run", "mount", "--watch"})
@@ -99,10 +101,11 @@ _OVERVIEW = """dfs is a replicated, strictly consistent file system that mounts 
   dfs local up --mount ~/dfs    a cluster of six processes on this machine, mounted
   dfs status                    is it well?
   dfs put -r DIR /              files in and out without a mount: ls cat put get cp mv rm
-  dfs --help                    all commands; `dfs COMMAND --help` tells about one
+  dfs --help                    all commands; `dfs COMMAND --help` describes one
 
 The cluster is named by --config FILE or DFS_CONFIG (a client.toml); without either it is the one
-that `dfs local up` keeps for you."""
+that `dfs local up` keeps for you. Without a cluster, the file commands use the web gateway of
+DFS_WEB_URL and DFS_WEB_TOKEN."""
 
 
 class LazyGroup(click.Group):
@@ -115,6 +118,11 @@ class LazyGroup(click.Group):
         section = next((title for title, names in SECTIONS.items() if cmd_name in names), None)
         if section is None:
             return None
+        if section not in EVERYWHERE:
+            from dfs.library.location import NEEDS_FULL, is_small_installation
+
+            if is_small_installation():
+                raise Failure(Code.CONFIG, f"`dfs {cmd_name}` {NEEDS_FULL}")
         if cmd_name in FROM_ENTRY_POINTS:
             return _from_entry_points(cmd_name)
         module = importlib.import_module(f"{PACKAGES.get(section, 'dfs.cli')}.{cmd_name}")
@@ -179,7 +187,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     """Run one command line and return its exit code. Every error is one line on standard error."""
     try:
         words = _as_mount(sys.argv[1:] if arguments is None else arguments)
-        if LONG_RUNNING.intersection(words):
+        if LONG_RUNNING.intersection(words) and hasattr(signal, "pthread_sigmask"):
             hangups.hold()
         result = cli.main(words, prog_name="dfs", standalone_mode=False)
         sys.stdout.flush()

@@ -10,27 +10,19 @@ from __future__ import annotations
 import datetime
 import json
 import os
-import stat
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import Any
 
 from dfs.admin.formatting import counted as counted
 from dfs.admin.formatting import duration as duration
 from dfs.admin.formatting import human_bytes as human_bytes
 from dfs.admin.formatting import table as table
 from dfs.errors import printable
+from dfs.library.records import kind as kind
 
 STANDARD = "standard output"  # its name in error messages
-_KINDS = {
-    stat.S_IFREG: "file",
-    stat.S_IFDIR: "directory",
-    stat.S_IFLNK: "symlink",
-    stat.S_IFIFO: "fifo",
-    stat.S_IFSOCK: "socket",
-    stat.S_IFCHR: "character device",
-    stat.S_IFBLK: "block device",
-}
 
 
 def open_missing() -> None:
@@ -80,9 +72,13 @@ def emit_json(value: object) -> None:
 
     Messages become objects with the names of their fields.
     """
+    line(json.dumps(value, indent=2, ensure_ascii=True, default=_fields))
+
+
+def _fields(message: Any) -> object:
     import msgspec
 
-    line(json.dumps(value, indent=2, ensure_ascii=True, default=msgspec.structs.asdict))
+    return msgspec.structs.asdict(message)
 
 
 def complain(text: str) -> None:
@@ -110,8 +106,3 @@ def timestamp(time_ns: int) -> str:
         return datetime.datetime.fromtimestamp(time_ns / 1e9).strftime("%Y-%m-%d %H:%M:%S")
     except (OverflowError, ValueError, OSError):
         return str(time_ns // 1_000_000_000)
-
-
-def kind(mode: int) -> str:
-    """Return the type of an inode as a word."""
-    return _KINDS.get(stat.S_IFMT(mode), "unknown")

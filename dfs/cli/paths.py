@@ -17,14 +17,13 @@ import errno
 import json
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from dfs.cli.output import remark
+from dfs.cli.target import FileSession, WebSession
 from dfs.daemon.mountinfo import Mounted, mount_table, source_of
 from dfs.errors import Code, Failure, printable
-
-if TYPE_CHECKING:
-    from dfs.cli.target import CommandSession
+from dfs.library.trees import find_or_none
 
 # What a command does with a path. "source": `DIR/.` is more than `DIR`. "target": it may not exist
 # yet. "any": nor may its parents. "setting": it is not for the root by mistake.
@@ -33,7 +32,7 @@ KIND, ABOUT = "fuse.dfs", "system.dfs.mount"
 LINKS_MAX = 40
 
 
-async def in_cluster(session: CommandSession, text: str, use: Use = "plain") -> bytes:
+async def in_cluster(session: FileSession, text: str, use: Use = "plain") -> bytes:
     """Return the cluster's path for an argument. Raises Failure."""
     mounts = _mounts()
     here = _working_directory()
@@ -64,7 +63,7 @@ def the_root() -> str:
 
 
 async def all_in_cluster(
-    session: CommandSession, texts: tuple[str, ...], use: Use = "plain"
+    session: FileSession, texts: tuple[str, ...], use: Use = "plain"
 ) -> list[bytes]:
     """Return the cluster's paths for several arguments. If one is refused, all are."""
     return [await in_cluster(session, text, use) for text in texts]
@@ -93,7 +92,7 @@ def _working_directory() -> str:
 
 def _mount_of(path: str, mounts: dict[str, Mounted]) -> Mounted | None:
     """Return the cluster's mount on which an absolute path without symbolic links lies."""
-    while path not in mounts and path != "/":
+    while mounts and path not in mounts and path != "/":
         path = os.path.dirname(path)
     found = mounts.get(path)
     return found if found is not None and found.kind == KIND and path != "/" else None
@@ -144,7 +143,7 @@ def _about(mount: Mounted) -> dict[str, Any]:
 
 
 async def _is_literal(
-    session: CommandSession,
+    session: FileSession,
     text: str,
     found: tuple[Mounted, str, list[str]],
     use: Use,
@@ -152,15 +151,13 @@ async def _is_literal(
     is_inside: bool,
 ) -> bool:
     """Whether a path that leads onto a mount also has a meaning from the cluster's root."""
-    from dfs.client.trash import TrashCan
-
     prefix = os.fsencode("/" + found[1])
     may_be_new = use == "any" or (use == "target" and not found[2] and not text.endswith("/"))
     try:
-        is_there = await session.tree.find_or_none(prefix) is not None
+        is_there = await find_or_none(session.fs, prefix) is not None
         if not is_there and may_be_new and not is_inside:
-            is_there = await session.tree.find_or_none(os.path.dirname(prefix)) is not None
-        is_there = is_there or bool(await TrashCan(session.client, session.caller).versions(prefix))
+            is_there = await find_or_none(session.fs, os.path.dirname(prefix)) is not None
+        is_there = is_there or await _is_in_trash(session, prefix)
     except Failure as failure:
         if failure.code is not Code.ERRNO:
             raise
@@ -170,10 +167,22 @@ async def _is_literal(
     return is_there
 
 
-async def _must_be_ours(session: CommandSession, mount: Mounted, text: str) -> None:
-    about, root = _about(mount), await session.client.attributes(session.client.root_inode)
-    is_named_alike = mount.source == source_of(session.settings.cluster)
-    if about.get("born_ns") == root.btime_ns or (is_named_alike and not about.get("born_ns")):
+async def _is_in_trash(session: FileSession, path: bytes) -> bool:
+    if isinstance(session, WebSession):
+        return any(one.how != "snapshot" for one in await session.fs.versions(path))
+    from dfs.client.trash import TrashCan
+
+    return bool(await TrashCan(session.client, session.caller).versions(path))
+
+
+async def _must_be_ours(session: FileSession, mount: Mounted, text: str) -> None:
+    about = _about(mount)
+    if isinstance(session, WebSession):
+        born_ns, is_named_alike = session.fs.born_ns, False
+    else:
+        born_ns = (await session.client.attributes(session.client.root_inode)).btime_ns
+        is_named_alike = mount.source == source_of(session.settings.cluster)
+    if about.get("born_ns") == born_ns or (is_named_alike and not about.get("born_ns")):
         return
     raise _refusal(f"{text} is on a mount of another cluster: name that one with --config FILE")
 

@@ -1,9 +1,9 @@
 """Connects a command to the cluster that the user has chosen.
 
 The cluster is given by `--config FILE`, or by DFS_CONFIG. Otherwise it is the cluster of `dfs local
-up` in its default directory. A command's work is an async function of a `CommandSession`;
-`Target.run` reads the configuration, opens a session and returns the exit code that the work
-returns.
+up` in its default directory. File commands can use a web gateway instead (`dfs.library.location`).
+A command's work is an async function of a `CommandSession`; `Target.run` reads the configuration,
+opens a session and returns the exit code that the work returns.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import functools
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
 
 import click
 
@@ -22,19 +22,18 @@ from dfs import config
 from dfs.cli.numbers import Seconds
 from dfs.cli.output import remark
 from dfs.errors import Code, Failure
-from dfs.local.layout import default_root
+from dfs.library import location
+from dfs.library.access import Access, acting_user, current_umask
+from dfs.library.location import MACHINE_CONFIG as MACHINE_CONFIG
+from dfs.library.location import default_config as default_config
 
 if TYPE_CHECKING:
-    from dfs.client import Client
-    from dfs.client.tree import Tree
-    from dfs.messages.common import Credentials
+    from dfs.library.cluster import ClusterBackend
+    from dfs.library.web import WebBackend
     from dfs.runtime import Env
 
 P = ParamSpec("P")
 R = TypeVar("R")
-MACHINE_CONFIG = (
-    "/etc/dfs/client.toml"  # the path used by the package and by docs/operate/install.md
-)
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
 WITHOUT_KEY = (
     "this command needs the cluster's key. Without it, earlier files are in .snapshots on a mount,"
@@ -43,15 +42,26 @@ WITHOUT_KEY = (
 
 
 @dataclass(frozen=True)
-class CommandSession:
+class CommandSession(Access):
     """What a command needs: an open client, its `Env`, and the user for whom it acts."""
 
+    @property
+    def fs(self) -> ClusterBackend:
+        """The library's backend on this session."""
+        from dfs.library.cluster import ClusterBackend
+
+        return ClusterBackend(self)
+
+
+@dataclass(frozen=True)
+class WebSession:
+    """What a file command has instead if it talks to a web gateway."""
+
     env: Env
-    client: Client
-    tree: Tree
-    caller: Credentials
-    umask: int
-    settings: config.Client
+    fs: WebBackend
+
+
+FileSession = CommandSession | WebSession
 
 
 @dataclass(frozen=True)
@@ -70,8 +80,26 @@ class Target:
         limits = dataclasses.replace(found.limits, retry_for_s=self.timeout_s)
         return dataclasses.replace(found, limits=limits)
 
+    @property
+    def is_gateway(self) -> bool:
+        """Whether a file command talks to a web gateway."""
+        return location.is_small_installation() or bool(
+            not self.config_path and location.gateway_url()
+        )
+
+    def run_on_files(self, work: Callable[[FileSession], Awaitable[int]]) -> int:
+        """Like `run`, but through the environment's gateway if no cluster is configured."""
+        if not self.is_gateway:
+            return self.run(work)
+        import trio
+
+        found = location.locate(self.config_path)
+        return trio.run(_on_gateway, found, self.timeout_s, work)
+
     def run(self, work: Callable[[CommandSession], Awaitable[int]]) -> int:
         """Connect to the cluster, do the work, and disconnect. Returns the work's exit code."""
+        if location.is_small_installation():
+            raise Failure(Code.CONFIG, f"this command {location.NEEDS_FULL}")
         import trio
 
         from dfs.runtime.real import RealEnv
@@ -96,7 +124,6 @@ def _quiet_logs() -> None:
 async def _in_session(
     env: Env, settings: config.Client, work: Callable[[CommandSession], Awaitable[int]]
 ) -> int:
-    from dfs.cli.files.access import acting_user, current_umask
     from dfs.client import open_client
     from dfs.client.tree import Tree
 
@@ -111,16 +138,14 @@ async def _in_session(
         return code
 
 
-def default_config() -> str:
-    """Return the client.toml of the cluster of `dfs local up`, or otherwise that of this machine.
+async def _on_gateway(
+    found: location.Location, timeout_s: float, work: Callable[[FileSession], Awaitable[int]]
+) -> int:
+    from dfs.cli.portable_env import PortableEnv
+    from dfs.library.web import open_web
 
-    Raises Failure(CONFIG).
-    """
-    for path in (os.path.join(default_root(), "client.toml"), MACHINE_CONFIG):
-        if os.path.exists(path):
-            return path
-    text = "no cluster named: give --config FILE or DFS_CONFIG, or start one with `dfs local up`"
-    raise Failure(Code.CONFIG, text)
+    async with open_web(found.url, found.token, timeout_s) as backend:
+        return await work(WebSession(cast("Env", PortableEnv()), backend))
 
 
 def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P, R]:

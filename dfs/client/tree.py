@@ -20,6 +20,8 @@ from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
+from dfs.namespace.paths import base_name as base_name
+from dfs.namespace.paths import join as join
 from dfs.namespace.permissions import EXECUTE, READ, may
 
 if TYPE_CHECKING:
@@ -171,13 +173,3 @@ def require(attributes: Attributes, caller: Credentials, want: int, path: bytes)
 
 def _components(path: bytes) -> list[bytes]:
     return [part for part in path.split(b"/") if part not in (b"", b".")]
-
-
-def join(directory: bytes, name: bytes) -> bytes:
-    """The path of a name in a directory."""
-    return directory.rstrip(b"/") + b"/" + name
-
-
-def base_name(path: bytes) -> bytes:
-    """The last component, b"" for a root."""
-    return path.rstrip(b"/").rpartition(b"/")[2]

@@ -18,6 +18,7 @@ from collections.abc import Callable
 
 from dfs.client import OpenFile
 from dfs.daemon import memory_budget
+from dfs.errors import ChangedError as ChangedError
 from dfs.errors import Code, Failure
 from dfs.files import encrypted
 from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
@@ -33,14 +34,6 @@ HOLD_S = 2.0  # for which writers are held up at most
 # Returns start and stop of the bytes that are wanted of a file with these attributes. It may be
 # called several times, and may raise.
 Span = Callable[[Attributes], tuple[int, int]]
-
-
-class ChangedError(Failure):
-    """The file was written to while it was read. `path` is for the message."""
-
-    def __init__(self, path: str = "the file") -> None:
-        text = f"{path} was written to while it was read: try again"
-        super().__init__(Code.ERRNO, text, errno=errno.ESTALE)
 
 
 def whole(file: Attributes) -> tuple[int, int]:

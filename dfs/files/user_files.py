@@ -34,11 +34,11 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
+from dfs.namespace.paths import HIDDEN as HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, sticky_forbids
 from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 
-HIDDEN = b".dfs-s3"  # names that begin like this are reserved, in every directory
 TOKEN_BYTES = 8
 CHANGE = WRITE | EXECUTE  # the permission to add and remove names in a directory
 READ_BYTES = 1 << 20

@@ -12,11 +12,11 @@ import pytest
 import trio
 
 from dfs.cli.files.cat import cat
-from dfs.cli.files.cluster_side import ClusterSide, ClusterSource
 from dfs.client import snapshots
 from dfs.files.content import ChangedError
 from dfs.files.encrypted import EncryptedError
 from dfs.http.connection import Request, Response
+from dfs.library.cluster_side import ClusterSide, ClusterSource
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.files.access_methods import S3, command, session_of, stat, write

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.files.cluster_side import ClusterSide
 from dfs.files.user_files import HIDDEN
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.web.gateway import Gateway
+from dfs.library.cluster_side import ClusterSide
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr, Unlink
 from dfs.namespace.records import range_of

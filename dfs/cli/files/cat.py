@@ -8,12 +8,13 @@ import os
 import click
 
 from dfs.cli import output
-from dfs.cli.files.cluster_side import ClusterSide
+from dfs.cli.files.copy_options import CopyOptions
+from dfs.cli.files.ends import ends_of
 from dfs.cli.files.streams import STDOUT, StreamTarget
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, Silent
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure, os_failure
 
 
@@ -23,13 +24,13 @@ from dfs.errors import Failure, os_failure
 def command(target: Target, paths: tuple[str, ...]) -> int:
     """Print files one after the other."""
 
-    async def work(session: CommandSession) -> int:
+    async def work(session: FileSession) -> int:
         return await cat(session, await all_in_cluster(session, paths))
 
-    return target.run(work)
+    return target.run_on_files(work)
 
 
-async def cat(session: CommandSession, paths: list[bytes]) -> int:
+async def cat(session: FileSession, paths: list[bytes]) -> int:
     """Print each file and return the exit code."""
     outcome = Outcome()
     await pour_out(session, paths, Silent(), outcome)
@@ -37,7 +38,7 @@ async def cat(session: CommandSession, paths: list[bytes]) -> int:
 
 
 async def pour_out(
-    session: CommandSession, paths: list[bytes], progress: Progress, outcome: Outcome
+    session: FileSession, paths: list[bytes], progress: Progress, outcome: Outcome
 ) -> None:
     """Write the contents of the files to standard output."""
     sink = StreamTarget(session.env, STDOUT)
@@ -50,9 +51,10 @@ async def pour_out(
 
 
 async def _pour_file(
-    session: CommandSession, path: bytes, sink: StreamTarget, progress: Progress
+    session: FileSession, path: bytes, sink: StreamTarget, progress: Progress
 ) -> None:
-    side = ClusterSide(session, takes_ciphertext=False)
+    ends = ends_of(session, CopyOptions(), takes_ciphertext=False)
+    side = ends.remote
     node = await side.find(path)
     if node is None:
         raise os_failure(errno.ENOENT, os.fsdecode(path))
@@ -61,7 +63,7 @@ async def _pour_file(
     progress.begin(path, node.size_bytes)
     source = await side.open(node)
     try:
-        while data := await source.read(session.settings.limits.packet_bytes):
+        while data := await source.read(ends.options.block_bytes):
             with output.printing():
                 await sink.write(data)
             progress.advance(len(data))

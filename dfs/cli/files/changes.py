@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster, the_root
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.feed import Change, Cursor, Follower
+from dfs.cli.target import FileSession, Target, WebSession, cluster_options
 from dfs.errors import Code, Failure
-from dfs.messages.feed import TurnFeedOff
-from dfs.runtime.clock import Clock
+from dfs.library.backend import Feed
+from dfs.library.records import Change
+
+if TYPE_CHECKING:
+    from dfs.client.feed import Cursor, Follower
+    from dfs.runtime.clock import Clock
 
 LOOK_S = 0.5  # between two looks at the feed
 
@@ -34,56 +36,63 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
     to go on later (--since). A directory that moves is gone at its old path; what is below moves
     along, and may have no lines. So keep a copy by "parent" and name (docs/use/changes.md). A
     cursor is good for up to a week. Masters note changes from the first use of this command on.
-    Only root may use it.
+    Only root may use it, or any account through a gateway.
     """
     if off and (follow or since is not None):
         raise click.UsageError("--off reads no changes: leave out --since and --follow")
-    cursor = None if since is None else Cursor.parse(since)
+    if since is not None and not target.is_gateway:
+        from dfs.client.feed import Cursor
 
-    async def work(session: CommandSession) -> int:
-        if session.caller.uid:
+        Cursor.parse(since)  # before the cluster is asked
+
+    async def work(session: FileSession) -> int:
+        if isinstance(session, WebSession):
+            if off:
+                raise Failure(Code.CONFIG, "--off needs the cluster's key: give --config FILE")
+        elif session.caller.uid:
             raise Failure(Code.CONFIG, "only root may read all changes")
-        if off:
+        elif off:
+            from dfs.messages.feed import TurnFeedOff
+
             await session.client.cluster_call(TurnFeedOff())
-        else:
-            follower = Follower(session.client, await in_cluster(session, directory))
-            await print_changes(
-                follower, cursor, output.line, session.env.clock if follow else None
-            )
+            return Exit.OK
+        feed = session.fs.feed(await in_cluster(session, directory), since)
+        await print_feed(feed, output.line, session.env.clock if follow else None)
         return Exit.OK
 
-    return target.run(work)
+    return target.run_on_files(work)
 
 
 async def print_changes(
     follower: Follower, since: Cursor | None, emit: Callable[[str], None], clock: Clock | None
 ) -> None:
+    """Like `print_feed`, for a follower that has not begun."""
+    from dfs.library.cluster_history import ClusterFeed
+
+    await print_feed(ClusterFeed(follower, since), emit, clock)
+
+
+async def print_feed(feed: Feed, emit: Callable[[str], None], clock: Clock | None) -> None:
     """Emit the lines up to the present. With a clock, go on until cancelled."""
-    async for change in follower.begin(since):
-        emit(json.dumps(_as_dict(change)))
-    told = None
+    printed = None
     while True:
-        if follower.cursor != told:
-            told = follower.cursor
-            emit(json.dumps({"cursor": str(told)}))
+        for change in await feed.more():
+            emit(json.dumps(_as_dict(change)))
+        if feed.cursor != printed:
+            printed = feed.cursor
+            emit(json.dumps({"cursor": printed}))
         if clock is None:
             return
         await clock.sleep(LOOK_S)
-        for change in await follower.more():
-            emit(json.dumps(_as_dict(change)))
 
 
 def _as_dict(change: Change) -> dict[str, Any]:
-    told: dict[str, Any] = {
-        "path": os.fsdecode(change.path),
-        "parent": change.parent,
-        "inode": change.inode,
-    }
-    found = change.attributes
+    place = {"path": change.path, "parent": change.parent, "inode": change.inode}
+    found = change.stat
     if found is None:
-        return {**told, "gone": True}
+        return {**place, "gone": True}
     return {
-        **told,
+        **place,
         "kind": output.kind(found.mode),
         "size_bytes": found.size_bytes,
         "mtime_ns": found.mtime_ns,

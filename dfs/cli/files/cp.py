@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import click
 
-from dfs.cli.files.cluster_side import ClusterSide, clone
 from dfs.cli.files.copy_options import CopyOptions, copy_options
+from dfs.cli.files.ends import ends_of
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 
 
 @click.command("cp")
@@ -27,17 +25,16 @@ def command(
     A file or a new directory appears under its name once it is whole. An existing file is replaced
     and keeps owner, permissions and attributes; its other hard links keep the old contents.
     """
-    return target.run(lambda session: copy(session, sources, destination, options))
+    return target.run_on_files(lambda session: copy(session, sources, destination, options))
 
 
 async def copy(
-    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+    session: FileSession, sources: tuple[str, ...], destination: str, options: CopyOptions
 ) -> int:
     """Copy the sources and return the exit code."""
-    outcome, side = Outcome(), ClusterSide(session)
+    outcome, ends = Outcome(), ends_of(session, options)
     with shown_progress(quiet=options.quiet) as progress:
-        bounded, how = options.bounded(session.settings), partial(clone, shares=options.clone)
-        transfer = Transfer(side, side, bounded, progress, outcome, how)
+        transfer = Transfer(ends.remote, ends.remote, ends.options, progress, outcome, ends.clone)
         paths = await all_in_cluster(session, sources, "source")
         await transfer.copy_all(paths, await in_cluster(session, destination, "target"))
     return outcome.exit_code()

@@ -11,7 +11,7 @@ from dfs.cli import output
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 
 
 @dataclass
@@ -74,16 +74,16 @@ def command(
 ) -> int:
     """Add up the bytes that directories use (before replication), deepest first."""
 
-    async def work(session: CommandSession) -> int:
+    async def work(session: FileSession) -> int:
         found, outcome = await add_up(session, paths or (the_root(),), apparent, summarize)
         show(found, human, as_json)
         return outcome.exit_code()
 
-    return target.run(work)
+    return target.run_on_files(work)
 
 
 async def add_up(
-    session: CommandSession, paths: tuple[str, ...], apparent: bool, summarize: bool
+    session: FileSession, paths: tuple[str, ...], apparent: bool, summarize: bool
 ) -> tuple[list[tuple[bytes, int]], Outcome]:
     """Return (path, bytes) of each directory, or only of each argument."""
     outcome, found = Outcome(), []

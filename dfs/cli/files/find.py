@@ -13,8 +13,8 @@ from dfs.cli.files.ls import Row, as_dict
 from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.tree import base_name
+from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.namespace.paths import base_name
 
 _KINDS = {
     "f": stat.S_IFREG,
@@ -41,11 +41,13 @@ def command(
     as_json: bool,
 ) -> int:
     """List all paths at and below PATHS (/ by default), names sorted."""
-    return target.run(lambda session: find(session, paths or (the_root(),), pattern, kind, as_json))
+    return target.run_on_files(
+        lambda session: find(session, paths or (the_root(),), pattern, kind, as_json)
+    )
 
 
 async def find(
-    session: CommandSession,
+    session: FileSession,
     paths: tuple[str, ...],
     pattern: str | None,
     kind: str | None,

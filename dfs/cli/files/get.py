@@ -8,14 +8,13 @@ import sys
 import click
 
 from dfs.cli.files.cat import pour_out
-from dfs.cli.files.cluster_side import ClusterSide
 from dfs.cli.files.copy_options import CopyOptions, copy_options
-from dfs.cli.files.local_side import LocalSide
+from dfs.cli.files.ends import ends_of
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 
 STANDARD = "-"
 
@@ -34,23 +33,21 @@ def command(
     An existing one is replaced and keeps owner, permissions and attributes; its other hard links
     keep the old contents. Another user's file is overwritten in place, once all has arrived.
     """
-    return target.run(lambda session: get(session, sources, destination, options))
+    return target.run_on_files(lambda session: get(session, sources, destination, options))
 
 
 async def get(
-    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+    session: FileSession, sources: tuple[str, ...], destination: str, options: CopyOptions
 ) -> int:
     """Copy the sources and return the exit code."""
     outcome, paths = Outcome(), await all_in_cluster(session, sources, "source")
-    cluster = ClusterSide(session, takes_ciphertext=False)
-    local = LocalSide(session.env, session.settings.cluster, cluster)
+    ends = ends_of(session, options, takes_ciphertext=False)
     with shown_progress(
         quiet=options.quiet or (destination == STANDARD and sys.stdout.isatty())
     ) as progress:
         if destination == STANDARD:
             await pour_out(session, paths, progress, outcome)
         else:
-            options = options.bounded(session.settings)
-            transfer = Transfer(cluster, local, options, progress, outcome)
+            transfer = Transfer(ends.remote, ends.local, ends.options, progress, outcome)
             await transfer.copy_all(paths, os.fsencode(destination))
     return outcome.exit_code()

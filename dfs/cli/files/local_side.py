@@ -12,6 +12,7 @@ import json
 import os
 import shutil
 import stat
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -19,8 +20,17 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from dfs.cli.files.holes import Holes
-from dfs.cli.files.sides import (
+from dfs.cli.files.streams import (
+    BINARY,
+    NONBLOCK,
+    StreamSource,
+    StreamTarget,
+    descriptor_at,
+    open_target,
+    write_all,
+)
+from dfs.library.holes import Holes
+from dfs.library.sides import (
     CLUSTER,
     Node,
     Source,
@@ -29,12 +39,12 @@ from dfs.cli.files.sides import (
     temporary_name,
     unless_refused,
 )
-from dfs.cli.files.streams import StreamSource, StreamTarget, descriptor_at, open_target, write_all
-from dfs.runtime import Buffer, Env
 
 if TYPE_CHECKING:
-    from dfs.cli.files.cluster_side import ClusterSide
+    from dfs.library.cluster_side import ClusterSide
+    from dfs.runtime import Buffer, Env
 
+HAS_XATTRS = hasattr(os, "getxattr")
 TOKEN_BYTES = 8
 STAT_BLOCK_BYTES = 512
 MOUNT = "system.dfs.mount"  # an attribute that only mounts have: see `fuse/xattrs.py`
@@ -76,7 +86,7 @@ class LocalSide:
             at, below = os.path.dirname(at), at
 
     async def entries(
-        self, directory: Node, tell: Callable[[OSError], None]
+        self, directory: Node, report: Callable[[OSError], None]
     ) -> AsyncIterator[Node]:
         names = await self._env.run_blocking(lambda: sorted(os.listdir(directory.path)))
         for name in names:
@@ -84,11 +94,11 @@ class LocalSide:
             try:
                 status = await self._env.run_blocking(partial(os.lstat, path))
             except OSError as error:  # removed meanwhile, or the mount of a dead process
-                tell(error)
+                report(error)
                 continue
             node = self._node(path, status)
             if node.is_directory and node.is_in_cluster and not directory.is_in_cluster:
-                tell(OSError(errno.EINVAL, "a mount of this cluster is not copied into it", path))
+                report(OSError(errno.EINVAL, "a mount of this cluster is not copied into it", path))
                 continue
             yield node
 
@@ -106,8 +116,9 @@ class LocalSide:
         return await self._env.run_blocking(lambda: self._open(node))
 
     def _open(self, node: Node) -> Source:
-        # A fifo is waited for when it is read.
-        descriptor = os.open(node.path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        # On Linux a fifo is waited for when it is read.
+        flags = os.O_RDONLY | BINARY | (NONBLOCK if sys.platform == "linux" else 0)
+        descriptor = os.open(node.path, flags)
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
             return LocalSource(self._env, descriptor)
         return StreamSource(self._env, descriptor)
@@ -129,7 +140,7 @@ class LocalSide:
     def _begin(self, path: bytes, permissions: int, old: Node | None) -> LocalTarget:
         path = _place(path, old)
         temporary = self._beside(path)
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | BINARY
         try:
             descriptor = os.open(temporary, flags, permissions & 0o777)
         except OSError as error:
@@ -179,6 +190,8 @@ class LocalSide:
 
     async def make_special(self, path: bytes, node: Node) -> None:
         def make() -> None:
+            if not hasattr(os, "mknod"):
+                raise OSError(errno.ENOTSUP, "this system has no special files", path)
             _remove_unless_directory(path)
             os.mknod(path, node.mode, node.rdev)
 
@@ -194,14 +207,20 @@ class LocalSource:
     def __init__(self, env: Env, descriptor: int) -> None:
         self._env, self._descriptor = env, descriptor
         status = os.fstat(descriptor)
-        self._holes = Holes(self._seek, status.st_size, status.st_blocks * STAT_BLOCK_BYTES)
+        has_holes = hasattr(os, "SEEK_DATA")
+        allocated_bytes = status.st_blocks * STAT_BLOCK_BYTES if has_holes else status.st_size
+        self._holes = Holes(self._seek, status.st_size, allocated_bytes)
         self._offset = 0
 
     async def read(self, length_bytes: int) -> Buffer:
         length, at = self._holes.before(self._offset, length_bytes), self._offset
-        data = await self._env.run_blocking(lambda: os.pread(self._descriptor, length, at))
+        data = await self._env.run_blocking(lambda: self._read(length, at))
         self._offset += len(data)
         return data
+
+    def _read(self, length_bytes: int, offset: int) -> bytes:
+        os.lseek(self._descriptor, offset, os.SEEK_SET)
+        return os.read(self._descriptor, length_bytes)
 
     async def skip_hole(self) -> int:
         hole = await self._holes.at(self._offset)
@@ -263,12 +282,12 @@ class LocalTarget:
             os.fsync(self._descriptor)
         os.close(self._descriptor)
         self._descriptor = -1
-        os.rename(self._temporary, self._path)
-        if sync:
+        os.replace(self._temporary, self._path)
+        if sync and hasattr(os, "O_DIRECTORY"):
             _sync_directory(os.path.dirname(self._path) or b".")
 
     def _overwrite(self, sync: bool) -> None:
-        """Copy the whole new file into the old one. Only so does another user's file stay his."""
+        """Copy the whole new file into the old one. Only so does it keep another owner."""
         with open(self._temporary, "rb") as new, open(self._path, "r+b") as old:
             shutil.copyfileobj(new, old)
             old.truncate()
@@ -290,7 +309,7 @@ class LocalTarget:
 def _place(path: bytes, old: Node | None) -> bytes:
     """Return where the file for this path has to be written. Raises OSError."""
     if old is not None:
-        if not os.access(path, os.W_OK, effective_ids=True):
+        if not os.access(path, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
             raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
         return os.path.realpath(path)
     if os.path.islink(path):
@@ -304,13 +323,16 @@ def take_over(path: bytes, like: Node) -> None:
     Without the right to chown, the owner stays.
     """
     _own(path, like)
-    os.utime(path, ns=(like.atime_ns, like.mtime_ns), follow_symlinks=False)
+    follows = os.utime not in os.supports_follow_symlinks
+    if not (follows and stat.S_ISLNK(like.mode)):
+        os.utime(path, ns=(like.atime_ns, like.mtime_ns), follow_symlinks=follows)
 
 
 def _give(path: bytes, old: Node) -> bool:
     """Give a file the owner and group of another. Returns False if that is not permitted."""
     try:
-        os.chown(path, old.uid, old.gid)
+        if hasattr(os, "chown"):
+            os.chown(path, old.uid, old.gid)
     except PermissionError:
         return False
     return True
@@ -318,7 +340,8 @@ def _give(path: bytes, old: Node) -> bool:
 
 def _own(path: bytes, like: Node) -> None:
     try:
-        os.chown(path, like.uid, like.gid, follow_symlinks=False)
+        if hasattr(os, "chown"):
+            os.chown(path, like.uid, like.gid, follow_symlinks=False)
         permissions = like.permissions
     except PermissionError:
         # Setuid and setgid bits must not apply for another owner.
@@ -335,20 +358,23 @@ def _inherit(path: bytes, old: Node, *, access: bool) -> None:
             with unless_refused():
                 os.setxattr(path, name, os.getxattr(old.path, name))
     if access:
-        if ACL not in names:  # the directory's default ACL may have given it one
+        # The directory's default ACL may have given it one.
+        if ACL not in names and HAS_XATTRS:
             with unless_refused():
                 os.removexattr(path, ACL)
-        _own(path, handed_on(old, os.geteuid()))
+        _own(path, handed_on(old, os.geteuid() if hasattr(os, "geteuid") else -1))
 
 
 def _xattrs(path: bytes) -> list[str]:
     with unless_refused():
-        return os.listxattr(path)
+        return os.listxattr(path) if HAS_XATTRS else []
     return []
 
 
 def _cluster_at(path: bytes, *, follow: bool) -> str:
     """Return the name of the cluster whose mount has the path, or ""."""
+    if not HAS_XATTRS:
+        return ""
     try:
         about = json.loads(os.getxattr(path, MOUNT, follow_symlinks=follow))
     except OSError:
@@ -362,7 +388,7 @@ def _node(path: bytes, status: os.stat_result, device: int) -> Node:
         mode=status.st_mode,
         uid=status.st_uid,
         gid=status.st_gid,
-        rdev=status.st_rdev,
+        rdev=getattr(status, "st_rdev", 0),
         size_bytes=status.st_size,
         atime_ns=status.st_atime_ns,
         mtime_ns=status.st_mtime_ns,

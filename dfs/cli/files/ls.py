@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import grp
 import os
-import pwd
 import stat
 from dataclasses import dataclass
 from typing import Any
@@ -14,10 +12,10 @@ import click
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.tree import join
+from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure
-from dfs.messages.common import Attributes
+from dfs.library.records import Stat
+from dfs.namespace.paths import join
 
 
 @dataclass(frozen=True)
@@ -25,7 +23,7 @@ class Row:
     """One line of a listing."""
 
     name: bytes
-    attributes: Attributes
+    attributes: Stat
     target: bytes = b""  # of a symlink
 
 
@@ -57,10 +55,10 @@ def command(
 ) -> int:
     """List directories (/ by default) or show files, sorted by name."""
     options = Options(long or as_json, recursive, all_, human, as_json)
-    return target.run(lambda session: list_paths(session, paths or (the_root(),), options))
+    return target.run_on_files(lambda session: list_paths(session, paths or (the_root(),), options))
 
 
-async def list_paths(session: CommandSession, paths: tuple[str, ...], options: Options) -> int:
+async def list_paths(session: FileSession, paths: tuple[str, ...], options: Options) -> int:
     """List each path. With JSON there is one array of all entries, each with its whole path."""
     outcome = Outcome()
     listing = Listing(session, options, outcome, headed=len(paths) > 1)
@@ -78,7 +76,7 @@ class Listing:
     """Prints directories one after another, or collects them for JSON."""
 
     def __init__(
-        self, session: CommandSession, options: Options, outcome: Outcome, *, headed: bool
+        self, session: FileSession, options: Options, outcome: Outcome, *, headed: bool
     ) -> None:
         self._session, self._options, self._outcome = session, options, outcome
         self._headed = headed or options.recursive
@@ -88,9 +86,9 @@ class Listing:
     async def add(self, path: bytes) -> None:
         """List one path and, if requested, everything below it."""
         follow = not self._options.long or path.endswith(b"/")
-        attributes = await self._session.tree.find(path, follow=follow)
+        attributes = await self._session.fs.stat(path, follow=follow)
         if not stat.S_ISDIR(attributes.mode):
-            self._show([await self._row(path, attributes)], b"")
+            self._show([await self._row(path, attributes, path)], b"")
             self._outcome.succeed()
             return
         pending = [(path, attributes)]
@@ -108,16 +106,16 @@ class Listing:
                 below = [r for r in rows if stat.S_ISDIR(r.attributes.mode)]
                 pending += [(join(at, r.name), r.attributes) for r in reversed(below)]
 
-    async def _directory(self, directory: Attributes, path: bytes) -> list[Row]:
+    async def _directory(self, directory: Stat, path: bytes) -> list[Row]:
         rows = []
-        async for entry in self._session.tree.entries(directory, path):
-            if self._options.all or not entry.name.startswith(b"."):
-                rows.append(await self._row(entry.name, entry.attributes))
+        async for name, found in self._session.fs.entries(directory, path):
+            if self._options.all or not name.startswith(b"."):
+                rows.append(await self._row(name, found, join(path, name)))
         return sorted(rows, key=lambda row: row.name)
 
-    async def _row(self, name: bytes, attributes: Attributes) -> Row:
+    async def _row(self, name: bytes, attributes: Stat, path: bytes) -> Row:
         if self._options.long and stat.S_ISLNK(attributes.mode):
-            target = await self._session.client.read_link(attributes.inode)
+            target = await self._session.fs.read_link(attributes, path)
             return Row(name, attributes, target)
         return Row(name, attributes)
 
@@ -144,7 +142,7 @@ def long_columns(row: Row, *, human: bool) -> list[str]:
     return [
         stat.filemode(attributes.mode),
         str(attributes.nlink),
-        user_name(attributes.uid),
+        owner_name(attributes),
         group_name(attributes.gid),
         size,
         output.timestamp(attributes.mtime_ns),
@@ -177,15 +175,24 @@ def as_dict(row: Row, directory: bytes) -> dict[str, Any]:
     return made
 
 
+def owner_name(attributes: Stat) -> str:
+    """Return the gateway's name for the owner, or else this machine's."""
+    return getattr(attributes, "owner", "") or user_name(attributes.uid)
+
+
 def user_name(uid: int) -> str:
     try:
+        import pwd
+
         return pwd.getpwuid(uid).pw_name
-    except KeyError:
+    except (KeyError, ImportError):
         return str(uid)
 
 
 def group_name(gid: int) -> str:
     try:
+        import grp
+
         return grp.getgrgid(gid).gr_name
-    except KeyError:
+    except (KeyError, ImportError):
         return str(gid)

@@ -7,15 +7,14 @@ import stat
 
 import click
 
-from dfs.cli.files.cluster_side import ClusterSide
 from dfs.cli.files.copy_options import CopyOptions, copy_options
-from dfs.cli.files.local_side import LocalSide
+from dfs.cli.files.ends import ends_of
 from dfs.cli.files.streams import STDIN, StreamSource
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 
 STANDARD = "-"
 
@@ -36,18 +35,17 @@ def command(
     """
     if STANDARD in sources and len(sources) > 1:
         raise click.UsageError("`-` stands for standard input and must be the only source.")
-    return target.run(lambda session: put(session, sources, destination, options))
+    return target.run_on_files(lambda session: put(session, sources, destination, options))
 
 
 async def put(
-    session: CommandSession, sources: tuple[str, ...], destination: str, options: CopyOptions
+    session: FileSession, sources: tuple[str, ...], destination: str, options: CopyOptions
 ) -> int:
     """Copy the sources and return the exit code."""
     outcome, into = Outcome(), await in_cluster(session, destination, "target")
-    cluster = ClusterSide(session)
-    local = LocalSide(session.env, session.settings.cluster, cluster)
+    ends = ends_of(session, options)
     with shown_progress(quiet=options.quiet) as progress:
-        transfer = Transfer(local, cluster, options.bounded(session.settings), progress, outcome)
+        transfer = Transfer(ends.local, ends.remote, ends.options, progress, outcome)
         if sources == (STANDARD,):
             progress.begin(b"standard input", 0)
             source = StreamSource(session.env, STDIN)

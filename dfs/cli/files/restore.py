@@ -9,6 +9,7 @@ import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import click
 
@@ -17,19 +18,21 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.restore import Report, Restore
-from dfs.client.tree import base_name, join
+from dfs.cli.target import CommandSession, FileSession, Target, WebSession, cluster_options
 from dfs.config import units
 from dfs.errors import Code, Failure, quoted
-from dfs.messages.trash import Missing, Why
+from dfs.namespace.paths import base_name, join
 
-_REASONS = {
-    Why.EVICTED: "left the trash early: it was emptied, or space was short (see `dfs status`)",
-    Why.NOT_KEPT: "not kept for so long (see `dfs trash keep`)",
-    Why.SLOW: "removing it took over an hour, so files that were new then may be missing",
-    Why.THINNED: "the version of that time is not kept any more; the next one is back",
-    Why.LEFT: "left in the trash, as it may be a stale lock or journal; restore it by its name",
+if TYPE_CHECKING:
+    from dfs.client.restore import Report
+    from dfs.messages.trash import Missing
+
+_REASONS = {  # by the name of `Why`
+    "EVICTED": "left the trash early: it was emptied, or space was short (see `dfs status`)",
+    "NOT_KEPT": "not kept for so long (see `dfs trash keep`)",
+    "SLOW": "removing it took over an hour, so files that were new then may be missing",
+    "THINNED": "the version of that time is not kept any more; the next one is back",
+    "LEFT": "left in the trash, as it may be a stale lock or journal; restore it by its name",
 }
 _REMEDIES = {
     errno.EEXIST: "move it away",
@@ -106,7 +109,27 @@ def restore_command(
     if removed_only and since_ns is None:
         raise click.UsageError("--removed-only needs --since.")
     options = Options(id, into, since_ns, removed_only)
-    return target.run(lambda session: restore_paths(session, paths, options))
+
+    async def work(session: FileSession) -> int:
+        if isinstance(session, WebSession):
+            return await _restore_on_gateway(session, paths, options)
+        return await restore_paths(session, paths, options)
+
+    return target.run_on_files(work)
+
+
+async def _restore_on_gateway(session: WebSession, paths: tuple[str, ...], options: Options) -> int:
+    if options.since_ns is not None:
+        raise Failure(Code.CONFIG, "--since needs the cluster's key: name the paths to restore")
+    outcome, into = Outcome(), options.into
+    directory = None if into is None else await in_cluster(session, into, "setting")
+    for path in await all_in_cluster(session, paths, "setting"):
+        try:
+            await session.fs.restore_to(path, options.id, directory, replace=False)
+            outcome.succeed()
+        except Failure as error:
+            outcome.fail(error)
+    return outcome.exit_code()
 
 
 async def restore_all(
@@ -126,12 +149,14 @@ async def restore_paths(session: CommandSession, paths: tuple[str, ...], options
             outcome.fail(_explained(error, path))
         else:
             outcome.succeed()
-            _tell(path, report, options)
+            _print_report(path, report, options)
             is_partial |= bool(report.missing)
     return Exit.PARTIAL if is_partial else outcome.exit_code()
 
 
 async def _restore(session: CommandSession, path: bytes, options: Options) -> Report:
+    from dfs.client.restore import Restore
+
     restore = Restore(session.client, session.caller, _show_progress)
     try:
         if options.since_ns is not None:
@@ -161,22 +186,22 @@ def _explained(error: Failure, path: bytes) -> Failure:
     return Failure(Code.ERRNO, text, errno=errno.EEXIST)
 
 
-def _tell(path: bytes, report: Report, options: Options) -> None:
+def _print_report(path: bytes, report: Report, options: Options) -> None:
     for place, missing in sorted(report.missing.items()):
         output.complain(f"{quoted(place)}: {_reason(missing)}")
     for place in sorted(report.passed):
-        output.remark(f"{quoted(place)}: {_REASONS[Why.LEFT]}")
-    told = [f"{output.counted(report.names, 'name')} back"]
+        output.remark(f"{quoted(place)}: {_REASONS['LEFT']}")
+    parts = [f"{output.counted(report.names, 'name')} back"]
     if report.reverted:
-        told.append(f"{output.counted(report.reverted, 'file')} with earlier contents")
+        parts.append(f"{output.counted(report.reverted, 'file')} with earlier contents")
     if report.missing:
-        told.append(f"{len(report.missing)} missing")
+        parts.append(f"{len(report.missing)} missing")
     elif not (report.names or report.reverted):
-        told = ["nothing is left to restore"]
+        parts = ["nothing is left to restore"]
         if options.since_ns is None:
-            told.append("see --since for what it has lost since it came back")
-    if len(told) > 1 or not report.names or options.since_ns or sys.stderr.isatty():
-        output.remark(f"{quoted(path)}: {', '.join(told)}")
+            parts.append("see --since for what it has lost since it came back")
+    if len(parts) > 1 or not report.names or options.since_ns or sys.stderr.isatty():
+        output.remark(f"{quoted(path)}: {', '.join(parts)}")
     if report.before:
         since = f"--since '{output.timestamp(report.before_ns)}' --removed-only"
         lost = f"{quoted(path)} had lost {output.counted(report.before, 'name')} in the hour before"
@@ -185,8 +210,8 @@ def _tell(path: bytes, report: Report, options: Options) -> None:
 
 def _reason(missing: Missing) -> str:
     what = "" if missing.name else "names in it: "
-    if missing.why != Why.REFUSED:
-        return what + _REASONS[missing.why]
+    if missing.why.name in _REASONS:
+        return what + _REASONS[missing.why.name]
     remedy = _REMEDIES.get(missing.errno)
     advice = f"; {remedy}, and repeat the command" if remedy else ""
     return f"{what}not back: {os.strerror(missing.errno)}{advice}"

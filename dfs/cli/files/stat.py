@@ -7,10 +7,10 @@ import stat
 import click
 
 from dfs.cli import output
-from dfs.cli.files.ls import Row, as_dict, group_name, user_name
+from dfs.cli.files.ls import Row, as_dict, group_name, owner_name
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure
 
 
@@ -21,10 +21,10 @@ from dfs.errors import Failure
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 def command(target: Target, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Show everything about files."""
-    return target.run(lambda session: show(session, paths, follow, as_json))
+    return target.run_on_files(lambda session: show(session, paths, follow, as_json))
 
 
-async def show(session: CommandSession, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
+async def show(session: FileSession, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
     for path in await all_in_cluster(session, paths):
@@ -42,10 +42,10 @@ async def show(session: CommandSession, paths: tuple[str, ...], follow: bool, as
     return outcome.exit_code()
 
 
-async def _row(session: CommandSession, path: bytes, follow: bool) -> Row:
-    attributes = await session.tree.find(path, follow=follow)
+async def _row(session: FileSession, path: bytes, follow: bool) -> Row:
+    attributes = await session.fs.stat(path, follow=follow)
     if stat.S_ISLNK(attributes.mode):
-        return Row(path, attributes, await session.client.read_link(attributes.inode))
+        return Row(path, attributes, await session.fs.read_link(attributes, path))
     return Row(path, attributes)
 
 
@@ -60,7 +60,7 @@ def block(row: Row) -> list[str]:
         ("size", f"{a.size_bytes} bytes, {a.allocated_bytes} allocated"),
         ("inode", f"{a.inode}, {a.nlink} links"),
         ("mode", mode),
-        ("owner", f"{user_name(a.uid)} ({a.uid}), group {group_name(a.gid)} ({a.gid})"),
+        ("owner", f"{owner_name(a)} ({a.uid}), group {group_name(a.gid)} ({a.gid})"),
         ("accessed", output.timestamp(a.atime_ns)),
         ("modified", output.timestamp(a.mtime_ns)),
         ("changed", output.timestamp(a.ctime_ns)),

@@ -9,13 +9,18 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import sys
+from typing import TYPE_CHECKING
 
 import trio
 
-from dfs.cli.files.sides import Node
-from dfs.runtime import Buffer, Env
+from dfs.library.sides import Node
+
+if TYPE_CHECKING:
+    from dfs.runtime import Buffer, Env
 
 STDIN, STDOUT = 0, 1
+BINARY, NONBLOCK = getattr(os, "O_BINARY", 0), getattr(os, "O_NONBLOCK", 0)
 # Interval of attempts to open a fifo without a reader, since nothing reports one.
 READER_POLL_S = 0.1
 _ZEROS_BYTES = 1 << 20
@@ -37,6 +42,8 @@ class StreamSource:
 
     async def _readable(self) -> bool:
         """Wait for data from a pipe or terminal. Returns False for files that need no waiting."""
+        if sys.platform != "linux":  # only epoll tells the two apart
+            return False
         try:
             await trio.lowlevel.wait_readable(self._descriptor)
         except OSError as error:
@@ -90,13 +97,14 @@ async def open_target(env: Env, path: bytes) -> StreamTarget:
     """Open a device, or wait until a fifo has a reader. Raises OSError."""
     while True:
         try:
-            descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+            descriptor = os.open(path, os.O_WRONLY | BINARY | NONBLOCK)
             break
         except OSError as error:
             if error.errno != errno.ENXIO or not stat.S_ISFIFO(os.stat(path).st_mode):
                 raise
         await env.clock.sleep(READER_POLL_S)
-    os.set_blocking(descriptor, True)
+    if NONBLOCK:
+        os.set_blocking(descriptor, True)
     return StreamTarget(env, descriptor)
 
 

@@ -15,15 +15,14 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from dfs.cli.files.copy_options import CopyOptions
-from dfs.cli.files.sides import Node, Side, Source, Target
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
 from dfs.cli.output import remark
 from dfs.cli.progress import Progress
-from dfs.client.tree import base_name
-from dfs.errors import Code, Failure, quoted
-from dfs.files.content import ChangedError
+from dfs.errors import ChangedError, Code, Failure, quoted
+from dfs.library.sides import Node, Side, Source, Target
 from dfs.namespace.history import is_history, is_link, is_listing
+from dfs.namespace.paths import base_name
 
 # Shares data from the start on without copying it. Returns the number of bytes.
 Clone = Callable[[Source, Target], Awaitable[int]]

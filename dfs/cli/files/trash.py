@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-import stat
 import sys
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,10 +17,11 @@ from dfs.cli.files.restore import restore_command as restore_command
 from dfs.cli.files.restore import time_ns
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster, the_root
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.trash import LostPath, TrashCan
+from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
+from dfs.library.records import Version
 
-HOW = ("removed", "replaced", "emptied")
+if TYPE_CHECKING:
+    from dfs.client.trash import LostPath
 
 
 @click.group("trash")
@@ -47,14 +48,13 @@ def list_command(
 ) -> int:
     """List what a directory has lost. PATH may lead through removed directories."""
 
-    async def work(session: CommandSession) -> int:
-        can = TrashCan(session.client, session.caller)
-        lost = can.below(await in_cluster(session, path), recursive=recursive)
-        found = [one async for one in lost if one.lost.lost_ns >= (since_ns or 0)]
+    async def work(session: FileSession) -> int:
+        lost = await session.fs.trash(await in_cluster(session, path), recursive=recursive)
+        found = [one for one in lost if one.lost_ns >= (since_ns or 0)]
         show(found, as_json=as_json, nothing="nothing is in the trash of this directory")
         return Exit.OK
 
-    return target.run(work)
+    return target.run_on_files(work)
 
 
 command.add_command(restore_command)
@@ -65,7 +65,7 @@ command.add_command(restore_command)
 @click.argument("path", required=False)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def empty_command(target: Target, path: str | None, yes: bool) -> int:
-    """Forget for good what a directory has lost, or, as root and without PATH, all there is."""
+    """Purge what a directory has lost, or, as root and without PATH, all there is."""
     if not yes and sys.stdin.isatty():
         where = "the whole trash" if path is None else f"the trash of {path}"
         click.confirm(
@@ -73,6 +73,8 @@ def empty_command(target: Target, path: str | None, yes: bool) -> int:
         )
 
     async def work(session: CommandSession) -> int:
+        from dfs.client.trash import TrashCan
+
         can = TrashCan(session.client, session.caller)
         done = await can.empty(None if path is None else await in_cluster(session, path, "setting"))
         output.remark(f"{output.counted(done.names, 'name')} forgotten")
@@ -92,6 +94,8 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
         raise click.UsageError("Say --days or --as-above, not both.")
 
     async def work(session: CommandSession) -> int:
+        from dfs.client.trash import TrashCan
+
         can = TrashCan(session.client, session.caller)
         path = await in_cluster(session, directory, "setting")
         kept = await can.keep(path, -1 if as_above else days)
@@ -101,7 +105,7 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
     return target.run(work)
 
 
-def show(found: list[LostPath], *, as_json: bool, nothing: str) -> None:
+def show(found: Sequence[Version | LostPath], *, as_json: bool, nothing: str) -> None:
     """Print lost names, or say that there are none."""
     if as_json:
         output.emit_json([as_dict(one) for one in found])
@@ -118,31 +122,29 @@ def as_table(rows: list[list[str]]) -> list[str]:
     return output.table([titles, *rows], right=frozenset({0, 4}))
 
 
-def as_row(one: LostPath) -> list[str]:
-    """Return one lost name for `as_table`."""
-    lost, is_directory = one.lost, stat.S_ISDIR(one.lost.mode)
+def as_row(one: Version | LostPath) -> list[str]:
+    """Return one version for `as_table`."""
+    one = _as_version(one)
+    is_directory = one.kind == "directory"
     return [
-        str(lost.id),
-        output.timestamp(lost.lost_ns),
-        HOW[lost.how],
-        user_name(lost.uid),
-        "-" if is_directory else output.human_bytes(lost.size_bytes),
-        output.timestamp(lost.ends_ns),
-        output.shown(one.path) + "/" * is_directory,
+        output.shown(os.fsencode(str(one.id))),
+        output.timestamp(one.lost_ns),
+        one.how,
+        one.by or ("-" if one.uid is None else user_name(one.uid)),
+        "-" if is_directory else output.human_bytes(one.size_bytes),
+        "-" if one.ends_ns is None else output.timestamp(one.ends_ns),
+        output.shown(os.fsencode(one.path)) + "/" * is_directory,
     ]
 
 
-def as_dict(one: LostPath) -> dict[str, Any]:
-    """Everything about one lost name, for JSON."""
-    lost = one.lost
-    return {
-        "path": os.fsdecode(one.path),
-        "id": lost.id,
-        "how": HOW[lost.how],
-        "kind": output.kind(lost.mode),
-        "size_bytes": lost.size_bytes,
-        "mtime_ns": lost.mtime_ns,
-        "lost_ns": lost.lost_ns,
-        "ends_ns": lost.ends_ns,
-        "uid": lost.uid,
-    }
+def as_dict(one: Version | LostPath) -> dict[str, Any]:
+    """Everything about one version, for JSON. Only a gateway reports `by`."""
+    return {key: value for key, value in _as_version(one)._asdict().items() if key != "by" or value}
+
+
+def _as_version(one: Version | LostPath) -> Version:
+    if isinstance(one, Version):
+        return one
+    from dfs.library.cluster_history import version_of
+
+    return version_of(one.path, one)

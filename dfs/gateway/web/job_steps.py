@@ -83,11 +83,11 @@ class Work:
         await trees.remove(files, items, self._progress, unchanged=unchanged)
         return _result(node, kept_id=await earlier_files.id_of_lost(self._call, node))
 
-    async def copy(self, node: Node, to: Node) -> Result | None:
-        """Copy a file or tree into a folder."""
+    async def copy(self, node: Node, to: Node, name: bytes = b"") -> Result | None:
+        """Copy a file or tree into a folder, under its own name or another."""
         if not _readers(node):
             raise os_failure(errno.EACCES)
-        place = await self._place(to, node.name, node.is_folder, node)
+        place = await self._place(to, name or node.name, node.is_folder, node)
         if place is None:
             return None
         files, items = await self._survey(node, reads=True)

@@ -14,6 +14,7 @@ from dfs.gateway.web.api import (
     jobs,
     openapi,
     people,
+    posix,
     previews,
     search,
     shares,
@@ -35,6 +36,7 @@ ROUTES: tuple[Route, ...] = (
     *files.ROUTES,
     *content.ROUTES,
     *shortcuts.ROUTES,
+    *posix.ROUTES,
     openapi.route_for(lambda: ROUTES),
     # -- people
     *people.ROUTES,

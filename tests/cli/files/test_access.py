@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from dfs.cli.files.access import acting_user, current_umask
+from dfs.library.access import acting_user, current_umask
 
 
 def test_the_acting_user_is_the_process() -> None:

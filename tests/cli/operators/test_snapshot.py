@@ -9,10 +9,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from dfs.cli.files.versions import all_versions, restore_frozen
+from dfs.cli.files.versions import restore_frozen
 from dfs.cli.target import CommandSession
 from dfs.client.tree import Tree
 from dfs.errors import Failure
+from dfs.library.cluster_history import all_versions
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetAttributes
 from tests.cli.conftest import Dfs

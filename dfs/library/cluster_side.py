@@ -9,15 +9,6 @@ from contextlib import asynccontextmanager, contextmanager
 
 import msgspec
 
-from dfs.cli import output
-from dfs.cli.files.holes import Holes
-from dfs.cli.files.sides import (
-    CLUSTER,
-    Node,
-    Source,
-    Target,
-)
-from dfs.cli.target import CommandSession
 from dfs.client.tree import Place, join, naming, require
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
@@ -25,6 +16,15 @@ from dfs.files.content import ChangedError, Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import Files
+from dfs.library.access import Access
+from dfs.library.backend import must_be_regular
+from dfs.library.holes import Holes
+from dfs.library.sides import (
+    CLUSTER,
+    Node,
+    Source,
+    Target,
+)
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import (
     MakeNode,
@@ -42,21 +42,25 @@ from dfs.runtime import Buffer
 LONG_BYTES = 32 << 20  # a longer file has no name while it is written
 
 
+def files_of(session: Access) -> Files:
+    """Return the user's files, for steps that belong together and begin now."""
+    return Files(session.env, session.client, session.caller, session.umask)
+
+
 class ClusterSide:
     """The cluster's files as a `sides.Side`.
 
     Only a copy within the cluster `takes_ciphertext`: it keeps the record that S3 decrypts it by.
     """
 
-    def __init__(self, session: CommandSession, *, takes_ciphertext: bool = True) -> None:
+    def __init__(self, session: Access, *, takes_ciphertext: bool = True) -> None:
         self._session, self._takes_ciphertext = session, takes_ciphertext
         self._client, self._tree = session.client, session.tree
         self._leftovers = Leftovers(session.env, session.client, is_gateway=False)
         self._swept: set[int] = set()  # directories, among them those that were made here
 
     def _files(self) -> Files:
-        session = self._session
-        return Files(session.env, session.client, session.caller, session.umask)
+        return files_of(self._session)
 
     def temporary_name(self) -> bytes:
         """Return a name that is swept like those of this side, should it be on a mount."""
@@ -84,7 +88,7 @@ class ClusterSide:
         return await self._tree.is_within(at, directory.identity[1])
 
     async def entries(
-        self, directory: Node, tell: Callable[[OSError], None]
+        self, directory: Node, report: Callable[[OSError], None]
     ) -> AsyncIterator[Node]:
         attributes = await self._tree.find(directory.path)
         async for entry in self._tree.entries(attributes, directory.path):
@@ -92,9 +96,9 @@ class ClusterSide:
                 yield node_of(join(directory.path, entry.name), entry.attributes)
 
     async def open(self, node: Node) -> ClusterSource:
-        _must_be_regular(node.mode, node.path)
+        must_be_regular(node.mode, node.path)
         files, takes = self._files(), self._takes_ciphertext
-        with _reading(node.path):
+        with reading(node.path):
             file = await files.open(node.identity[1])
             return ClusterSource(await Version.of(files, file, takes_ciphertext=takes), node.path)
 
@@ -103,13 +107,15 @@ class ClusterSide:
             return await self._client.read_link(node.identity[1])
 
     async def create(
-        self, path: bytes, permissions: int, size_bytes: int | None = 0
+        self, path: bytes, permissions: int, size_bytes: int | None = 0, *, exclusive: bool = False
     ) -> ClusterTarget:
-        old = await self._tree.find_or_none(path)
+        old = await self._tree.find_or_none(path, follow=not exclusive)
+        if exclusive and old is not None:
+            raise os_failure(errno.EEXIST, quoted(path))
         if old is None or is_listing(old.inode):
             old, place = None, await self._new_place(path)
         else:
-            _must_be_replaceable(old, self._session, path)
+            must_be_replaceable(old, self._session, path)
             place = await self._tree.end(path)
         is_long = size_bytes is None or size_bytes > LONG_BYTES
         with naming(path):
@@ -118,7 +124,7 @@ class ClusterSide:
                 await self._leftovers.sweep(place.parent)
             how = self._files(), place.parent, permissions & 0o777
             new = await NewFile.begin(*how, replaces=old is not None, is_long=is_long)
-        return ClusterTarget(self._session, new, place)
+        return ClusterTarget(self._session, new, place, exclusive=exclusive)
 
     @asynccontextmanager
     async def new_tree(self, path: bytes) -> AsyncIterator[bytes]:
@@ -191,14 +197,14 @@ class ClusterSource:
         self._holes = Holes(self._seek, found.size_bytes, found.allocated_bytes)
 
     async def read(self, length_bytes: int) -> Buffer:
-        with _reading(self.path):
+        with reading(self.path):
             length = self._holes.before(self.offset, length_bytes)
             data = await self.version.read(self.offset, length)
         self.offset += len(data)
         return data
 
     async def skip_hole(self) -> int:
-        with _reading(self.path):
+        with reading(self.path):
             hole = await self._holes.at(self.offset)
         self.offset += hole
         return hole
@@ -213,15 +219,18 @@ class ClusterSource:
 class ClusterTarget:
     """A file of the cluster that is being written, and gets the name of `place` at the end."""
 
-    def __init__(self, session: CommandSession, new: NewFile, place: Place) -> None:
-        self._session, self._new, self._place = session, new, place
+    def __init__(
+        self, session: Access, new: NewFile, place: Place, *, exclusive: bool = False
+    ) -> None:
+        self._exclusive = exclusive
+        self._session, self.new, self._place = session, new, place
         self._offset = 0
         self._hole_bytes = 0  # at the end
         self._record = b""  # S3's about the source, if that is ciphertext
 
     async def write(self, data: Buffer) -> None:
         with naming(self._place.path):
-            await self._new.file.write(self._offset, data)
+            await self.new.file.write(self._offset, data)
         self._offset += len(memoryview(data))
         self._hole_bytes = 0
 
@@ -233,12 +242,12 @@ class ClusterTarget:
         """Take over S3's record, and share the chunks. Both files continue after that part."""
         self._record = source.version.record
         if shares:
-            with _reading(self._place.path, source.path):
-                source.offset = self._offset = await source.version.share(self._new.file)
+            with reading(self._place.path, source.path):
+                source.offset = self._offset = await source.version.share(self.new.file)
         return self._offset
 
     async def commit(self, like: Node | None, *, sync: bool) -> None:
-        new, path = self._new, self._place.path
+        new, path = self.new, self._place.path
         inode, caller = new.attributes.inode, self._session.caller
 
         async def preserve(place: replacing.FinalName) -> None:
@@ -246,7 +255,7 @@ class ClusterTarget:
                 if place.old is not None:
                     await new.files.perform(SetXattr(inode, ACCESS, b"", 0, ROOT))
                 await take_over(self._session, inode, like, path)
-            elif like is not None:  # the file stays its owner's, with his permissions
+            elif like is not None:  # the file keeps its owner and permissions
                 times = {"atime_ns": like.atime_ns, "mtime_ns": like.mtime_ns}
                 await new.files.perform(
                     msgspec.structs.replace(SetAttributes(inode, ROOT), **times)
@@ -270,13 +279,15 @@ class ClusterTarget:
 
     async def _choose(self) -> replacing.FinalName:
         place = self._place
-        old = await self._new.files.child(place.parent, place.name)
+        old = await self.new.files.child(place.parent, place.name)
+        if old is not None and self._exclusive:
+            raise os_failure(errno.EEXIST)
         if old is not None:
-            _must_be_replaceable(old, self._session, place.path)
+            must_be_replaceable(old, self._session, place.path)
         return replacing.FinalName(place.name, old)
 
     async def discard(self) -> None:
-        await self._new.discard()
+        await self.new.discard()
 
 
 async def clone(source: Source, target: Target, *, shares: bool = True) -> int:
@@ -287,7 +298,7 @@ async def clone(source: Source, target: Target, *, shares: bool = True) -> int:
 
 
 @contextmanager
-def _reading(path: bytes, source: bytes = b"") -> Iterator[None]:
+def reading(path: bytes, source: bytes = b"") -> Iterator[None]:
     """Like `naming`, but refusals to read keep their words. They name the `source`, or the path."""
     refused: Failure | None = None
     with naming(path):
@@ -299,7 +310,7 @@ def _reading(path: bytes, source: bytes = b"") -> Iterator[None]:
         raise refused
 
 
-async def take_over(session: CommandSession, inode: int, like: Node, path: bytes) -> None:
+async def take_over(session: Access, inode: int, like: Node, path: bytes) -> None:
     """Set owner (if allowed), permissions and times to those of `like`."""
     times = SetAttributes(inode, session.caller, atime_ns=like.atime_ns, mtime_ns=like.mtime_ns)
     mode = None if stat.S_ISLNK(like.mode) else like.permissions
@@ -315,18 +326,10 @@ async def take_over(session: CommandSession, inode: int, like: Node, path: bytes
             await session.client.set_attributes(msgspec.structs.replace(times, mode=mode))
 
 
-def _must_be_replaceable(old: Attributes, session: CommandSession, path: bytes) -> None:
-    _must_be_regular(old.mode, path)
+def must_be_replaceable(old: Attributes, session: Access, path: bytes) -> None:
+    """Raise unless it is a regular file that the user may write to."""
+    must_be_regular(old.mode, path)
     require(old, session.caller, WRITE, path)
-
-
-def _must_be_regular(mode: int, path: bytes) -> None:
-    """Refuse fifos, sockets and devices of the cluster, which work only on mounts."""
-    if stat.S_ISDIR(mode):
-        raise os_failure(errno.EISDIR, quoted(path))
-    if not stat.S_ISREG(mode):
-        text = f"{quoted(path)} is a {output.kind(mode)}, not a regular file"
-        raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
 
 
 def node_of(path: bytes, attributes: Attributes) -> Node:

@@ -14,10 +14,12 @@ import stat
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from dfs.errors import Failure
-from dfs.runtime import Buffer
+
+if TYPE_CHECKING:
+    from dfs.runtime import Buffer
 
 TEMPORARY_PREFIX = b".dfs-"
 TEMPORARY_SUFFIX = b".part"
@@ -124,8 +126,8 @@ class Side(Protocol):
         """
         ...
 
-    def entries(self, directory: Node, tell: Callable[[OSError], None]) -> AsyncIterator[Node]:
-        """Yield the directory's entries. Errors about entries go to `tell`."""
+    def entries(self, directory: Node, report: Callable[[OSError], None]) -> AsyncIterator[Node]:
+        """Yield the directory's entries. Errors about entries go to `report`."""
         ...
 
     async def open(self, node: Node) -> Source: ...

@@ -1,0 +1,40 @@
+"""Chooses the ends of a copy for a session with the cluster, or with a gateway."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs.cli.files.copy_options import CopyOptions
+from dfs.cli.files.local_side import LocalSide
+from dfs.cli.target import CommandSession, FileSession
+
+if TYPE_CHECKING:
+    from dfs.cli.files.transfer import Clone
+    from dfs.library.sides import Side
+
+
+@dataclass(frozen=True)
+class Ends:
+    """The two ends of a command's copies, with the options within the session's limits."""
+
+    remote: Side
+    local: LocalSide
+    options: CopyOptions
+    clone: Clone
+
+
+def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: bool = True) -> Ends:
+    """Return the ends for a session."""
+    if isinstance(session, CommandSession):
+        from dfs.library import cluster_side
+
+        side = cluster_side.ClusterSide(session, takes_ciphertext=takes_ciphertext)
+        local = LocalSide(session.env, session.settings.cluster, side)
+        clone = partial(cluster_side.clone, shares=options.clone)
+        return Ends(side, local, options.bounded(session.settings), clone)
+    from dfs.cli.files import web_side
+
+    clone = partial(web_side.clone, shares=options.clone)
+    return Ends(web_side.WebSide(session.fs), LocalSide(session.env), options, clone)

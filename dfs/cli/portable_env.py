@@ -1,0 +1,27 @@
+"""The few parts of an `Env` that the file commands use with a gateway. `RealEnv` needs Linux."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import TypeVar
+
+import trio
+
+T = TypeVar("T")
+
+
+class PortableEnv:
+    """Worker threads, `clock.sleep` and `random.token`."""
+
+    def __init__(self) -> None:
+        self.clock = self.random = self
+
+    async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
+        return await trio.to_thread.run_sync(work)
+
+    async def sleep(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    def token(self, length_bytes: int) -> bytes:
+        return os.urandom(length_bytes)

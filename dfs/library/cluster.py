@@ -1,0 +1,249 @@
+"""The backend that talks to the cluster, as the user of this process. It needs the cluster's key.
+
+It adds paths to `dfs.client` and `dfs.files`, which do the work.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import errno
+import os
+import stat
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+import trio
+
+from dfs import config
+from dfs.client import open_client, snapshots
+from dfs.client.feed import Cursor, Follower
+from dfs.client.trash import TrashCan
+from dfs.client.tree import Place, Tree, naming
+from dfs.errors import Code, Failure, first_failure, os_failure, quoted
+from dfs.files import trees
+from dfs.files.copying import Copier
+from dfs.files.leftovers import Leftovers
+from dfs.library import cluster_handles, cluster_history
+from dfs.library.access import Access, acting_user, current_umask
+from dfs.library.backend import Feed, Handle, OpenFlags, Tally
+from dfs.library.cluster_history import ClusterFeed, snapshot_of, stat_of, version_of
+from dfs.library.cluster_side import ClusterSide, files_of, must_be_replaceable, reading
+from dfs.library.records import Snapshot, Stat, Version
+from dfs.library.trees import Visited, walk_from
+from dfs.messages.common import Attributes
+from dfs.messages.operations import (
+    MakeDirectory,
+    Operation,
+    RemoveDirectory,
+    RemoveXattr,
+    Rename,
+    RenameFlags,
+    SetXattr,
+    Unlink,
+)
+from dfs.namespace.paths import base_name
+from dfs.runtime.real import RealEnv
+
+
+@asynccontextmanager
+async def open_cluster(path: str, timeout_s: float | None) -> AsyncIterator[ClusterBackend]:
+    """Open a session with the cluster of a client.toml."""
+    settings, env, caller = config.load(config.Client, path), RealEnv("library"), acting_user()
+    if timeout_s is not None:
+        limits = dataclasses.replace(settings.limits, retry_for_s=timeout_s)
+        settings = dataclasses.replace(settings, limits=limits)
+    description = f"Python library, pid {os.getpid()}"
+    async with open_client(env, settings, description, sync=False) as client:
+        tree = Tree(client, caller)
+        yield ClusterBackend(Access(env, client, tree, caller, current_umask(), settings))
+
+
+class ClusterBackend:
+    """The cluster as a `backend.Backend`."""
+
+    def __init__(self, access: Access) -> None:
+        self._access, self._client = access, access.client
+        self._tree, self._caller = access.tree, access.caller
+
+    @asynccontextmanager
+    async def durably(self) -> AsyncIterator[None]:
+        files = files_of(self._access)
+        yield
+        await files.commit()
+
+    async def stat(self, path: bytes, *, follow: bool = True) -> Stat:
+        return stat_of(await self._tree.find(path, follow=follow))
+
+    async def entries(self, directory: Stat, path: bytes) -> AsyncIterator[tuple[bytes, Stat]]:
+        with naming(path):
+            attributes = await self._client.attributes(directory.inode)
+        async for entry in self._tree.entries(attributes, path):
+            yield entry.name, stat_of(entry.attributes)
+
+    async def read_link(self, link: Stat, path: bytes) -> bytes:
+        return await self._client.read_link(link.inode)
+
+    async def open(self, path: bytes, flags: OpenFlags) -> Handle:
+        if flags.writes:
+            return await cluster_handles.open_in_place(self._access, path, flags)
+        return await cluster_handles.open_version(self._access, path)
+
+    async def replace(self, path: bytes, *, exclusive: bool = False) -> Handle:
+        target = await ClusterSide(self._access).create(path, 0o666, None, exclusive=exclusive)
+        return cluster_handles.Replacement(target, path)
+
+    async def mkdir(self, path: bytes, mode: int | None = None) -> None:
+        place = await self._tree.place(path)
+        mode, umask = (0o777, self._access.umask) if mode is None else (mode, 0)
+        await self._do(MakeDirectory(place.parent, place.name, mode, self._caller, umask), path)
+
+    async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
+        old, new = await self._tree.place(source), await self._tree.place(target)
+        await self._must_be_movable(old, new)
+        flags = int(RenameFlags.NONE if replace else RenameFlags.NOREPLACE)
+        operation = Rename(old.parent, old.name, new.parent, new.name, flags, self._caller)
+        await self._do(operation, source + b" to " + target)
+
+    async def _must_be_movable(self, old: Place, new: Place) -> None:
+        """Refuse to rename a file to another name of itself, for which rename(2) does nothing.
+
+        Also refuse a path with a slash at its end if it is no directory.
+        """
+        moved = await self._tree.at(old)
+        if moved is None or stat.S_ISDIR(moved.mode):
+            return
+        for place in (old, new):
+            if place.path.endswith(b"/"):
+                raise os_failure(errno.ENOTDIR, quoted(place.path))
+        found = await self._tree.at(new)
+        if found is not None and found.inode == moved.inode:
+            text = f"{quoted(old.path)} and {quoted(new.path)} are the same file"
+            raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
+
+    async def remove(self, path: bytes, tally: Tally, *, recursive: bool, missing_ok: bool) -> None:
+        try:
+            place = await self._tree.place(path)
+            found = await self._tree.find(path.rstrip(b"/"), follow=False)
+        except Failure as error:
+            if missing_ok and error.errno in (errno.ENOENT, errno.ENOTDIR):
+                return
+            raise
+        if not stat.S_ISDIR(found.mode):
+            if path.endswith(b"/"):  # a symlink to a directory is no directory
+                raise os_failure(errno.ENOTDIR, quoted(path))
+            await self._do(Unlink(place.parent, place.name, self._caller), path)
+            tally.succeed()
+        elif recursive:
+            await self.remove_tree(place, found, tally)
+        else:
+            raise os_failure(errno.EISDIR, quoted(path))
+
+    async def remove_tree(self, place: Place, found: Attributes, tally: Tally) -> None:
+        """Remove all files of a tree, and then its directories, the deepest first."""
+        top, began_ns = Visited(place.path, stat_of(found), 0, place.parent), self._client.now_ns()
+        slots = trio.Semaphore(self._access.settings.limits.parallel_files)
+        directories = list[Visited]()
+
+        async def unlink(one: Visited) -> None:
+            await self._remove(Unlink(one.parent, base_name(one.path), self._caller), one, tally)
+            slots.release()
+
+        try:
+            async with trio.open_nursery() as nursery:
+                async for one in walk_from(self, top, tally):
+                    if one.is_directory:
+                        directories.append(one)
+                    else:
+                        await slots.acquire()
+                        nursery.start_soon(unlink, one)
+        except ExceptionGroup as group:
+            failures, others = group.split(Failure)
+            if failures is None or others is not None:
+                raise
+            raise first_failure(failures) from None
+        for one in reversed(directories):
+            name = one.parent, base_name(one.path) if one.depth else place.name
+            await self._remove(RemoveDirectory(*name, self._caller, began_ns=began_ns), one, tally)
+
+    async def _remove(self, operation: Operation, one: Visited, tally: Tally) -> None:
+        try:
+            await self._do(operation, one.path)
+            tally.succeed()
+        except Failure as error:
+            if error.errno != errno.ENOENT:  # another client has removed it, which is fine
+                tally.fail(error)
+
+    async def rmdir(self, path: bytes) -> None:
+        place = await self._tree.place(path)
+        await self._do(RemoveDirectory(place.parent, place.name, self._caller), path)
+
+    async def copy(self, source: bytes, target: bytes) -> None:
+        found, place = await self._tree.find(source), await self._tree.end(target)
+        old, files = await self._tree.at(place), files_of(self._access)
+        leftovers = Leftovers(files.env, self._client, is_gateway=False)
+        copier = Copier(files, files, trees.Progress(), leftovers.temporary_name)
+        if not stat.S_ISDIR(found.mode):
+            if old is not None:
+                must_be_replaceable(old, self._access, target)
+            with reading(target, source):
+                file = await files.open(found.inode)
+                await copier.file(file, place.parent, place.name, replaces=old)
+            return
+        if old is not None:
+            raise os_failure(errno.EEXIST, quoted(target))
+        with reading(target, source):
+            if await self._tree.is_within(place.parent, found.inode):
+                raise os_failure(errno.EINVAL)
+            items = await trees.survey(files, trees.Item(0, b"", found), trees.Progress())
+            async with leftovers.tree(place.parent) as temporary:
+                await copier.tree(items, place.parent, temporary)
+                await files.show(place.parent, temporary, place.name)
+
+    async def list_xattrs(self, path: bytes) -> Sequence[bytes]:
+        with naming(path):
+            return await self._client.list_xattrs((await self._tree.find(path)).inode, self._caller)
+
+    async def get_xattr(self, path: bytes, name: bytes) -> bytes:
+        inode = (await self._tree.find(path)).inode
+        with naming(path):
+            return await self._client.get_xattr(inode, name, self._caller)
+
+    async def set_xattr(self, path: bytes, name: bytes, value: bytes | None) -> None:
+        inode = (await self._tree.find(path)).inode
+        if value is None:
+            await self._do(RemoveXattr(inode, name, self._caller), path)
+        else:
+            await self._do(SetXattr(inode, name, value, 0, self._caller), path)
+
+    async def trash(self, path: bytes, *, recursive: bool) -> list[Version]:
+        lost = TrashCan(self._client, self._caller).below(path, recursive=recursive)
+        return [version_of(one.path, one) async for one in lost]
+
+    async def versions(self, path: bytes) -> list[Version]:
+        found = await cluster_history.all_versions(self._access, path)
+        return [version_of(path, one) for one in found]
+
+    async def restore(self, path: bytes, id: int | str | None) -> None:
+        await cluster_history.restore(self._access, path, id)
+
+    async def snapshots(self) -> list[Snapshot]:
+        return [snapshot_of(one) for one in (await snapshots.listed(self._client)).snapshots]
+
+    async def create_snapshot(self, name: bytes) -> Snapshot:
+        made = (await snapshots.create(self._client, name)).snapshot
+        assert made is not None
+        return snapshot_of(made)
+
+    async def remove_snapshot(self, name: bytes) -> None:
+        found = snapshots.named(await snapshots.listed(self._client), name)
+        await snapshots.remove(self._client, found)
+
+    def feed(self, path: bytes, cursor: str | None) -> Feed:
+        if self._caller.uid:
+            raise Failure(Code.CONFIG, "only root may read all changes", errno=errno.EPERM)
+        since = None if cursor is None else Cursor.parse(cursor)
+        return ClusterFeed(Follower(self._client, path), since)
+
+    async def _do(self, operation: Operation, path: bytes) -> None:
+        with naming(path):
+            await self._client.perform(operation)

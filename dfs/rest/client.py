@@ -1,0 +1,223 @@
+"""Sends requests to one gateway over kept connections. Each runs in a worker thread of trio.
+
+Once the gateway has answered, a request is repeated for `retry_for_s` while it is away or busy. A
+change is repeated only if it cannot have had an effect. Redirects are not followed, so the token
+goes nowhere else. Everything raises `Failure`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import ssl
+from collections import deque
+from collections.abc import Callable, Mapping
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from typing import IO, Any, TypeVar
+from urllib.parse import quote, urlencode, urlsplit
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.rest import errors
+
+T = TypeVar("T")
+Query = Mapping[str, str | bytes | int]
+
+API = "/api/v1"
+RETRY_FOR_S = 60.0
+SILENCE_S = 300.0  # without a byte of an answer; a large copy takes long
+PAUSE_S, PAUSE_MAX_S = 0.1, 2.0
+KEPT_CONNECTIONS = 16
+BLOCK_BYTES = 1 << 20
+ERROR_MAX_BYTES = 1 << 16
+
+
+class RestClient:
+    """One user's requests to one gateway. Tasks may share it."""
+
+    def __init__(self, url: str, token: str, retry_for_s: float | None = None) -> None:
+        try:
+            parts = urlsplit(url)
+            host, port = parts.hostname, parts.port
+        except ValueError:
+            host = None
+        if not host or parts.scheme not in ("http", "https") or parts.username or " " in url:
+            raise Failure(Code.CONFIG, "the gateway's URL must look like https://HOST[:PORT]")
+        if not (token.isascii() and token.isprintable()):
+            raise Failure(Code.CONFIG, "the token has characters that no token has: copy it again")
+        self.url, self._base = url.rstrip("/"), quote(parts.path.rstrip("/"), "/%") + API
+        self._tls = ssl.create_default_context() if parts.scheme == "https" else None
+        self._address = host, port or (443 if self._tls else 80)
+        self._headers = {"Authorization": f"Bearer {token}"}
+        self._retry_for_s = RETRY_FOR_S if retry_for_s is None else retry_for_s
+        self._idle = deque[HTTPConnection]()
+        self._has_answered = False
+
+    async def call(
+        self,
+        method: str,
+        route: str,
+        query: Query | None = None,
+        body: Mapping[str, object] | bytes | IO[bytes] | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        about: str = "",
+    ) -> Any:
+        """Return the JSON of the answer. A file is sent from its start; a mapping as JSON.
+
+        `route` is below /api/v1 and percent-encoded. Errors name `about`.
+        """
+        headers = dict(headers or {})
+        if isinstance(body, Mapping):
+            body, headers["Content-Type"] = json.dumps(body).encode(), "application/json"
+        content, target = body, f"{route}?{urlencode(query, quote_via=quote)}" if query else route
+
+        def attempt(connection: HTTPConnection) -> Any:
+            data = self._exchange(connection, method, target, content, headers, about).read()
+            self.release(connection)
+            try:
+                return json.loads(data) if data else None
+            except ValueError:
+                raise errors.of_answer(200, b"", self.url, about) from None
+
+        return await self._repeat(attempt, is_safe=method == "GET")
+
+    async def download(self, route: str, headers: Mapping[str, str], about: str = "") -> Download:
+        """Begin a GET of bytes."""
+
+        def attempt(connection: HTTPConnection) -> Download:
+            answer = self._exchange(connection, "GET", route, None, headers, about)
+            return Download(self, connection, answer)
+
+        return await self._repeat(attempt, is_safe=True)
+
+    def release(self, connection: HTTPConnection) -> None:
+        """Keep a connection whose answer has been read."""
+        if connection.sock is not None and len(self._idle) < KEPT_CONNECTIONS:
+            self._idle.append(connection)
+        else:
+            connection.close()
+
+    def close(self) -> None:
+        """Close the kept connections."""
+        while self._idle:
+            self._idle.pop().close()
+
+    async def _repeat(self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
+        deadline, pause_s = trio.current_time() + self._retry_for_s, PAUSE_S
+        while True:
+            connection = None
+            try:
+                connection = self._kept() or await _in_thread(self._connect)
+                return await _in_thread(attempt, connection)
+            except (OSError, HTTPException) as error:
+                failure = errors.of_network(error, self.url)
+            except Failure as refusal:
+                failure = refusal
+            if connection is not None:
+                connection.close()
+            is_harmless = is_safe or connection is None or failure.detail == "too_many"
+            is_in_time = trio.current_time() + pause_s < deadline
+            if not (failure.retryable and is_harmless and is_in_time and self._has_answered):
+                raise failure
+            await trio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_MAX_S)
+
+    def _kept(self) -> HTTPConnection | None:
+        while self._idle:
+            connection = self._idle.pop()
+            if not _is_readable(connection):
+                return connection
+            connection.close()  # the gateway has closed it
+        return None
+
+    def _connect(self) -> HTTPConnection:
+        how: dict[str, Any] = {
+            "timeout": min(self._retry_for_s, SILENCE_S),
+            "blocksize": BLOCK_BYTES,
+        }
+        connection = (
+            HTTPSConnection(*self._address, context=self._tls, **how)
+            if self._tls
+            else HTTPConnection(*self._address, **how)
+        )
+        connection.connect()
+        return connection
+
+    def _exchange(
+        self,
+        connection: HTTPConnection,
+        method: str,
+        target: str,
+        body: bytes | IO[bytes] | None,
+        headers: Mapping[str, str],
+        about: str,
+    ) -> HTTPResponse:
+        headers = {**self._headers, **headers}
+        if body is not None and not isinstance(body, bytes):
+            headers["Content-Length"] = str(body.seek(0, os.SEEK_END))
+            body.seek(0)
+        if self._has_answered:
+            connection.sock.settimeout(SILENCE_S)
+        try:
+            connection.request(method, self._base + target, body, headers)
+        except ConnectionError:
+            if connection.sock is None:  # else a refusal may have come before the body's end
+                raise
+        answer = connection.getresponse()
+        if answer.status >= 300:
+            raise errors.of_answer(answer.status, answer.read(ERROR_MAX_BYTES), self.url, about)
+        self._has_answered = True
+        return answer
+
+
+class Download:
+    """The body of an answer, which is read in order. It has to be closed."""
+
+    def __init__(self, rest: RestClient, connection: HTTPConnection, answer: HTTPResponse) -> None:
+        self._rest, self._answer = rest, answer
+        self._connection: HTTPConnection | None = connection
+        self.etag = answer.getheader("ETag", "")
+        self.is_range = answer.status == 206
+        self.length_bytes = answer.length
+
+    async def read(self, length_bytes: int) -> bytes:
+        """Return exactly so many bytes. Raises CONNECTION_LOST if the answer ends before."""
+        try:
+            data = await _in_thread(self._answer.read, length_bytes)
+            if len(data) < length_bytes:
+                raise ConnectionResetError("the download has ended early")
+        except trio.Cancelled:
+            self._connection = None  # the thread still uses it
+            raise
+        except (OSError, HTTPException) as error:
+            self._end(is_whole=False)
+            raise errors.of_network(error, self._rest.url) from None
+        return data
+
+    def close(self) -> None:
+        """End the download, also before its end."""
+        self._end(is_whole=self._answer.length == 0)
+
+    def _end(self, *, is_whole: bool) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            self._answer.close()
+            if is_whole:
+                self._rest.release(connection)
+            else:
+                connection.close()
+
+
+async def _in_thread(work: Callable[..., T], *arguments: object) -> T:
+    return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True)
+
+
+def _is_readable(connection: HTTPConnection) -> bool:
+    if not hasattr(select, "poll"):  # Windows; elsewhere select() fails for high descriptors
+        return bool(select.select([connection.sock], [], [], 0)[0])
+    poll = select.poll()
+    poll.register(connection.sock, select.POLLIN)
+    return bool(poll.poll(0))

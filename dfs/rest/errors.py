@@ -1,0 +1,63 @@
+"""Converts the gateway's refusals and the network's errors to `Failure`, with an errno."""
+
+from __future__ import annotations
+
+import errno
+import json
+
+from dfs.errors import Code, Failure, os_failure, printable
+
+# These mean just what the errno means.
+_PLAIN = {
+    "not_found": errno.ENOENT,
+    "forbidden": errno.EACCES,
+    "exists": errno.EEXIST,
+    "folder_exists": errno.EEXIST,
+    "not_empty": errno.ENOTEMPTY,
+    "is_folder": errno.EISDIR,
+    "not_folder": errno.ENOTDIR,
+    "other_quota": errno.EXDEV,
+    "no_attribute": errno.ENODATA,
+}
+# For these the gateway's sentence says more.
+_EXPLAINED = {
+    "invalid": errno.EINVAL,
+    "not_file": errno.EINVAL,
+    "special": errno.ENOTSUP,
+    "other_share": errno.EXDEV,
+    "changed": errno.ESTALE,
+    "replaced": errno.ESTALE,
+    "cursor": errno.ESTALE,
+    "too_large": errno.EFBIG,
+    "quota": errno.ENOSPC,
+}
+BUSY = 429, 502, 503, 504
+
+
+def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
+    """Return the failure for an answer that is no success. `detail` is the API's error code."""
+    try:
+        error = json.loads(body)
+        code, text = str(error["code"]), printable(f"{error['message']} {error['help']}".strip())
+    except (ValueError, KeyError, TypeError):
+        code, text = "", f"HTTP status {status}, which is no answer of a dfs web gateway"
+    if status == 401:
+        text = f"{url} does not accept the token: it is wrong, expired or revoked"
+        return Failure(Code.UNAUTHENTICATED, text, detail=code)
+    if status in BUSY:
+        return Failure(Code.UNAVAILABLE, f"{url}: {text}", errno=errno.EAGAIN, detail=code)
+    if code in _PLAIN:
+        failure = os_failure(_PLAIN[code], about)
+        failure.detail = code
+        return failure
+    number = errno.EDQUOT if code == "quota" and "quota" in text else _EXPLAINED.get(code, 0)
+    return Failure(Code.ERRNO, f"{(code and about) or url}: {text}", errno=number, detail=code)
+
+
+def of_network(error: Exception, url: str) -> Failure:
+    """Return the failure for a connection that could not be made, or has ended."""
+    text = f"cannot reach the gateway {url}: {getattr(error, 'strerror', None) or error}"
+    if isinstance(error, TimeoutError):
+        return Failure(Code.TIMEOUT, text)
+    number = error.errno if isinstance(error, ConnectionError) else None
+    return Failure(Code.CONNECTION_LOST, text, errno=number or errno.EHOSTUNREACH)

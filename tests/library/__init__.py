@@ -1,0 +1,1 @@
+"""The Python library, fsspec and the small installation, against a real cluster."""

@@ -1,0 +1,140 @@
+"""The file commands through a gateway, in the full installation and in the small one."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tomllib
+
+import pytest
+
+from dfs.cli import main
+from tests.house import ROOT
+from tests.library.conftest import get, put
+
+pytestmark = pytest.mark.mount
+SMALL = tomllib.loads((ROOT / "packaging/client/pyproject.toml").read_text())
+
+
+@pytest.fixture
+def run(site, monkeypatch, tmp_path, capfd):
+    monkeypatch.delenv("DFS_CONFIG", raising=False)
+    for name, value in (site.variables | {"XDG_DATA_HOME": str(tmp_path)}).items():
+        monkeypatch.setenv(name, value)
+
+    def run(*words, code=0):
+        found, (out, err) = main.run(list(map(str, words))), capfd.readouterr()
+        assert found == code, err
+        return err if code else out
+
+    return run
+
+
+def test_files_go_in_and_out(run, here, tmp_path, cluster_fs):
+    data = os.urandom(3 << 20)
+    (tmp_path / "a/b").mkdir(parents=True)
+    (tmp_path / "a/b/f").write_bytes(data)
+    (tmp_path / "a/g").write_text("text")
+    os.utime(tmp_path / "a/g", (5, 5))
+    run("mkdir", "-p", f"{here}/x/y")
+    run("put", "-rp", tmp_path / "a", f"{here}/x/y")
+    run("cp", "-r", f"{here}/x/y/a", f"{here}/c")
+    run("mv", f"{here}/c", f"{here}/d")
+    run("get", "-rp", f"{here}/d", tmp_path / "back")
+    assert (tmp_path / "back/b/f").read_bytes() == get(cluster_fs, f"{here}/d/b/f") == data
+    assert (tmp_path / "back/g").stat().st_mtime == 5
+    assert run("cat", f"{here}/d/g") == "text"
+    assert "into itself" in run("cp", "-r", f"{here}/d", f"{here}/d/b", code=1)
+    assert "-r removes" in run("rm", f"{here}/d", code=1)
+    run("rm", "-rf", f"{here}/d", f"{here}/no")
+    assert run("ls", here) == "x\n"
+
+
+def test_listings_are_those_of_the_cluster(run, site, here, cluster_fs):
+    cluster_fs.mkdir(f"{here}/d")
+    put(cluster_fs, f"{here}/d/f", b"abc")
+    for words in (("ls", "-R", "--json"), ("stat", "--json"), ("du",), ("find", "--type", "f")):
+        assert run(*words, here) == run(*words, here, "--config", site.config)
+    assert run("ls", f"{here}/no", code=1) == f"dfs: {here}/no: No such file or directory\n"
+
+
+def test_trash_versions_and_changes(run, here, web_fs):
+    for data in (b"one", b"two"):
+        put(web_fs, f"{here}/f", data)
+    (old,) = json.loads(run("versions", f"{here}/f", "--json"))
+    run("versions", f"{here}/f", "--restore", old["id"])
+    run("rm", f"{here}/f")
+    assert f"{here}/f" in run("trash", "list", here)
+    run("trash", "restore", f"{here}/f")
+    assert run("cat", f"{here}/f") == "one"
+    *changes, last = map(json.loads, run("changes", here).splitlines())
+    assert ([one["path"] for one in changes], list(last)) == ([here, f"{here}/f"], ["cursor"])
+    assert "needs the cluster's key" in run("trash", "empty", here, "-y", code=2)
+
+
+def test_a_configuration_comes_before_the_gateway(run, site, here, monkeypatch, tmp_path):
+    monkeypatch.setenv("DFS_WEB_TOKEN", "wrong")
+    assert "does not accept the token" in run("ls", here, code=3)
+    run("ls", here, "--config", site.config)
+    (tmp_path / "dfs").symlink_to(os.path.dirname(site.config))  # that of `dfs local up`
+    run("ls", here)
+
+
+WITHOUT_LINUX = """
+import click, fsspec, os, signal, sys, time, trio
+
+for name in "fcntl pwd grp resource termios ctypes msgspec xxhash lmdb cryptography".split():
+    sys.modules[name] = None
+for module, names in (
+    (time, "CLOCK_BOOTTIME clock_gettime"),
+    (signal, "SIGHUP pthread_sigmask"),
+    (os, "O_TMPFILE O_CLOEXEC O_NONBLOCK O_DIRECTORY SEEK_DATA SEEK_HOLE fork memfd_create"),
+    (os, "getuid geteuid getgid getgroups chown mknod pread preadv fdatasync statvfs"),
+    (os, "getxattr setxattr listxattr removexattr"),
+):
+    for name in names.split():
+        vars(module).pop(name, None)
+
+import dfs, dfs.fsspec
+from dfs.cli.main import run
+
+here = sys.argv[1]
+assert dfs.__file__.startswith(os.getcwd())
+with dfs.connect() as fs, fs.replace(f"{here}/f") as file:
+    file.write(b"text")
+assert dfs.fsspec.DfsFileSystem().cat_file(f"{here}/f") == b"text"
+for line in (
+    "mkdir :/d", "cp :/f :/d", "mv :/d/f :/d/g", "get -rp :/d d", "get :/f d/g", "put -rp d :/run",
+    "ls -lR :", "stat :/f", "du :", "find : --json", "cat :/f", "rm :/f", "trash list :",
+    "trash restore :/f", "versions :/f", "changes :", "--help", "completion bash",
+):
+    assert run(line.replace(":", here).split()) == 0, line
+for line in ("status", "mount x", "local up", "trash empty -y", "ls --config client.toml"):
+    assert run(line.split()) == 2, line
+"""
+
+
+def test_the_small_installation_needs_nothing_of_linux(site, here, tmp_path):
+    for package in SMALL["tool"]["setuptools"]["packages"]:
+        folder = package.replace(".", "/")
+        (tmp_path / folder).mkdir()
+        for file in (ROOT / folder).glob("*.py"):
+            (tmp_path / folder / file.name).symlink_to(file)
+    # Without `site`, an editable installation of the full package cannot fill the gaps.
+    paths = [path for path in sys.path if path.endswith("-packages")]
+    variables = site.variables | {"PYTHONPATH": os.pathsep.join([str(tmp_path), *paths])}
+    command = [sys.executable, "-S", "-c", WITHOUT_LINUX, here]
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert all("needs the full installation" in line for line in done.stderr.splitlines()[-5:])
+
+
+def test_the_small_installation_agrees_with_the_full_one():
+    small, full = SMALL["project"], tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert {*small["dependencies"]} <= {
+        *full["dependencies"],
+        *full["optional-dependencies"]["dev"],
+    }
+    assert small["entry-points"]["fsspec.specs"] == full["entry-points"]["fsspec.specs"]
