@@ -45,7 +45,9 @@ def test_the_command_reference_has_every_command(site):
 
 
 def test_the_library_reference_has_signatures(site):
-    assert "<code>open_client(" in (site / "reference/library.html").read_text()
+    page = (site / "reference/library.html").read_text()
+    for call in ("connect", "FileSystem.scandir", "async FileSystem.scandir", "open_client"):
+        assert f"<code>{call}(" in page
 
 
 def test_the_index_links_every_page():
