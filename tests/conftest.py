@@ -23,6 +23,8 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+pytest.register_assert_rewrite("tests.support")
+
 ExpectedLogs = Callable[[str], None]
 OWN_LOGGERS = frozenset({"dfs", "master", "chunkserver", "fuse"})
 

@@ -578,6 +578,16 @@ def test_sleeps(module: Module) -> Iterator[Violation]:
             yield module.at(node, f"{text}() in a test: wait for the condition instead")
 
 
+def test_imports(module: Module) -> Iterator[Violation]:
+    """Nothing imports a test module: what several need is in `tests/support`."""
+    for node in module.nodes:
+        names = _imported_names(node)
+        if isinstance(node, ast.ImportFrom) and not node.module:
+            names = [alias.name for alias in node.names]
+        if any(part.startswith("test_") for name in names for part in name.split(".")):
+            yield module.at(node, "imports a test module: move what is shared to tests/support")
+
+
 REPLAY_RULES: tuple[Rule, ...] = (mutable_globals, set_order, identity_order)
 CODE_RULES: tuple[Rule, ...] = (
     import_direction,
@@ -592,4 +602,10 @@ CODE_RULES: tuple[Rule, ...] = (
     identity_order,
     broad_except,
 )
-TEST_RULES: tuple[Rule, ...] = (function_length, module_length, module_docstring, test_sleeps)
+TEST_RULES: tuple[Rule, ...] = (
+    function_length,
+    module_length,
+    module_docstring,
+    test_sleeps,
+    test_imports,
+)

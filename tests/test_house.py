@@ -115,6 +115,9 @@ CAUGHT = [
     (house.broad_except, CODE, "try:\n    f()\nexcept:\n    pass"),
     (house.broad_except, CODE, "try:\n    f()\nexcept (OSError, Exception):\n    g()  # why"),
     (house.broad_except, CODE, "try:\n    f()\nexcept Exception:\n    log.error('x')"),
+    (house.test_imports, TEST, "from tests.rpc.test_calls import Gate"),
+    (house.test_imports, TEST, "from tests.rpc import test_calls"),
+    (house.test_imports, TEST, "from . import test_calls"),
     (house.test_sleeps, TEST, "import time\ntime.sleep(1)"),
     (house.test_sleeps, TEST, "from trio import sleep\nasync def f():\n    await sleep(1)"),
     (
@@ -146,6 +149,7 @@ PASSED = [
         "def g():\n    log.error('x')\ntry:\n    f()\nexcept Exception:  # why\n    g()",
     ),
     (house.broad_except, CODE, "try:\n    f()\nexcept OSError:\n    pass"),
+    (house.test_imports, TEST, "from tests.support.scenarios import simulate"),
     (house.test_sleeps, TEST, "async def f(world):\n    await world.clock.sleep(1)"),
 ]
 

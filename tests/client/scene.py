@@ -17,7 +17,7 @@ from dfs.namespace import queries
 from tests.client.doors import Doors
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 MIB = 1 << 20
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from dfs.client.access_times import Policy
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 def test_nodiratime_is_about_directories_alone(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate
+from tests.support.scenarios import read_file, simulate
 
 SMALL = Knobs(small_files=True)
 LENGTH = 1000

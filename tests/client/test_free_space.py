@@ -7,7 +7,7 @@ from pathlib import Path
 from dfs.client.client import SPACE_S
 from dfs.layout import ROOT_INODE
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 
 def test_free_space_is_looked_up_once_a_second(tmp_path: Path) -> None:

@@ -14,10 +14,9 @@ from dfs.errors import Code, Failure
 from dfs.rpc import Endpoint, Identity, serve
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import exists, make
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import exists, make, mkdir
 
 OTHER_KEY = b"the key of another cluster"
 STRANGER = "stranger:7000"

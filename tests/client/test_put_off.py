@@ -13,7 +13,7 @@ from dfs.messages.metadata import Submit, Submitted
 from dfs.messages.operations import Unlink
 from tests.client.scene import Scene, create, play
 from tests.conftest import ExpectedLogs
-from tests.leases.test_late_answers import let_leader_decide
+from tests.support.sim_leases import let_leader_decide
 
 
 def test_a_change_in_doubt_is_not_made_again_in_the_next_session(

@@ -8,7 +8,7 @@ from dfs.client.restore import Restore
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, Unlink
 from tests.client.scene import Scene, create, play
-from tests.simulation.test_trash import until_kept
+from tests.support.sim_trash import until_kept
 
 KIB = 1 << 10
 DATA = b"data" * 10 * KIB

@@ -20,7 +20,7 @@ from dfs.messages.operations import Create, MakeDirectory, Rename, SetAttributes
 from tests.client.scene import Scene, create, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 SIZE = 100_000
 

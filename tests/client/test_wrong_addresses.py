@@ -13,8 +13,8 @@ from dfs.config import Master
 from dfs.errors import Failure
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
 from tests.simulation.world import World
+from tests.support.scenarios import simulate
 
 
 def test_a_client_of_another_cluster_is_told_both_names(

@@ -21,9 +21,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.files.access_methods import S3, command, session_of, stat, write
 from tests.gateway.web.site import ANN, Body, Site, on_site
-from tests.gateway.web.test_files import refusal
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_trash import read
+from tests.support.web_files import refusal
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import read
 
 MIB = 1 << 20
 OLD, NEW = b"o" * (2 * MIB + 5), b"n" * (2 * MIB + 5)

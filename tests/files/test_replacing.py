@@ -21,9 +21,9 @@ from master.state import trash
 from tests.conftest import ExpectedLogs
 from tests.files.access_methods import S3, command, session_of, stat, write
 from tests.gateway.web.site import ANN, BOB, Site, User, on_site
-from tests.gateway.web.test_files import names_in
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_trash import names, read
+from tests.support.web_files import names_in
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import names, read
 
 TEAM = 2000
 

@@ -26,7 +26,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from tests.fuse.test_mounted_names import rename_with
+from tests.support.syscalls import described, outcome, rename_with
 
 pytestmark = pytest.mark.mount
 
@@ -63,20 +63,6 @@ class Side:
         for descriptor in self.descriptors:
             os.close(descriptor)
         shutil.rmtree(self.base)
-
-
-def outcome(action: Callable[[], Any]) -> Any:
-    """The result, or the name of the error."""
-    try:
-        return action()
-    except OSError as error:
-        return type(error).__name__, error.errno
-
-
-def described(found: os.stat_result) -> tuple[int, ...]:
-    """What two file systems must agree on; the size of a directory is each one's own business."""
-    size = -1 if stat.S_ISDIR(found.st_mode) else found.st_size
-    return found.st_mode, found.st_nlink, found.st_uid, found.st_gid, size
 
 
 def tree(side: Side, directory: bytes = b"") -> list[object]:

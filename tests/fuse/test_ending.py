@@ -11,11 +11,11 @@ from dfs.config import Mount
 from dfs.messages.chunks import Clearing
 from fuse.kernel_cache import KernelCache
 from tests.conftest import ExpectedLogs
-from tests.fuse.test_kernel_cache import Kernel
-from tests.leases.test_losses import opened
-from tests.leases.test_truncates import begin
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.kernel_cache import Kernel
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_leases import begin
+from tests.support.write_failures import opened
 
 
 class Gone(Kernel):

@@ -2,66 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import cast
-
 import pytest
 import trio
 from msgspec.structs import replace
 
 from dfs.config import Mount
-from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import Create
 from dfs.messages.rows import Changing
 from dfs.runtime import Env
-from fuse.backend import Backend
-from fuse.kernel_cache import EXPIRED_MAX, KernelCache
-from tests.fuse.memory import MemoryClient
-from tests.simulation.world import World
-
-DIRECTORY, NAME = 1, b"name"
-
-
-class Trusting(MemoryClient):
-    """All that it tells may be believed for a while."""
-
-    def trust_s(self, inode: int) -> float:
-        return 4.0
-
-    def trust_name_s(self, directory: int, name: bytes) -> float:
-        return 4.0
-
-    def trust_entry_s(self, directory: int, name: bytes, inode: int) -> tuple[float, float]:
-        return self.trust_name_s(directory, name), self.trust_s(inode)
-
-
-class Kernel:
-    """Forgets attributes at once."""
-
-    def invalidate_inode(self, inode: int, attr_only: bool) -> None: ...
-
-    def invalidate_pages(self, inode: int, offset: int, length_bytes: int) -> None: ...
-
-    def invalidate_entry(self, inode_p: int, name: bytes) -> None: ...
-
-    def expire_entry(self, inode_p: int, name: bytes) -> None: ...
-
-
-async def told_of_a_file(env: Env, kernel: Kernel | None = None) -> tuple[KernelCache, Attributes]:
-    """A file that the kernel was told of by name. Nobody carries out notices about names: the
-    kernel waits for the directory's lock."""
-    client = Trusting(env.clock)
-    file = await client.create_file(Create(DIRECTORY, NAME, 0o644, True, ROOT))
-    await file.close()
-    told = KernelCache(env, Mount(), cast(Backend, client), kernel or Kernel())
-    told.entry(DIRECTORY, NAME, file.attributes)
-    return told, file.attributes
-
-
-def play(scene: Callable[[Env], Awaitable[None]]) -> None:
-    """On a virtual clock."""
-    world = World(1)
-    world.run(lambda: scene(world.env("mount")))
+from fuse.kernel_cache import EXPIRED_MAX
+from tests.support.kernel_cache import DIRECTORY, NAME, Kernel, play, told_of_a_file
 
 
 def test_inodes_whose_attributes_have_expired_are_not_remembered() -> None:

@@ -32,7 +32,7 @@ from fuse.xattrs import MOUNT_NAME
 from tests.conftest import ExpectedLogs
 from tests.fuse.memory import MemoryClient
 from tests.fuse.processes import MountProcess, is_mounted, mount_process, unmount
-from tests.fuse.test_mounted_files import opened, refused
+from tests.support.syscalls import opened, refused
 
 pytestmark = pytest.mark.mount
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from fuse.kernel import is_at_least
-from tests.fuse.test_mounted_files import opened, refused
+from tests.support.syscalls import opened, refused
 
 pytestmark = pytest.mark.mount
 

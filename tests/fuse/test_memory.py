@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.fuse.test_killed import PATIENCE_S, Silent, mounted
+from tests.support.silent_mount import PATIENCE_S, Silent, mounted
 
 pytestmark = pytest.mark.mount
 WRITERS = 64

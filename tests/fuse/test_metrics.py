@@ -17,8 +17,8 @@ from fuse.kernel_cache import KernelCache
 from fuse.metrics import FuseMeter
 from fuse.operations import Operations
 from tests.fuse.memory import MemoryClient
-from tests.fuse.test_operations import ROOT, Mount, context
 from tests.metrics.scraping import Scrape
+from tests.support.fuse_handlers import ROOT, Mount, context
 
 COUNT = "dfs_fuse_operation_duration_seconds_count"
 

@@ -7,32 +7,15 @@ import fcntl
 import mmap
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from tests.support.syscalls import opened, refused
+
 pytestmark = pytest.mark.mount
 
 MIB = 1 << 20
-
-
-@contextmanager
-def opened(path: Path, flags: int, mode: int = 0o644) -> Iterator[int]:
-    descriptor = os.open(path, flags, mode)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
-
-
-@contextmanager
-def refused(*numbers: int) -> Iterator[None]:
-    """The body must fail with one of these errnos."""
-    with pytest.raises(OSError) as caught:  # noqa: PT011  (the errno is checked below)
-        yield
-    assert caught.value.errno in numbers, caught.value
 
 
 @pytest.mark.parametrize("size", [0, 1, 4095, 4096, 65537, 3 * MIB + 17])

@@ -9,7 +9,6 @@ import stat
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 
@@ -17,7 +16,7 @@ import pytest
 
 from dfs.namespace import acls
 from dfs.namespace.acls import AclEntry
-from tests.fuse.test_mounted_files import opened, refused
+from tests.support.syscalls import CAPABILITY, as_user, opened, refused, rename_with
 
 pytestmark = pytest.mark.mount
 
@@ -25,7 +24,6 @@ RENAME_NOREPLACE = 1
 RENAME_EXCHANGE = 2
 RENAME_WHITEOUT = 4
 NOBODY = 65534
-CAPABILITY = bytes.fromhex("0100000200000000000000000000000000000000")
 GROUP = 4242
 ANY = 2**32 - 1  # what the kernel has for an id where there is none
 # A listing of 100,000 entries is what the file system is meant for; making them takes minutes.
@@ -44,28 +42,6 @@ READ_BY_1000 = acls.pack(
         AclEntry(acls.OTHERS, 5, ANY),
     )
 )
-
-
-def rename_with(flags: int, old: Path, new: Path) -> None:
-    """renameat2(2)."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.renameat2(-100, os.fsencode(old), -100, os.fsencode(new), flags) != 0:
-        raise OSError(ctypes.get_errno(), "renameat2", str(old))
-
-
-@contextmanager
-def as_user(uid: int, gid: int, groups: list[int]) -> Iterator[None]:
-    """The body runs under these ids (of the file system, for this process)."""
-    before = os.getgroups()
-    os.setgroups(groups)
-    os.setegid(gid)
-    os.seteuid(uid)
-    try:
-        yield
-    finally:
-        os.seteuid(0)
-        os.setegid(0)
-        os.setgroups(before)
 
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="acts as several users")

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.fuse.test_mounted_files import opened
+from tests.support.syscalls import opened
 
 pytestmark = pytest.mark.mount
 

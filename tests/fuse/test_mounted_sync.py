@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from fuse import mountpoints
 from fuse.command import mount, sync, umount
 from tests.fuse.processes import MountProcess, mount_process
-from tests.fuse.test_mounted_files import opened, refused
+from tests.support.syscalls import opened, refused
 from tests.waiting import until
 
 pytestmark = pytest.mark.mount

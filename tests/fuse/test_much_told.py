@@ -12,10 +12,10 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from fuse.kernel_cache import KernelCache
 from tests.conftest import ExpectedLogs
-from tests.fuse.test_kernel_cache import Kernel
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.kernel_cache import Kernel
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make
 
 
 def test_a_mount_outlives_its_session_whatever_its_kernel_knows(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuse.test_mounted_files import opened, refused
+from tests.support.syscalls import opened, refused
 
 pytestmark = pytest.mark.mount
 

@@ -6,102 +6,23 @@ import errno
 import os
 import stat
 import termios
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
 from typing import Any, cast
 
 import pyfuse3
 import pytest
-import trio
-from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
+from pyfuse3 import FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
-from dfs.config import Mount as MountLimits
 from dfs.errors import Failure, os_failure
 from dfs.messages.common import Credentials
 from dfs.messages.metadata import DirectoryPage
 from dfs.messages.operations import Create, MakeDirectory, Operation
-from dfs.runtime.real import RealClock, RealEnv
+from dfs.runtime.real import RealClock
 from fuse import callers
-from fuse.invalidation import MountedKernel
-from fuse.kernel_cache import KernelCache
-from fuse.operations import Operations
 from tests.fuse.memory import MemoryClient, MemoryFile
+from tests.support.fuse_handlers import ROOT, Fields, Mount, change, context, refused, run
 
-ROOT = pyfuse3.ROOT_INODE
 WRITE_ONLY = FlagT(os.O_WRONLY)
 READ_WRITE = FlagT(os.O_RDWR)
-
-
-@dataclass
-class Context:
-    """What pyfuse3 tells of a caller; its own class cannot be made from Python."""
-
-    uid: int = 0
-    gid: int = 0
-    pid: int = 0
-    umask: int = 0o022
-
-
-@dataclass
-class Fields:
-    """Likewise of what a setattr is to change."""
-
-    update_atime: bool = False
-    update_mtime: bool = False
-    update_ctime: bool = False
-    update_mode: bool = False
-    update_uid: bool = False
-    update_gid: bool = False
-    update_size: bool = False
-
-
-@dataclass
-class Mount:
-    """Handlers, and the file system behind them."""
-
-    client: MemoryClient = field(default_factory=lambda: MemoryClient(RealClock()))
-
-    def __post_init__(self) -> None:
-        told = KernelCache(RealEnv("test"), MountLimits(), self.client, MountedKernel())
-        self.operations = Operations(self.client, {"pid": 1}, told)
-        self.ctx = context()
-
-    async def create(self, name: bytes, flags: int = os.O_RDWR) -> tuple[FileHandleT, InodeT]:
-        info, entry = await self.operations.create(
-            ROOT, FileNameT(name), ModeT(0o644), FlagT(flags), self.ctx
-        )
-        return info.fh, entry.st_ino
-
-    async def mkdir(self, name: bytes) -> InodeT:
-        made = await self.operations.mkdir(ROOT, FileNameT(name), ModeT(0o755), self.ctx)
-        return made.st_ino
-
-
-def context(uid: int = 0, gid: int = 0, pid: int = 0) -> pyfuse3.RequestContext:
-    return cast(pyfuse3.RequestContext, Context(uid, gid, pid))
-
-
-def run(body: Callable[[Mount], Awaitable[None]], client: MemoryClient | None = None) -> None:
-    trio.run(body, Mount(client) if client else Mount())
-
-
-async def refused(number: int, call: Awaitable[object]) -> None:
-    with pytest.raises(pyfuse3.FUSEError) as caught:
-        await call
-    assert caught.value.errno == number
-
-
-async def change(
-    mount: Mount, inode: InodeT, ctx: pyfuse3.RequestContext, **wanted: int
-) -> pyfuse3.EntryAttributes:
-    """A setattr: `change(..., mode=0o600)`."""
-    attr, fields = pyfuse3.EntryAttributes(), Fields()
-    for name, value in wanted.items():
-        setattr(attr, f"st_{name}", value)
-        setattr(fields, "update_" + name.removesuffix("_ns"), True)
-    return await mount.operations.setattr(
-        inode, attr, cast(pyfuse3.SetattrFields, fields), None, ctx
-    )
 
 
 def test_an_entry_carries_all_attributes() -> None:

@@ -18,7 +18,7 @@ from fuse.invalidation import InvalidateInode, Invalidation
 from fuse.invalidation import Kernel as AnyKernel
 from fuse.pages import WAITING_MAX, Pages, without
 from tests.fuse.memory import MemoryClient
-from tests.fuse.test_kernel_cache import Kernel
+from tests.support.kernel_cache import Kernel
 
 PAGE, NOTICES_MAX = 4096, 1000
 OLD = b"o" * PAGE

@@ -8,7 +8,7 @@ from typing import cast
 import pyfuse3
 from pyfuse3 import FileNameT
 
-from tests.fuse.test_operations import ROOT, Mount, change, context, refused, run
+from tests.support.fuse_handlers import ROOT, Mount, change, context, refused, run
 
 TOKEN = cast(pyfuse3.ReaddirToken, None)  # nothing is answered to those who are refused
 

@@ -13,7 +13,7 @@ from dfs.runtime import Env
 from fuse.backend import BackendFile
 from fuse.kernel_cache import KernelCache
 from fuse.sizes import BUSY_S
-from tests.fuse import test_kernel_cache as cache
+from tests.support import kernel_cache as cache
 
 
 class Kernel(cache.Kernel):

@@ -21,8 +21,8 @@ from tests.conftest import ExpectedLogs
 from tests.files.access_methods import KEY, S3, stat
 from tests.gateway.s3.requests import signed
 from tests.gateway.web.site import ANN, BOB, Site, on_site
+from tests.support.http_heads import MIB, head
 
-MIB = 1 << 20
 LIMIT = 32 * MIB
 ADDRESS = "web-1:8080"
 
@@ -50,12 +50,6 @@ async def serving(server: Server) -> AsyncIterator[Server]:
         await nursery.start(server.run, ADDRESS)
         yield server
         nursery.cancel_scope.cancel()
-
-
-def head(method: str, target: str, headers: dict[str, str], length: int = 0) -> bytes:
-    told = {"host": "gateway", "content-length": str(length)} | headers
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in told.items())]
-    return "\r\n".join([*lines, "", ""]).encode()
 
 
 async def sent(site: Site, data: bytes) -> Stream:

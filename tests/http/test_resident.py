@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from dfs.rpc.encryption import _make_certificate
-from tests.gateway.web.test_killed import Script
-from tests.http.test_memory import MIB, head
 from tests.local.driver import Local
 from tests.log_lines import following, line_with
+from tests.support.http_heads import MIB, head
+from tests.support.web_script import Script
 from tests.waiting import pause
 
 pytestmark = [pytest.mark.mount, pytest.mark.long]

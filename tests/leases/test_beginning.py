@@ -11,10 +11,9 @@ import trio
 
 from master.clients.requests import Clients
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 def test_a_new_leader_does_not_wait_for_sessions_that_the_old_one_was_just_opening(

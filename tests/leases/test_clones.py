@@ -13,9 +13,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.namespace.flags import IMMUTABLE
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import SMALL, opened
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
+from tests.support.write_failures import SMALL, opened
 
 
 def test_a_clone_behind_the_end_shows_nothing_that_a_lost_writer_left(

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from dfs.messages.common import ROOT
-from tests.leases.test_losses import opened
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
+from tests.support.write_failures import opened
 
 SIZE = 4 << 20
 

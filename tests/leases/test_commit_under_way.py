@@ -6,14 +6,14 @@ from pathlib import Path
 
 import trio
 
-from tests.leases.test_losses import Disks, disks, is_told, opened  # noqa: F401
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.write_failures import Disks, is_told, opened
 
 
 def test_a_write_that_fails_does_not_have_the_next_one_replace_what_is_being_committed(
     tmp_path: Path,
-    disks: Disks,  # noqa: F811
+    disks: Disks,
 ) -> None:
     async def scenario(cluster: SimCluster) -> None:
         clock = cluster.world.clock

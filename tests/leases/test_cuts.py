@@ -12,8 +12,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.leases.test_truncates import truncate
 from tests.simulation.cluster import Knobs
+from tests.support.sim_leases import truncate
 
 KIB = 1 << 10
 

@@ -17,7 +17,7 @@ from dfs.messages.rows import Changing, Recall
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
 
 SMALL = Knobs(small_files=True)
 

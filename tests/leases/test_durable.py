@@ -16,7 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 SIZE = 300_000
 

@@ -13,10 +13,9 @@ from dfs.client import Client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Operation, RemoveDirectory, Unlink
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import exists, make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import exists, make, mkdir
 
 ROUNDS = 15
 

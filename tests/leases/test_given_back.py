@@ -12,12 +12,11 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, SetAttributes
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.leases.test_overtaken import FewLeases
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
-from tests.simulation import test_whole_cluster
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support import scenarios
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make, mkdir
+from tests.support.sim_leases import FewLeases
 
 
 @pytest.mark.parametrize("chmod", ["two", "itself", "link"])
@@ -70,7 +69,7 @@ def test_who_is_idle_gives_back_what_others_need(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The leader gives so many leases in all, and a client keeps more than that."""
-    monkeypatch.setattr(test_whole_cluster, "SimCluster", FewLeases)
+    monkeypatch.setattr(scenarios, "SimCluster", FewLeases)
 
     async def scenario(cluster: SimCluster) -> None:
         clock = cluster.world.clock

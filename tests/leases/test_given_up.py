@@ -18,10 +18,10 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.messages.rows import Changing
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import opened
-from tests.leases.test_truncates import begin
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_leases import begin
+from tests.support.write_failures import opened
 
 
 class Told(NoCaches):

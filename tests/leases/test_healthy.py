@@ -16,10 +16,9 @@ from dfs.messages.metadata import Numbered
 from dfs.messages.operations import Create, Rename, SetAttributes, SetXattr, Unlink
 from master.state import sessions
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 @pytest.mark.parametrize("seed", range(2))

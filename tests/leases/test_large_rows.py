@@ -8,10 +8,9 @@ import pytest
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetXattr
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 @pytest.mark.parametrize(("count", "value_bytes"), [(1040, 4000), (100, 60_000)])

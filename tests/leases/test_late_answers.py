@@ -8,26 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from dfs.client import Client
-from dfs.messages.common import ROOT, Attributes, Done
+from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
-    AllocateChunks,
-    CommitWrite,
     Create,
     MakeDirectory,
-    Operation,
     SetAttributes,
-    SetContents,
 )
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate, write_file
-
-OF_WRITES = (CommitWrite, SetContents, AllocateChunks)
+from tests.support.scenarios import simulate, write_file
+from tests.support.sim_leases import let_leader_decide
 
 
 async def make_directory(client: Client) -> Answer:
@@ -43,16 +37,6 @@ async def create(client: Client) -> Answer:
 async def truncate(client: Client) -> Answer:
     old = await client.lookup(client.root_inode, b"old")
     return await client.perform(SetAttributes(old.inode, ROOT, size_bytes=0))
-
-
-def let_leader_decide(client: Client) -> None:
-    """Have the leader carry out whatever this client changes, but for a file's data."""
-    original = client.shared.local.perform
-
-    async def perform(operation: Operation, **options: Any) -> Attributes | Done | None:
-        return await original(operation, **options) if isinstance(operation, OF_WRITES) else None
-
-    client.shared.local.perform = perform  # type: ignore[method-assign]
 
 
 def answer_late(client: Client, meanwhile: Callable[[], Awaitable[None]]) -> None:

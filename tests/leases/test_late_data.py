@@ -11,10 +11,10 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import is_told, opened
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make
+from tests.support.write_failures import is_told, opened
 
 SIZE = 1 << 20
 OLD, NEW = b"old" * 1000, b"new" * 1000

@@ -10,10 +10,10 @@ import trio
 from dfs.client import Client, OpenFile
 from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import is_told, opened
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate
+from tests.support.scenarios import read_file, simulate
+from tests.support.sim_files import make
+from tests.support.write_failures import is_told, opened
 
 SIZE = 1 << 20
 OLD, NEW = b"old" * 1000, b"new" * 1000

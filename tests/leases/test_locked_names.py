@@ -21,11 +21,10 @@ from dfs.messages.operations import (
     Unlink,
 )
 from tests.leases.locking_kernel import LockingKernel
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 NAMES = tuple(b"%d" % number for number in range(6))
 Change = Callable[[int, int, int], Operation]  # two directories, and whose it is

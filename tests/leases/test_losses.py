@@ -3,62 +3,23 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import trio
 
-from dfs.client import Client, OpenFile, open_client
+from dfs.client import open_client
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.config import ChunkserverLimits
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes, Unlink
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.leases.test_nameless import create_nameless, link
-from tests.leases.test_shared import make
-from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import names, read_file, simulate, write_file
-
-SMALL = Knobs(small_files=True)
-
-
-class Disks:
-    """Whether the chunkservers have room, for this process's clients."""
-
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.full = False
-        original = ChunkWriter.write
-
-        async def write(writer: ChunkWriter, packet: object) -> object:
-            if self.full:
-                await trio.lowlevel.checkpoint()
-                raise Failure(Code.DISK, "no space", errno=errno.ENOSPC)
-            return await original(writer, packet)  # type: ignore[arg-type]
-
-        monkeypatch.setattr(ChunkWriter, "write", write)
-
-
-@pytest.fixture
-def disks(monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs) -> Disks:
-    expected_logs(".")
-    return Disks(monkeypatch)
-
-
-async def is_told(work: Callable[[], object]) -> bool:
-    """Whether the call fails."""
-    try:
-        await work()  # type: ignore[misc]
-    except Failure:
-        return True
-    return False
-
-
-async def opened(client: Client, name: bytes) -> OpenFile:
-    inode = (await client.lookup(client.root_inode, name)).inode
-    return await client.open_file(inode, ROOT, write=True)
+from tests.simulation.cluster import SimCluster
+from tests.support.scenarios import names, read_file, simulate, write_file
+from tests.support.sim_files import create_nameless, link, make
+from tests.support.write_failures import SMALL, Disks, is_told, opened
 
 
 @pytest.mark.parametrize("called_off", ["the recall", "the flush"])

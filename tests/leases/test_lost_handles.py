@@ -19,7 +19,7 @@ from dfs.messages.metadata import Answer
 from dfs.messages.operations import Operation, SetAttributes
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.leases.test_late_answers import let_leader_decide
+from tests.support.sim_leases import let_leader_decide
 
 SIZE = 200_000
 

@@ -10,10 +10,10 @@ import trio
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import is_told, opened
-from tests.leases.test_shared import make
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make
+from tests.support.write_failures import is_told, opened
 
 
 @pytest.mark.parametrize("small", [True, False])

@@ -9,10 +9,9 @@ import trio
 
 from dfs.errors import Failure
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import exists, make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import exists, make, mkdir
 
 
 @pytest.mark.parametrize("after_s", [0.0001, 0.0002])

@@ -10,9 +10,9 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
 from tests.conftest import ExpectedLogs
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make
 
 FILES, RANGES = 400, 400
 

@@ -4,27 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs.client import Client, OpenFile
-from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import Create, MakeLink
+from dfs.client import Client
+from dfs.messages.common import ROOT
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import names, simulate
+from tests.support.scenarios import names, simulate
+from tests.support.sim_files import create_nameless, link
 
 LARGE = b"x" * 3_000_000
-
-
-async def create_nameless(client: Client) -> OpenFile:
-    file = await client.create_file(
-        Create(client.root_inode, b"", 0o600, True, ROOT, nameless=True)
-    )
-    assert file.attributes.nlink == 0
-    return file
-
-
-async def link(client: Client, file: OpenFile, name: bytes) -> None:
-    made = await client.perform(MakeLink(file.inode, client.root_inode, name, ROOT, first=True))
-    assert isinstance(made, Attributes)
-    assert made.nlink == 1
 
 
 async def contents(client: Client, name: bytes) -> bytes:

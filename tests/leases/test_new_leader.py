@@ -11,10 +11,9 @@ from dfs.client import open_client
 from dfs.messages.common import ROOT
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 def test_a_client_that_died_with_the_leader_holds_up_only_who_wants_what_it_had(

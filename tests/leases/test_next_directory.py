@@ -8,7 +8,7 @@ from dfs.client import Client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 NAMES = (b"a", b"b", b"c", b"d")
 

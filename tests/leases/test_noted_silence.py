@@ -11,10 +11,9 @@ from dfs.errors import Code, Failure
 from master.raft import RaftNode
 from master.state.commands import NoteSilence
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_returning import change_mode, mode
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import change_mode, mkdir, mode
 
 
 def test_a_new_leader_waits_for_who_came_back_while_the_log_was_full(

@@ -12,11 +12,10 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
 from tests.conftest import ExpectedLogs
-from tests.leases.test_late_answers import let_leader_decide
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
+from tests.support.sim_leases import let_leader_decide
 
 
 def test_a_change_is_not_repeated_because_another_one_came_too_late(

@@ -11,7 +11,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
 
 
 @pytest.mark.parametrize("twice", [False, True])

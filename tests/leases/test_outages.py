@@ -14,7 +14,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 OUTAGE_S = 150.0  # longer than any request waits
 OLD, NEW = b"o" * 100_000, b"n" * 300_000

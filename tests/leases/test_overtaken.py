@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 from pathlib import Path
 
 import pytest
 import trio
 
-from dfs import config
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.errors import Failure
 from dfs.messages.chunks import Clearing, SyncChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import SMALL, Disks, disks, opened
-from tests.simulation import test_whole_cluster
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support import scenarios
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_leases import FewLeases
+from tests.support.write_failures import SMALL, Disks, opened
 
-__all__ = ["disks"]  # a fixture
 LENGTH = 100_000
 
 
@@ -34,19 +32,10 @@ async def cut_power(cluster: SimCluster) -> None:
     await cluster.world.clock.sleep(10)
 
 
-class FewLeases(SimCluster):
-    """Whose leader gives no more than 40."""
-
-    def _master_config(self, n: int) -> config.Master:
-        found = super()._master_config(n)
-        limits = dataclasses.replace(found.limits, max_leases=40)
-        return dataclasses.replace(found, limits=limits)
-
-
 def test_who_writes_gets_a_lease_however_many_there_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(test_whole_cluster, "SimCluster", FewLeases)
+    monkeypatch.setattr(scenarios, "SimCluster", FewLeases)
 
     async def scenario(cluster: SimCluster) -> None:
         async with (

@@ -16,28 +16,21 @@ from dfs.messages.common import ROOT
 from dfs.messages.rows import Changing
 from dfs.messages.sessions import (
     DropSession,
-    GetLeases,
     GetSessions,
-    LeaseOverview,
     SessionState,
     SessionStatus,
 )
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import exists, make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import exists, make, mkdir
+from tests.support.sim_leases import leases
 
 
 async def status_of(asked: Client, client: Client) -> SessionStatus | None:
     told: Any = await asked.cluster_call(GetSessions())
     found = [each for each in told.sessions if each.session == client.shared.sessions.id]
     return found[0] if found else None
-
-
-async def leases(client: Client) -> LeaseOverview:
-    told: LeaseOverview = await client.cluster_call(GetLeases(10))
-    return told
 
 
 def test_a_session_is_told_with_what_it_holds(tmp_path: Path) -> None:

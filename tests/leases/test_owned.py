@@ -15,7 +15,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import (
-    MakeDirectory,
     MakeLink,
     MakeSymlink,
     RemoveDirectory,
@@ -26,17 +25,10 @@ from dfs.messages.operations import (
 )
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.leases.test_shared import exists, make
 from tests.marks import seeds
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import names, simulate, write_file
-
-
-async def mkdir(client: Client, name: bytes, parent: int = 0) -> int:
-    operation = MakeDirectory(parent or client.root_inode, name, 0o755, ROOT)
-    made = await client.perform(operation)
-    assert isinstance(made, Attributes)
-    return made.inode
+from tests.support.scenarios import names, simulate, write_file
+from tests.support.sim_files import exists, make, mkdir
 
 
 def test_changes_are_answered_before_they_are_committed(tmp_path: Path) -> None:

@@ -12,9 +12,9 @@ from dfs.client import Client, OpenFile
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes
-from tests.leases.test_shared import make
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make
 
 Race = Callable[[SimCluster, Client, Client, int], Awaitable[None]]
 LARGE = 50_000  # bytes, in chunks

@@ -11,10 +11,9 @@ from dfs.client.masters.session import ClientSession
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Operation, QuotaState, SetQuota, TakeRoom
 from master.state import quota_use
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 async def limited(client: Client) -> int:

@@ -10,10 +10,9 @@ from dfs.client.masters.leader import Leader
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import SubmitDone
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import exists, make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import exists, make, mkdir
 
 
 def test_changes_that_no_master_takes_are_gone_where_they_were_made_as_well(

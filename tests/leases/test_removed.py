@@ -9,11 +9,10 @@ import pytest
 from dfs.client import Client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, Unlink
-from tests.leases.test_overview import leases
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
+from tests.support.sim_files import make, mkdir
+from tests.support.sim_leases import leases
 
 FILES = 50
 

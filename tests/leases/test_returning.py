@@ -11,22 +11,13 @@ import trio
 from dfs.client import Client, open_client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes, SetXattr
+from dfs.messages.operations import SetXattr
 from dfs.runtime import Env
 from master.state.commands import EndSession, NoteSilence
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
-
-
-async def mode(client: Client, inode: int) -> int:
-    return (await client.attributes(inode)).mode & 0o777
-
-
-async def change_mode(client: Client, inode: int, mode: int) -> None:
-    await client.set_attributes(SetAttributes(inode, ROOT, mode=mode))
+from tests.support.scenarios import simulate
+from tests.support.sim_files import change_mode, make, mkdir, mode
 
 
 @pytest.mark.parametrize("owns", [True, False])

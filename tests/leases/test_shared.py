@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import random
 from pathlib import Path
 
@@ -13,7 +12,6 @@ from dfs.client import Client, open_client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import (
-    Create,
     MakeDirectory,
     Rename,
     SetAttributes,
@@ -23,24 +21,8 @@ from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
-
-
-async def make(client: Client, name: bytes, parent: int = 0, mode: int = 0o644) -> int:
-    operation = Create(parent or client.root_inode, name, mode, True, ROOT)
-    made = await client.perform(operation)
-    assert isinstance(made, Attributes)
-    return made.inode
-
-
-async def exists(client: Client, name: bytes, parent: int = 0) -> bool:
-    try:
-        await client.lookup(parent or client.root_inode, name)
-    except Failure as failure:
-        if failure.errno != errno.ENOENT:
-            raise
-        return False
-    return True
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import exists, make
 
 
 def misses(client: Client) -> int:

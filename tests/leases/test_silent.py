@@ -11,10 +11,9 @@ import trio
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 def cut_off(cluster: SimCluster, client: str) -> None:

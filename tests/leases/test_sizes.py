@@ -15,10 +15,10 @@ from dfs.messages.operations import SetAttributes
 from dfs.messages.sizes import NewSize
 from master.leases.sizes import SizeRelay
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import opened
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
+from tests.support.write_failures import opened
 
 
 class Scene(NoCaches):

@@ -10,11 +10,10 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from tests.conftest import ExpectedLogs
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
 from tests.simulation.world.timeline import NodeClock
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_files import make, mkdir
 
 
 @pytest.mark.parametrize("later_s", [0.0, 0.25, 0.5, 0.75])

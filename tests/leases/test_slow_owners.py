@@ -15,10 +15,9 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import Rename
-from tests.leases.test_owned import mkdir
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make, mkdir
 
 
 @pytest.mark.parametrize("wanted", ["list", "rename"])

@@ -7,30 +7,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.client import Client, OpenFile
-from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
-from dfs.messages.operations import SetAttributes
 from dfs.rpc.codec import Message
 from tests.conftest import ExpectedLogs
-from tests.leases.test_losses import opened
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.sim_leases import begin, truncate
+from tests.support.write_failures import opened
 
 KIB = 1 << 10
-
-
-async def truncate(client: Client, file: OpenFile, size_bytes: int) -> None:
-    cut = SetAttributes(file.inode, ROOT, size_bytes=size_bytes, through_handle=True)
-    assert (await client.set_attributes(cut)).size_bytes == size_bytes
-
-
-async def begin(cluster: SimCluster, client: Client) -> None:
-    """From now on the client may change things by itself."""
-    await cluster.until_registered(client, 3)
-    await make(client, b"first")  # while inode numbers are being fetched
-    await cluster.world.clock.sleep(1)
 
 
 def test_cuts_of_a_file_of_ours_are_not_waited_for(tmp_path: Path) -> None:

@@ -7,8 +7,6 @@ import json
 import os
 import signal
 import socket
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,6 +18,7 @@ from dfs.local.layout import MASTER, Member, Root
 from dfs.runtime.real import RealEnv
 from tests.local.driver import Local
 from tests.metrics.scraping import Scrape
+from tests.support.endpoints import asked
 
 pytestmark = pytest.mark.mount
 
@@ -180,15 +179,6 @@ def test_another_process_with_a_recycled_pid_survives_down(local: Local) -> None
     path = Path(root.pid_file(Member(MASTER, 1)))
     path.write_text(json.dumps({**json.loads(path.read_text()), "pid": os.getpid()}))
     local.ok("down")
-
-
-def asked(address: str, path: str) -> tuple[int, str]:
-    """What a process's metrics endpoint answers, over real HTTP."""
-    try:
-        with urllib.request.urlopen(f"http://{address}{path}", timeout=60) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
 
 
 def test_every_process_tells_its_metrics_and_whether_it_is_ready(local: Local) -> None:

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.local.driver import Local
-from tests.local.test_cluster import asked
 from tests.metrics.scraping import Scrape
+from tests.support.endpoints import asked
 
 pytestmark = pytest.mark.mount
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from master.state.recovery import RECOVERING_KEY, Recovering
 from master.tables import SETTINGS
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter
-from tests.master.chunks.test_repair import (
+from tests.support.fake_repair import (
     DRAINING,
     MAINTENANCE,
     set_mode,

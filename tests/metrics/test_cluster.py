@@ -13,9 +13,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from dfs.messages.scrubbing import DiskScrub, ScrubPass
 from tests.conftest import ExpectedLogs
-from tests.leases.test_late_answers import let_leader_decide
 from tests.metrics.cluster import WatchedCluster, watch
-from tests.simulation.test_whole_cluster import content, read_file, write_file
+from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_leases import let_leader_decide
 
 SIZE = 1 << 20
 CHUNKSERVERS = tuple(f"chunkserver-{n}" for n in (1, 2, 3))

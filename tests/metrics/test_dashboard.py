@@ -14,7 +14,7 @@ import pytest
 
 from tests.house import ROOT
 from tests.metrics.scraping import Scrape
-from tests.metrics.test_documented import MONITORING
+from tests.support.monitoring_page import MONITORING
 
 DASHBOARD = json.loads((ROOT / "docs/dashboard.json").read_text())
 PANELS: list[dict[str, Any]] = DASHBOARD["panels"]

@@ -24,8 +24,8 @@ from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from master.server import MasterServer
 from tests.simulation.cluster import PORT, Knobs, SimCluster
-from tests.simulation.test_whole_cluster import content, write_file
 from tests.simulation.world import World
+from tests.support.scenarios import content, write_file
 
 KEY, OTHER_KEY = b"0123456789abcdef" * 4, b"fedcba9876543210" * 4
 IGNORED = trio.TASK_STATUS_IGNORED

@@ -14,8 +14,8 @@ from dfs.messages.common import ROOT
 from dfs.runtime import DiskSpace
 from tests.conftest import ExpectedLogs
 from tests.mistakes.site import Site, at_site
-from tests.simulation.test_whole_cluster import content, read_file, write_file
 from tests.simulation.world.disk import SimDisk
+from tests.support.scenarios import content, read_file, write_file
 
 NODE, A, B = "chunkserver-1", "/disk-a", "/disk-b"
 FILES = {b"%d" % n: content(n, 70_000) for n in range(6)}

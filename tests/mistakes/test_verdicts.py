@@ -24,8 +24,8 @@ from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
 from tests.simulation.cluster import PORT
-from tests.simulation.test_whole_cluster import content, write_file
 from tests.simulation.world.network import SimNetwork
+from tests.support.scenarios import content, write_file
 
 SAFE, DEGRADED, UNAVAILABLE = State.SAFE, State.DEGRADED, State.UNAVAILABLE
 MIB = 1 << 20

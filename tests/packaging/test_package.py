@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -12,26 +10,7 @@ import pytest
 from packaging.utils import canonicalize_name
 
 from tests.packaging import machines
-from tests.packaging.test_pins import pins
-
-ROOT = Path(__file__).parents[2]
-# Some containers allow no overlay, and some machines reach no packages.
-TRIES = """
-apt-get install --simulate debhelper >/dev/null
-mount --make-rprivate /
-mount -t tmpfs tmpfs /mnt
-mkdir /mnt/upper /mnt/work /mnt/root
-mount -t overlay overlay -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work /mnt/root
-"""
-
-
-def is_possible() -> bool:
-    """Whether this machine can build the package and install it in a copy of itself."""
-    if os.geteuid() != 0 or shutil.which("dpkg") is None:
-        return False
-    tried = ["unshare", "-mpf", "--kill-child", "bash", "-ec", TRIES]
-    return subprocess.run(tried, capture_output=True, check=False).returncode == 0
-
+from tests.support.packages import ROOT, is_possible, pins
 
 pytestmark = [
     pytest.mark.mount,

@@ -11,12 +11,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-ROOT = Path(__file__).parents[2]
-PINS = ROOT / "packaging" / "constraints.txt"
-
-
-def pins() -> dict[str, str]:
-    return dict(line.split("==") for line in PINS.read_text().splitlines() if "==" in line)
+from tests.support.packages import PINS, ROOT, pins
 
 
 def test_every_dependency_is_pinned_to_a_version_that_is_allowed() -> None:

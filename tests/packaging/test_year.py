@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.packaging import machines
-from tests.packaging.test_package import ROOT, is_possible
+from tests.support.packages import ROOT, is_possible
 from tests.whole.earlier import source_of
 
 EARLIER = "3aaf5fb"  # 0.2.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 
 import pytest
 import trio
@@ -27,6 +27,7 @@ from tests.rpc.stage import (
     simulated_stage,
 )
 from tests.simulation.world import World
+from tests.support.rpc_gate import Gate
 
 FIRST = codec.encode(Ask(1))
 
@@ -38,46 +39,6 @@ def told(request: Request) -> Told:
 async def ask(connection: Connection, number: int) -> int:
     answer = await connection.call(Ask(number), timeout_s=SOON_S)
     return int(answer.message.number)
-
-
-class Gate:
-    """Handlers that wait until the test lets them go, one by one."""
-
-    def __init__(self) -> None:
-        self.begun: list[int] = []
-        self.cancelled: list[int] = []
-        self.change = trio.Event()
-        self._open: dict[int, trio.Event] = {}
-
-    def handler(self, request: Request) -> Awaitable[Told]:
-        number = request.message.number
-        self.begun.append(number)
-        self._changed()
-        return self._wait(number)
-
-    def open(self, *numbers: int) -> None:
-        for number in numbers:
-            self._event(number).set()
-
-    async def until(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            await self.change.wait()
-
-    async def _wait(self, number: int) -> Told:
-        try:
-            await self._event(number).wait()
-        except trio.Cancelled:
-            self.cancelled.append(number)
-            self._changed()
-            raise
-        return Told(number)
-
-    def _event(self, number: int) -> trio.Event:
-        return self._open.setdefault(number, trio.Event())
-
-    def _changed(self) -> None:
-        self.change.set()
-        self.change = trio.Event()
 
 
 def test_answers_come_in_any_order(stage: Stage) -> None:

@@ -8,7 +8,7 @@ import trio
 from dfs.errors import Code, Failure
 from dfs.rpc import Connection, Pool, Request
 from tests.rpc.stage import SOON_S, Ask, Stage, Told, limits, meeting, simulated_stage
-from tests.rpc.test_calls import Gate
+from tests.support.rpc_gate import Gate
 
 
 def told(request: Request) -> Told:

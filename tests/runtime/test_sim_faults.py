@@ -12,8 +12,8 @@ from trio._core._run import Runner
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
 from dfs.runtime.network import send_all
-from tests.runtime.test_sim_world import ADDRESS, joined, received
 from tests.simulation.world import World
+from tests.support.sim_streams import ADDRESS, joined, received
 
 RESCHEDULE = Runner.reschedule
 

@@ -8,8 +8,8 @@ import pytest
 
 from dfs.runtime import Stream
 from dfs.runtime.network import recv_exactly, send_all
-from tests.runtime.test_sim_world import ADDRESS, joined, received
 from tests.simulation.world import World
+from tests.support.sim_streams import ADDRESS, joined, received
 
 PIECE = bytes(100_000)
 

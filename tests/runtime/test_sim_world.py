@@ -7,29 +7,12 @@ import errno
 import pytest
 import trio
 
-from dfs.runtime import Env, Stream
+from dfs.runtime import Env
 from dfs.runtime.current import current_env
-from dfs.runtime.network import recv_exactly, send_all
+from dfs.runtime.network import send_all
 from tests.conftest import ExpectedLogs
 from tests.simulation.world import Deadlock, NodeEnded, World, timeline
-
-ADDRESS = "127.0.0.1:9"
-
-
-async def joined(world: World, near: str = "near", far: str = "far") -> tuple[Stream, Stream]:
-    """Both ends of a stream between two nodes."""
-    listener = await world.env(far).network.listen(ADDRESS)
-    stream = await world.env(near).network.connect(ADDRESS)
-    return stream, await listener.accept()
-
-
-async def received(world: World, stream: Stream, seconds: float) -> bytes | None:
-    """The next byte, or None when none comes in that time."""
-    byte = bytearray(1)
-    with world.clock.move_on_after(seconds):
-        await recv_exactly(stream, memoryview(byte))
-        return bytes(byte)
-    return None
+from tests.support.sim_streams import ADDRESS, joined, received
 
 
 def test_the_result_and_the_error_of_main_come_out() -> None:

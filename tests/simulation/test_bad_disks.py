@@ -15,8 +15,8 @@ from dfs.client.file.open_file import OpenFile
 from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_repair import located, simulate
-from tests.simulation.test_whole_cluster import content, read_file, write_file
+from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_repair import located, simulate
 
 STALL_MAX_S = 2.0  # of virtual time: what failed says so at once, there is nothing to wait for
 SEEDS = range(1, 5)

@@ -10,9 +10,9 @@ from dfs.messages.cluster import ClusterStatus, GetClusterStatus, TransferLeader
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from tests.conftest import ExpectedLogs
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, simulate, write_file
+from tests.support.scenarios import content, simulate, write_file
+from tests.support.sim_files import make
 
 DAY_S = 86_400.0
 

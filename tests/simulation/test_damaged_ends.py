@@ -8,7 +8,7 @@ import pytest
 
 from chunkserver.disk import deferred_size
 from tests.conftest import ExpectedLogs
-from tests.simulation.test_deferred_sizes import Log, kill_writer, run
+from tests.support.deferred_sizes import Log, kill_writer, run
 
 
 @pytest.mark.parametrize("spared", [1, 2, 3])

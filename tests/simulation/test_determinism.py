@@ -12,7 +12,7 @@ from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
-from tests.simulation.test_seeds import DUE
+from tests.support.daily_profiles import DUE
 
 SECONDS = 5.0
 SEED = 1

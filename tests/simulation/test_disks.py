@@ -12,7 +12,7 @@ from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, write_file
 
 SIZE = 200_000
 DISKS = ("/disk-a", "/disk-b")

@@ -26,8 +26,8 @@ from tests.conftest import ExpectedLogs
 from tests.master.state import invariants
 from tests.master.state.memory_tables import MemoryTables
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import Scenario
 from tests.simulation.world import World
+from tests.support.scenarios import Scenario
 
 SNAPSHOTS = "/data/snapshots"
 

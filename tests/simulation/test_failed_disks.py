@@ -19,9 +19,9 @@ from dfs.messages.cluster import (
     SetServerMode,
 )
 from tests.conftest import ExpectedLogs
-from tests.simulation import test_whole_cluster as whole
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, write_file
+from tests.support import scenarios as whole
+from tests.support.scenarios import content, read_file, write_file
 
 SIZE = 100_000
 FILES = [b"file %d" % n for n in range(8)]

@@ -10,7 +10,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 STALL_MAX_S = 3.0
 RETURNS_S = 1.6

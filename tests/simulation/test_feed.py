@@ -25,9 +25,9 @@ from master.state import feed
 from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
 from tests.simulation.workloads.common import make_directory
 from tests.simulation.workloads.feed import TOPS, Copy, change_something, walk
+from tests.support.scenarios import simulate
 
 STEPS_MAX = 1000
 

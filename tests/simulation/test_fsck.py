@@ -13,7 +13,6 @@ import trio
 
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Store
 from dfs.cli.operators.fsck_client import Checked, Checks
 from dfs.client import Client
 from dfs.errors import Code, Failure
@@ -29,15 +28,19 @@ from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.sim_replicas import (
+    handle_of,
+    in_turn,
+    kinds,
+    lose_replica,
+    mend,
+    store_of,
+    until_settled,
+)
 
 Work = Callable[[SimCluster, Client], Awaitable[None]]
 FILE_BYTES = 1 << 20
-
-
-def kinds(checked: Checked) -> list[str]:
-    assert checked.progress.problem == ""
-    return sorted(f.kind for f in checked.findings)
 
 
 def with_client(directory: Path, work: Work, *, servers: int = 3) -> None:
@@ -54,31 +57,6 @@ def with_client(directory: Path, work: Work, *, servers: int = 3) -> None:
             await work(cluster, client)
 
     simulate(directory, scenario)
-
-
-async def handle_of(client: Client, name: bytes) -> tuple[int, tuple[int, ...]]:
-    """The file's only chunk, and its servers."""
-    found = await client.lookup(client.root_inode, name)
-    (chunk,) = (await client.chunk_map(found.inode, 0, 1)).chunks
-    return chunk.handle, tuple(r.server for r in chunk.replicas)
-
-
-def store_of(cluster: SimCluster, server: int) -> Store:
-    return cluster.storing[f"chunkserver-{server}"].store
-
-
-async def in_turn(store: Store, handle: int, work: Callable[[], Awaitable[object]]) -> None:
-    turn = store.turns.enter(handle)
-    await turn.wait()
-    try:
-        await work()
-    finally:
-        turn.leave()
-
-
-async def lose_replica(cluster: SimCluster, server: int, handle: int) -> None:
-    store = store_of(cluster, server)
-    await in_turn(store, handle, lambda: store.delete(handle))
 
 
 async def make_replica(cluster: SimCluster, server: int, handle: int) -> None:
@@ -113,22 +91,6 @@ def test_a_lost_replica_is_found_with_its_file(tmp_path: Path) -> None:
         assert checked.severity is Severity.REDUNDANCY
 
     with_client(tmp_path, work)
-
-
-async def mend(cluster: SimCluster, client: Client, checked: Checked) -> list[str]:
-    """Have everything mended that can be; what was refused."""
-    checks = Checks(cluster.world.env("fsck"), client)
-    return [f.text for f in await checks.repair(checked, checked.repairable, lambda _: None)]
-
-
-async def until_settled(cluster: SimCluster, client: Client, kind: Kind) -> list[str]:
-    """Check until nothing of that kind is left; what is left instead."""
-    for _ in range(10):
-        found = kinds(await cluster.fsck(client))
-        if kind not in found:
-            return found
-        await cluster.world.clock.sleep(3.0)
-    raise AssertionError(f"never mended: {found}")
 
 
 def test_a_lost_replica_is_left_to_the_repair(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

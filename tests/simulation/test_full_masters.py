@@ -13,7 +13,7 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeDirectory, RemoveDirectory, SetXattr
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import read_file, simulate, write_file
+from tests.support.scenarios import read_file, simulate, write_file
 
 LARGE = b"x" * 60_000
 LEFT_BYTES = 1 << 20

@@ -14,8 +14,8 @@ from dfs.messages.operations import SetAttributes
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_suspicions import open_named
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.sim_files import open_named
 
 SYNCED = content(1, 100_000)
 

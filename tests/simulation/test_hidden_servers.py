@@ -10,8 +10,7 @@ from dfs.admin.chunkservers import joined
 from dfs.messages.cluster import ClusterStatus
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_status import until
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, until, write_file
 
 DATA = content(1, 300_000)
 

@@ -21,8 +21,8 @@ from dfs.rpc.service import Service
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
-from tests.simulation.test_whole_cluster import content, simulate
 from tests.simulation.world import World, disk
+from tests.support.scenarios import content, simulate
 
 STALL_MAX_S = 3.0
 LOST = "chunkserver-1"

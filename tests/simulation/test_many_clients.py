@@ -12,7 +12,7 @@ from dfs.client import Client
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeDirectory
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 CLIENTS = 200
 FILES = 20  # that every client looks at

@@ -14,7 +14,7 @@ from master.store import META
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, write_file
 
 DATA = content(1, 100_000)
 LEARNT_S = 30.0  # clients ask four times in the life of a session, chunkservers more often

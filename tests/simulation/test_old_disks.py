@@ -8,16 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from dfs.client import Client
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
-from dfs.messages.common import ROOT
-from master import tables as names
-from master.state.records import Chunk
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
 from tests.simulation.world.inode import Inode
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.sim_replicas import chunks, overwrite
 
 SIZE_BYTES = 300_000
 EPOCHS_S = 130.0  # in which each disk has begun one, at the least
@@ -52,19 +49,6 @@ async def put_back(cluster: SimCluster, server: int, old: Snapshot, *disks: str)
     disk._names.update(old.files)
     disk._directories.update(dict.fromkeys(old.directories))
     cluster.world.restart(name)
-
-
-async def overwrite(client: Client, name: bytes, data: bytes) -> None:
-    """In place: the chunk's replicas keep their version."""
-    found = await client.lookup(client.root_inode, name)
-    file = await client.open_file(found.inode, ROOT, write=True)
-    await file.write(0, data)
-    await file.sync()
-    await file.close()
-
-
-def chunks(cluster: SimCluster) -> list[Chunk]:
-    return [Chunk.decode(value) for _, value in cluster.leading().tables.scan(names.CHUNKS)]
 
 
 def digests(cluster: SimCluster) -> list[dict[int, int]]:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import copy
 import errno
-from collections.abc import Awaitable, Callable
-from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -19,7 +17,6 @@ from dfs.messages.cluster import AddMaster, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered, Submit, SubmitDone
 from dfs.messages.operations import DropReplicas, MakeDirectory, Unlink
-from dfs.messages.recovery import DumpFile, FetchDump, FindDump, GetRecovery, RecoveryStatus
 from dfs.rpc import Request
 from dfs.upgrade.levels import HIGHEST
 from master.backup import actions as meta_work
@@ -30,29 +27,19 @@ from master.state.recovery import JUMP
 from tests.conftest import ExpectedLogs
 from tests.master.state.memory_tables import MemoryTables
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_old_disks import chunks, overwrite
-from tests.simulation.test_whole_cluster import content, names, read_file, simulate, write_file
-
-DUMP = "/data-of-the-operator/dump"
-
-
-async def make_dump(cluster: SimCluster) -> bytes:
-    """A dump of the leader's state."""
-    async with cluster.client("operator") as operator:
-        made: DumpFile = await operator.cluster_call(FindDump("", True))
-        while not made.ready:
-            made = await operator.cluster_call(FetchDump(made.name, 0))
-            await cluster.world.clock.sleep(0.05)
-    leader = cluster.leader()
-    return cluster.world.env(leader).disk.read_file(f"/data/snapshots/{made.name}")
-
-
-async def lose_masters(cluster: SimCluster, *numbers: int, disks: bool) -> None:
-    for n in numbers:
-        cluster.world.crash(f"master-{n}")
-        cluster.running.pop(f"master-{n}", None)
-        if disks:
-            cluster.world.disk(f"master-{n}").wipe()
+from tests.support.scenarios import content, names, read_file, simulate, write_file
+from tests.support.sim_recovery import (
+    DUMP,
+    found_anew,
+    load,
+    lose_masters,
+    make_dump,
+    recovery,
+    start_master,
+    the_noise_of_lost_masters,
+    until_reported,
+)
+from tests.support.sim_replicas import chunks, overwrite
 
 
 async def lose_all_but_a_dump(cluster: SimCluster) -> bytes:
@@ -65,58 +52,12 @@ async def lose_all_but_a_dump(cluster: SimCluster) -> bytes:
     return dump
 
 
-async def found_anew(
-    cluster: SimCluster, n: int, work: Callable[..., Awaitable[refounding.Founded]], *arguments: str
-) -> refounding.Founded:
-    """Run an offline command on a stopped master's disk, then start it."""
-    env = cluster.world.env(f"master-{n}")
-    config = cluster._master_config(n)
-    if work is refounding.recover:
-        await survivor.check_alone(env, config)
-    founded = await work(env, config, *arguments)
-    await start_master(cluster, n)
-    await cluster.until_leader()
-    return founded
-
-
-async def start_master(cluster: SimCluster, n: int) -> None:
-    cluster.world.crash(f"master-{n}", power_loss=False)
-    await cluster.world.start(f"master-{n}", partial(cluster._run_master, n))
-
-
-async def load(cluster: SimCluster, n: int, dump: bytes) -> refounding.Founded:
-    disk = cluster.world.env(f"master-{n}").disk
-    disk.make_directory("/data-of-the-operator")
-    disk.write_file(DUMP, dump)
-    return await found_anew(cluster, n, refounding.load, DUMP)
-
-
-async def recovery(client: Client, *, finish: bool = False) -> RecoveryStatus:
-    status: RecoveryStatus = await client.cluster_call(GetRecovery(finish))
-    return status
-
-
-async def until_reported(cluster: SimCluster, client: Client, count: int) -> RecoveryStatus:
-    while True:
-        status = await recovery(client)
-        if sum(row[1] for row in status.servers) >= count:
-            return status
-        await cluster.world.clock.sleep(0.1)
-
-
 async def grow(cluster: SimCluster, client: Client, *numbers: int) -> None:
     """Bring the group to more masters, on empty disks."""
     for n in numbers:
         cluster.world.disk(f"master-{n}").wipe()
         await start_master(cluster, n)
         await client.cluster_call(AddMaster(n, cluster.masters[n]))
-
-
-def the_noise_of_lost_masters(expected_logs: ExpectedLogs) -> None:
-    expected_logs("chunkserver")
-    expected_logs("during the handshake")
-    expected_logs("recovery is ended by an operator")
-    expected_logs("session .* ended")
 
 
 def test_a_dump_brings_back_a_cluster_whose_masters_are_all_gone(

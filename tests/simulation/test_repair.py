@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -25,32 +25,10 @@ from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, write_file
-from tests.simulation.world import World
+from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_repair import located, simulate
 
-Scenario = Callable[[SimCluster, Client], Awaitable[None]]
 NOISE = "chunkserver-|dfs.client|not resynced|repair of chunk|did not delete"
-
-
-def simulate(
-    directory: Path, servers: int, scenario: Scenario, seed: int = 1, knobs: Knobs | None = None
-) -> None:
-    world = World(seed)
-
-    async def main() -> None:
-        cluster = SimCluster(world, directory, masters=1, chunkservers=servers, knobs=knobs)
-        await cluster.start()
-        await cluster.until_leader()
-        async with cluster.client() as client:
-            await cluster.until_registered(client, servers)
-            await scenario(cluster, client)
-            cluster.check_invariants()
-
-    world.run(main)
-
-
-async def located(client: Client, inodes: list[int]) -> list[ChunkLocation]:
-    return [c for i in inodes for c in (await client.chunk_map(i, 0, 8)).chunks]
 
 
 def servers_of(chunk: ChunkLocation) -> set[int]:

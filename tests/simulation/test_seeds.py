@@ -5,7 +5,6 @@ A failure shows its seed. `scripts/simulate --profile P --seed S` repeats it on 
 
 from __future__ import annotations
 
-import datetime
 from collections import Counter
 from dataclasses import replace
 
@@ -18,15 +17,13 @@ from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES, draw
 from tests.simulation.regressions import REGRESSIONS, Regression
 from tests.simulation.runner import Job, run_here, run_plan
+from tests.support.daily_profiles import DUE, NOW
 
 pytestmark = pytest.mark.timeout(600)  # a run bounds itself, by processor time
 
 FIXED, DATED = 3, 3  # seeds of each profile; only the first of each kind is not `long`
 SECONDS = 12.0
-NOW = datetime.datetime.now(datetime.UTC)
 TODAY = int(f"{NOW:%Y%m%d}") * 1000
-ROUND_DAYS = 7  # in which every profile has its day
-DUE = sorted(PROFILES)[NOW.toordinal() % ROUND_DAYS :: ROUND_DAYS]
 
 
 def _hold(job: Job) -> None:

@@ -11,8 +11,8 @@ from dfs.config import MasterLimits
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, write_file
 from tests.simulation.world import World
+from tests.support.scenarios import content, write_file
 
 SYNC_DELAY_S = 0.02
 DIRECTORIES = 100

@@ -18,8 +18,8 @@ from master.state import snapshots
 from master.state.commands import TakeSnapshot
 from tests.client.scene import Scene, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.simulation.test_fsck import handle_of, lose_replica, mend, until_settled
-from tests.simulation.test_recovery import (
+from tests.support.scenarios import read_file, write_file
+from tests.support.sim_recovery import (
     load,
     lose_masters,
     make_dump,
@@ -27,16 +27,11 @@ from tests.simulation.test_recovery import (
     the_noise_of_lost_masters,
     until_reported,
 )
-from tests.simulation.test_whole_cluster import read_file, write_file
+from tests.support.sim_replicas import handle_of, lose_replica, mend, until_settled
+from tests.support.sim_snapshots import take
 
 NAMES = (b"same", b"cut", b"overwritten", b"removed", b"copied later", b"cut later")
 NEW = pattern(30_000, 99)
-
-
-async def take(client: Client, name: bytes) -> Snapshot:
-    taken = (await managing.create(client, name)).snapshot
-    assert taken is not None
-    return taken
 
 
 async def overwrite(client: Client, name: bytes) -> None:

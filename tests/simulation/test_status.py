@@ -2,31 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from dfs.client import Client
-from dfs.messages.cluster import ClusterStatus, GetClusterStatus
+from dfs.messages.cluster import ClusterStatus
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, simulate, write_file
+from tests.support.scenarios import content, simulate, until, write_file
 
 
 def has_alive(count: int, status: ClusterStatus) -> bool:
     return sum(server.alive for server in status.servers) == count
-
-
-async def until(
-    cluster: SimCluster, client: Client, holds: Callable[[ClusterStatus], bool]
-) -> ClusterStatus:
-    """Ask the leader until it says so; what it said."""
-    until_s = cluster.world.clock.monotonic() + 60.0
-    while True:
-        status: ClusterStatus = await client.cluster_call(GetClusterStatus())
-        if status.leader == status.master and holds(status):
-            return status
-        assert cluster.world.clock.monotonic() < until_s, status
-        await cluster.world.clock.sleep(0.1)
 
 
 def test_chunks_with_one_living_copy_or_none_are_counted(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.client import Client, OpenFile
+from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT, Attributes
@@ -16,12 +16,8 @@ from dfs.messages.operations import AllocateChunks, Create, SetAttributes, Unlin
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
-
-
-async def open_named(client: Client, name: bytes) -> OpenFile:
-    found = await client.lookup(client.root_inode, name)
-    return await client.open_file(found.inode, ROOT, write=True)
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.sim_files import open_named
 
 
 async def truncate(client: Client, inode: int, size_bytes: int) -> None:

@@ -15,7 +15,7 @@ from dfs.runtime import Env
 from dfs.upgrade.levels import HIGHEST
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 USER = Credentials(1000, 1000)
 LONG_AGO_NS = 10**18

@@ -14,27 +14,21 @@ from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
-from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeDirectory, RemoveDirectory, SetAttributes, Unlink
 from master.check.repair import FindingRepair
 from master.history.restores import Restores
 from master.leases.holders import LeaseHolders
 from master.state import trash
 from master.state.commands import AdjustInode, RestoreName
-from master.state.trash import TREES_LEVEL, count
+from master.state.trash import count
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import content, read_file, simulate, write_file
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.sim_trash import ALICE, BOB, until_kept
 
 AGE_S = 60  # what is younger than 25 s is not kept when it is removed
-ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
 SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
-
-
-async def until_kept(cluster: SimCluster, client: Client) -> None:
-    await cluster.until_registered(client, 3)
-    while client.shared.sessions.level < TREES_LEVEL:
-        await cluster.world.clock.sleep(0.5)
 
 
 async def make_tree(client: Client, files: int) -> dict[bytes, Attributes]:

@@ -21,10 +21,10 @@ from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
 from master.state import evictions, trash
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
-from tests.master.history.test_service import SLOW, intervals, overdue, until_possible
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_trash import ALICE, BOB
-from tests.simulation.test_whole_cluster import content, write_file
+from tests.support.scenarios import content, write_file
+from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
+from tests.support.sim_trash import ALICE, BOB
 
 AGE_S = 30  # what is younger than 25 s is not kept when it is removed
 

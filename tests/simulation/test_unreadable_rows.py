@@ -31,11 +31,11 @@ from dfs.namespace.records import key
 from master import tables as names
 from master.state import feed, past, snapshots, trash
 from tests.conftest import ExpectedLogs
-from tests.leases.test_late_answers import let_leader_decide
 from tests.marks import always
 from tests.simulation.cluster import PORT, SimCluster
-from tests.simulation.test_trash import until_kept
-from tests.simulation.test_whole_cluster import simulate, write_file
+from tests.support.scenarios import simulate, write_file
+from tests.support.sim_leases import let_leader_decide
+from tests.support.sim_trash import until_kept
 
 
 async def spoil(cluster: SimCluster, inode: int, *masters: str) -> None:

@@ -2,71 +2,15 @@
 
 from __future__ import annotations
 
-import random
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
 
-from dfs.client import Client
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeDirectory, Rename
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.world import World
-
-Scenario = Callable[[SimCluster], Awaitable[None]]
-
-
-def simulate(
-    directory: Path,
-    scenario: Scenario,
-    seed: int = 1,
-    knobs: Knobs | None = None,
-    chunkservers: int = 3,
-    masters: int = 3,
-) -> World:
-    """Run the scenario on a fresh cluster; the world, for its trace."""
-    world = World(seed)
-
-    async def main() -> None:
-        cluster = SimCluster(
-            world, directory, knobs=knobs or Knobs(), chunkservers=chunkservers, masters=masters
-        )
-        await cluster.start()
-        await cluster.until_leader()
-        await scenario(cluster)
-
-    world.run(main)
-    return world
-
-
-def content(seed: int, length_bytes: int) -> bytes:
-    return random.Random(seed).randbytes(length_bytes)
-
-
-async def write_file(client: Client, name: bytes, data: bytes, *, sync: bool = False) -> int:
-    file = await client.create_file(Create(client.root_inode, name, 0o644, False, ROOT))
-    for at in range(0, len(data), 128 << 10):
-        await file.write(at, data[at : at + (128 << 10)])
-    if sync:
-        await file.sync()
-    await file.close()
-    return file.inode
-
-
-async def read_file(client: Client, name: bytes) -> bytes:
-    attributes = await client.lookup(client.root_inode, name)
-    file = await client.open_file(attributes.inode, ROOT, write=False)
-    data = bytes(await file.read(0, attributes.size_bytes))
-    await file.close()
-    return data
-
-
-async def names(client: Client) -> list[bytes]:
-    page = await client.read_directory(client.root_inode, 0, 1000)
-    assert page.complete
-    return sorted(e.name for e in page.entries if e.name not in (b".", b".."))
+from tests.simulation.cluster import SimCluster
+from tests.support.scenarios import content, names, read_file, simulate, write_file
 
 
 def test_what_one_client_closed_another_reads(tmp_path: Path) -> None:

@@ -23,15 +23,10 @@ from master.backup.opening import open_store
 from tests.chunkserver.cluster import chunkserver_config
 from tests.local.driver import Local
 from tests.stored.cluster import DUMP, FACTS, SERVERS, facts, unpack
+from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
 KNOWN = ("a64cc6b",)
-
-
-def files(root: Path) -> dict[str, bytes]:
-    """Every file with its contents, but for locks and what processes have logged."""
-    paths = [path for path in root.rglob("*") if path.is_file() and path.parent.name != "logs"]
-    return {str(p.relative_to(root)): p.read_bytes() for p in paths if "lock" not in p.name}
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from dfs.runtime.real import RealEnv
 from dfs.upgrade.rows import OLD_TABLES
 from tests.local.driver import Local
 from tests.stored.cluster import FACTS, facts, unpack
-from tests.stored.test_versions import files
+from tests.support.stored_files import files
 
 pytestmark = pytest.mark.mount
 

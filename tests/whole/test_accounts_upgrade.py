@@ -12,8 +12,8 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from tests.gateway.s3.conftest import Site, refused, start_gateway
+from tests.support.upgrades import EARLIER, LATER
 from tests.whole.earlier import Cluster, source_of
-from tests.whole.test_upgrade import EARLIER, LATER
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from master.state.trash import LEAST_REMOVED_NS
-from tests.leases.mounts.test_trash import described, dfs, until_kept
+from tests.support.mounted_trash import described, dfs, until_kept
+from tests.support.upgrades import has_risen, masters_agree
 from tests.whole.earlier import Cluster, source_of
-from tests.whole.test_upgrade import has_risen, masters_agree
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
 

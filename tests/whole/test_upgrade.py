@@ -9,12 +9,9 @@ import pytest
 
 from dfs import __version__
 from dfs.cli.exits import Exit
-from dfs.upgrade.levels import HIGHEST
+from tests.support.upgrades import EARLIER, ITS_VERSION, LATER, has_risen, masters_agree
 from tests.whole.earlier import Cluster, source_of
 from tests.whole.writer import Writer
-
-EARLIER, ITS_VERSION = "a64cc6b", "0.1"
-LATER = "3aaf5fb"  # 0.2.0, the first release that knows levels
 
 pytestmark = pytest.mark.mount
 
@@ -30,10 +27,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     yield made
     made.source = None
     made("down", "--force", "--purge", "--yes")
-
-
-def has_risen(cluster: Cluster) -> bool:
-    return bool(cluster.overview()["leader"]["level"] == HIGHEST)
 
 
 @pytest.mark.timeout(400)
@@ -101,12 +94,3 @@ def test_three_masters_and_three_chunkservers(
     # What was removed while its server was away is deleted a minute later.
     assert checked.returncode in (Exit.OK, Exit.DEGRADED), checked.stdout + checked.stderr
     the_earlier_release_refuses_the_data(cluster, earlier)
-
-
-def masters_agree(cluster: Cluster) -> bool:
-    """Whether all have applied the same; then their states must be equal, whatever they run."""
-    told = [master["status"] for master in cluster.overview("--digest")["masters"]]
-    if None in told or len({status["applied_index"] for status in told}) > 1:
-        return False
-    assert len({status["state_digest"] for status in told}) == 1
-    return True

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.web.test_nginx import free_port, listens
+from tests.support.endpoints import free_port, listens
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [

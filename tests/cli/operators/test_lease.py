@@ -9,7 +9,7 @@ from dfs.cli.operators.lock_tables import lock_report
 from dfs.messages.locks import Lock, LockedFile, LockKind, LockOverview, SessionLock
 from dfs.messages.sessions import LeasedInode, LeaseOverview
 from tests.cli.conftest import Dfs
-from tests.cli.operators.test_session import idle_client
+from tests.support.idle_session import idle_client
 
 FOUGHT = LeasedInode(17, b"/build", 2, (42, 43), 43, 812.4, 0.2, fought_over=True)
 SHARED = LeasedInode(18, b"", 9, (42, 43), 0, 0.0, 12.0, fought_over=False)

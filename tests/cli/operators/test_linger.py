@@ -14,7 +14,7 @@ from dfs.client import open_client
 from dfs.errors import Failure
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 TIMEOUT_S, MOUNTED_S = 30.0, 15.0
 REMOTE, LOCAL = "laptop pid 7 /mnt/dfs", "one pid 7 /mnt/a b"

@@ -7,8 +7,6 @@ import pty
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,20 +16,9 @@ from dfs.cli.operators.lease_tables import session_table, what_is_lost
 from dfs.messages.sessions import SessionState, SessionStatus
 from tests.cli.conftest import Dfs
 from tests.cli.plain import but
+from tests.support.idle_session import idle_client
 
 STATUS = SessionStatus(42, "host pid 7 /mnt", SessionState.ALIVE, 0, 0.4, 12, 0, 3, 0.1, "9.1")
-
-
-@contextmanager
-def idle_client(cluster: Path, path: str) -> Iterator[tuple[str, subprocess.Popen[str]]]:
-    """A client that has the file open: its session and its process."""
-    command = [sys.executable, "-m", "tests.cli.idle_client", str(cluster / "client.toml"), path]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        try:
-            yield process.stdout.readline().strip(), process
-        finally:
-            process.kill()
 
 
 def test_a_session_that_hangs_is_shown_and_dropped(cluster: Path, dfs: Dfs) -> None:

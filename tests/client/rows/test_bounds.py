@@ -18,9 +18,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetContents
 from dfs.messages.rows import InodeRows
 from dfs.namespace.records import new_root
-from tests.leases.test_shared import make
 from tests.simulation.cluster import SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
+from tests.support.sim_files import make
 
 FILES, FILE_BYTES = 100, 10_000
 MOST_BYTES = 5 * FILE_BYTES

@@ -14,7 +14,7 @@ from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.http import Response
 from tests.gateway.s3.requests import anonymous, signed
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 SECRET = "secret"
 USERS = {"root": 0, "alice": 2001, "bob": 2002, "carol": 2003}

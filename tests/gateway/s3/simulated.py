@@ -23,7 +23,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.simulation.test_whole_cluster import simulate
+from tests.support.scenarios import simulate
 
 KEY, SECRET, BUCKET = "SIMULATEDSIMULATED", "secret", "bucket"
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"

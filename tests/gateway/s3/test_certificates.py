@@ -12,6 +12,7 @@ import pytest
 
 from tests.gateway.s3.conftest import Site
 from tests.log_lines import following, line_with
+from tests.support.certificates import make_certificate
 
 pytestmark = pytest.mark.mount
 
@@ -40,8 +41,3 @@ def test_a_new_certificate_is_used_and_a_bad_one_is_told(site: Site, tmp_path: P
     finally:
         gateway.terminate()
         assert gateway.wait() == 0
-
-
-def make_certificate(chain: Path, key: Path) -> None:
-    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=here"]
-    subprocess.run([*command, "-out", chain, "-keyout", key], check=True, capture_output=True)

@@ -12,7 +12,7 @@ from dfs.gateway.s3.server import Server
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.gateway.s3.requests import anonymous
 from tests.gateway.s3.simulated import Program, delay_names, run
-from tests.gateway.s3.test_http import ADDRESS, exchange
+from tests.support.s3_wire import ADDRESS, exchange
 
 PAGE = "https://page.example"
 RULE = f"<AllowedOrigin>{PAGE}</AllowedOrigin><ExposeHeader>ETag</ExposeHeader>" + "".join(

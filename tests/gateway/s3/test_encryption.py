@@ -3,34 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any
 
 import pytest
 
 from tests.gateway.s3.conftest import Client, Site, refused
-from tests.gateway.s3.test_uploads import MIB, part
+from tests.support.s3_payloads import DATA, MIB, WAYS, customer, part, to_read
 
 pytestmark = pytest.mark.mount
 
-DATA = bytes(range(256)) * 300
 
-
-def customer(letter: str, source: str = "") -> dict[str, Any]:
-    """A key of the client's own. The SDK adds its MD5."""
-    return {f"{source}SSECustomerAlgorithm": "AES256", f"{source}SSECustomerKey": letter * 32}
-
-
-WAYS: dict[str, dict[str, Any]] = {
-    "plain": {},
-    "ours": {"ServerSideEncryption": "AES256"},
-    "named": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "accounts"},
-    "customer": customer("a"),
-}
 NAMELESS = {"ServerSideEncryption": "aws:kms"}
-
-
-def to_read(way: str) -> dict[str, Any]:
-    return WAYS[way] if way == "customer" else {}
 
 
 @pytest.mark.parametrize("way", ["ours", "named", "customer"])

@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.gateway.s3.conftest import Client, Site, start_gateway
-from tests.gateway.s3.test_uploads import MIB, part
+from tests.support.s3_payloads import MIB, part
 
 pytestmark = pytest.mark.mount
 

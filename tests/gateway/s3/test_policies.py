@@ -12,22 +12,12 @@ from dfs.gateway.s3.auth import authorization
 from dfs.gateway.s3.errors import S3Error
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.gateway.s3.requests import anonymous
+from tests.support.s3_payloads import form
 
 KEY = f"{BUCKET}/k"
 LOCKING = {"x-amz-bucket-object-lock-enabled": "true"}
 SECURED = {"x-amz-server-side-encryption": "AES256"}
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
-
-
-def form(fields: dict[str, str]) -> tuple[bytes, Headers]:
-    """What a web page sends to PostObject."""
-    parts = [(f'name="{name}"', value) for name, value in (fields | {"key": "k"}).items()]
-    parts.append(('name="file"; filename="f"', "x"))
-    text = "".join(
-        f"--b\r\nContent-Disposition: form-data; {about}\r\n\r\n{value}\r\n"
-        for about, value in parts
-    )
-    return f"{text}--b--\r\n".encode(), {"content-type": "multipart/form-data; boundary=b"}
 
 
 @pytest.mark.parametrize(

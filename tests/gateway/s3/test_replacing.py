@@ -13,7 +13,7 @@ from dfs.messages.operations import Create, MakeDirectory, SetAttributes, SetXat
 from dfs.namespace import acls
 from dfs.namespace.acls import AclEntry
 from tests.gateway.s3.inside import USERS, Inside, play_inside, policy
-from tests.gateway.s3.test_policies import form
+from tests.support.s3_payloads import form
 
 MINE = "/mine"
 BOB, CAROL = USERS["bob"], USERS["carol"]

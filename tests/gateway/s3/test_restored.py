@@ -19,7 +19,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes, SetXattr
 from tests.gateway.s3.conftest import Client, Site
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
-from tests.gateway.s3.test_encryption import DATA, WAYS, to_read
+from tests.support.s3_payloads import DATA, WAYS, to_read
 
 SSE = "x-amz-server-side-encryption"
 KEY = bytes(32)

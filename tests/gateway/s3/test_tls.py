@@ -11,7 +11,7 @@ from dfs.http.tls import Certificate
 from dfs.rpc.encryption import Encryption, _make_certificate
 from dfs.runtime.tls import TlsStream
 from tests.gateway.s3.simulated import BUCKET, Program, run
-from tests.gateway.s3.test_http import ADDRESS, exchange_over
+from tests.support.s3_wire import ADDRESS, exchange_over
 
 SIZE = 5 << 20
 

@@ -11,14 +11,9 @@ from typing import Any
 import pytest
 
 from tests.gateway.s3.conftest import Client, Site, refused
+from tests.support.s3_payloads import MIB, part
 
 pytestmark = pytest.mark.mount
-
-MIB = 1 << 20
-
-
-def part(number: int, size: int) -> bytes:
-    return bytes([number]) * size
 
 
 def send(client: Client, about: dict[str, Any], number: int, size: int) -> dict[str, Any]:

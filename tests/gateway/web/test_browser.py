@@ -20,8 +20,8 @@ from playwright.sync_api import Route, expect, sync_playwright
 
 from dfs.gateway.accounts.second_factor import code_at
 from tests.gateway.web.browser import AXE, PASSWORD, PATIENCE_MS, Office, Tab
-from tests.gateway.web.test_previews import HEIC
 from tests.local.driver import Local
+from tests.support.images import HEIC
 
 CHROMIUM = shutil.which("chromium")
 HOSTILE = '<img src=x onerror=alert(1)> "it\'s" & שלום.html'

@@ -14,25 +14,10 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetQuota, SetXattr
 from dfs.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
-from tests.gateway.web.test_jobs import Jobs
+from tests.support.web_files import LONG, id_at, names_in, refusal
+from tests.support.web_jobs import Jobs
 
-LONG = bytes(range(256)) * 1200
 HOSTILE = "a\"; x=\r\nSet-Cookie: <b>'\\\u202e+%ü.html"
-
-
-async def id_at(user: User, path: str) -> str:
-    return str((await user.good("GET", f"files?path={quote(path)}"))["file_id"])
-
-
-async def names_in(site: Site, folder: str) -> list[bytes]:
-    """All names as a mount sees them, the hidden ones too."""
-    return [one.name for one in (await site.mount.entries_after(int(folder), b"", 100, b""))[0]]
-
-
-async def refusal(user: User, method: str, target: str, body: object = b"", **told: str) -> str:
-    answer = await user.ask(method, target, body, **told)
-    assert answer.json["help"], answer
-    return f"{answer.status} {answer.json['code']}"
 
 
 def test_folders_are_made_listed_in_pages_and_changed(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from PIL import Image
 
 from dfs.gateway.web.markdown import elements_of
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
-from tests.gateway.web.test_previews import HEIC
+from tests.support.images import HEIC
 
 
 def names(delta: Any) -> list[str]:

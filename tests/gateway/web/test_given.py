@@ -8,7 +8,7 @@ from typing import Any
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
-from tests.gateway.web.test_shares import share, status
+from tests.support.web_shares import share, status
 
 
 def link_of(made: Any) -> str:

@@ -15,7 +15,7 @@ from dfs.gateway.accounts.failed_logins import EXPIRY_S, Tables
 from dfs.gateway.accounts.login_throttle import Attempts
 from dfs.runtime import Clock
 from tests.gateway.web.site import ANN, BOB, Answer, Site, on_site
-from tests.gateway.web.test_login import OTHER, PASSWORD, Browser, with_passwords
+from tests.support.web_login import OTHER, PASSWORD, Browser, with_passwords
 
 Guess = Callable[[Browser], Awaitable[Answer]]
 HOME, HOTEL = "127.0.1.1", "127.0.1.2"

@@ -19,9 +19,9 @@ from dfs.gateway.web.job_runner import Reported
 from dfs.messages.trash import ListLost
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, User, on_site
-from tests.gateway.web.test_job_rights import with_quota
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_trash import names, status
+from tests.support.web_files import with_quota
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import names, status
 
 
 async def wide(site: Site, path: str, count: int) -> str:

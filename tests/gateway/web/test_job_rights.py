@@ -7,20 +7,15 @@ from pathlib import Path
 
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import MakeLink, QuotaState, SetAttributes, SetQuota, SetXattr
+from dfs.messages.operations import MakeLink, SetAttributes, SetXattr
 from dfs.namespace import acls
 from dfs.namespace.permissions import READ, may
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_trash import names, read, status
+from tests.support.web_files import with_quota
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import names, read, status
 
 TEAM = 2000  # the group of Ann and Bob
-
-
-async def with_quota(site: Site, path: str) -> str:
-    folder = await site.folder(ANN, path)
-    await site.mount.perform(SetQuota(int(folder), 1000, 0, int(QuotaState.IN_FORCE), ROOT))
-    return folder
 
 
 async def found(site: Site, path: str) -> Attributes:

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import io
 import zipfile
-from itertools import count
 from pathlib import Path
-from typing import Any
-from uuid import UUID
 
 import trio
 from msgspec.structs import replace
@@ -15,33 +12,9 @@ from msgspec.structs import replace
 from dfs.gateway.web.jobs import KEPT, SILENT_NS
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
-from tests.gateway.web.test_trash import LARGE, names, read, status
-
-
-class Jobs:
-    """Begins jobs, and waits for their end."""
-
-    def __init__(self, site: Site) -> None:
-        self._site, self._numbers, self.last = site, count(1), ""
-
-    def new(self) -> str:
-        self.last = f"jobs/{UUID(int=next(self._numbers))}"
-        return self.last
-
-    async def do(self, user: User, do: str, *files: str, **more: str) -> Any:
-        await user.good("PUT", self.new(), {"do": do, "files": files, **more})
-        return await self.end(user)
-
-    async def end(self, user: User) -> Any:
-        for _ in range(200):
-            if (job := await user.good("GET", self.last))["state"] != "running":
-                return job
-            await self._site.scene.clock.sleep(0.2)
-        raise AssertionError(job)
-
-    async def codes(self, user: User, do: str, *files: str, **more: str) -> list[str]:
-        return [one["code"] for one in (await self.do(user, do, *files, **more))["failed"]]
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import LARGE, names, read, status
 
 
 async def tree(site: Site) -> str:

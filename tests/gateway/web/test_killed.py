@@ -2,47 +2,23 @@
 
 from __future__ import annotations
 
-import json
 import os
 import random
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
-from http.client import HTTPConnection
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.local.driver import Local
+from tests.support.web_script import Script
 
 pytestmark = pytest.mark.mount
 
 DATA = random.Random(1).randbytes(20 << 20)
-
-
-@dataclass
-class Script:
-    address: str
-    headers: dict[str, str]
-
-    def ask(self, method: str, target: str, body: Any = None, **headers: str) -> tuple[int, Any]:
-        with closing(HTTPConnection(self.address)) as connection:
-            body = json.dumps(body) if isinstance(body, dict) else body
-            connection.request(method, f"/api/v1/{target}", body, self.headers | headers)
-            answer = connection.getresponse()
-            is_json = "json" in answer.getheader("Content-Type", "")
-            return answer.status, json.load(answer) if is_json else answer.read()
-
-    def begin(self, target: str, body: bytes) -> closing[HTTPConnection]:
-        """Send all of a body but its last byte."""
-        connection = HTTPConnection(self.address)
-        headers = self.headers | {"Content-Length": str(len(body))}
-        connection.request("PUT", f"/api/v1/{target}", body[:-1], headers)
-        return closing(connection)
 
 
 @contextmanager

@@ -8,8 +8,8 @@ from dfs.client import snapshots
 from dfs.gateway.accounts.registry import Registry
 from dfs.gateway.accounts.system_users import Machine
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
-from tests.gateway.web.test_shares import share
-from tests.gateway.web.test_trash import read, status
+from tests.support.web_reading import read, status
+from tests.support.web_shares import share
 
 
 def test_no_name_leads_to_what_is_private_or_removed(tmp_path: Path) -> None:

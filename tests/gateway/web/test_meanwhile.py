@@ -22,19 +22,10 @@ from dfs.namespace.tables import DENTRIES
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, EVE, Body, Site, User, on_site
-from tests.gateway.web.test_files import LONG, id_at, names_in
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_shares import logged, share
-from tests.gateway.web.test_uploads import INITIATE, begin, new
-
-
-def acl(*entries: tuple[int, int, int]) -> bytes:
-    """An ACL that gives the owner all, and has these entries of tag, permissions and id."""
-    base = [(acls.OWNER, 7, 2**32 - 1), (acls.MASK, 7, 2**32 - 1)]
-    return acls.pack([acls.AclEntry(*entry) for entry in sorted([*base, *entries])])
-
-
-TEAM = acl((acls.GROUP_OWNER, 0, 2**32 - 1), (acls.GROUP, 7, 2000), (acls.OTHERS, 0, 2**32 - 1))
+from tests.support.web_files import LONG, TEAM, id_at, names_in
+from tests.support.web_jobs import Jobs
+from tests.support.web_shares import logged, share
+from tests.support.web_uploads import INITIATE, begin, new
 
 
 def test_a_zip_breaks_off_at_a_file_that_is_written_meanwhile(tmp_path: Path) -> None:

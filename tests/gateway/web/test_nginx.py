@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -16,8 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.s3.test_certificates import make_certificate
 from tests.local.driver import Local
+from tests.support.certificates import make_certificate
+from tests.support.endpoints import free_port, listens
 
 MANUAL = Path(__file__).parents[3] / "docs/operate/web.md"
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:{sys.prefix}/nginx/usr/sbin")
@@ -35,16 +35,6 @@ pytestmark = [
     pytest.mark.skipif(not NGINX, reason="nginx is not installed"),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),
 ]
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def test_the_example_passes_logins_large_files_and_addresses(tmp_path: Path) -> None:

@@ -11,9 +11,9 @@ from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.trash import SetKeep
 from tests.gateway.web.site import ANN, EVE, Site, on_site
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_trash import names, read
-from tests.gateway.web.test_uploads import INITIATE, Stalling, new
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import names, read
+from tests.support.web_uploads import INITIATE, Stalling, new
 
 
 def test_a_failed_replacement_leaves_the_old_folder_without_a_trash(tmp_path: Path) -> None:

@@ -8,9 +8,9 @@ from dfs.client import snapshots
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, Unlink
 from tests.gateway.web.site import ANN, GUEST, Site, User, on_site
-from tests.gateway.web.test_shares import share
-from tests.gateway.web.test_trash import read, status
-from tests.simulation.test_trash import until_kept
+from tests.support.sim_trash import until_kept
+from tests.support.web_reading import read, status
+from tests.support.web_shares import share
 
 
 async def earlier(user: User, target: str) -> list[bytes]:

@@ -13,8 +13,7 @@ from PIL import Image
 
 from dfs.gateway.web import thumbnail_worker
 from dfs.gateway.web.confinement import NO_SECCOMP
-
-HEIC = (Path(__file__).parent / "red-blue.heic").read_bytes()  # 400 by 200, red on the left
+from tests.support.images import HEIC
 
 WORKER = """
 import ctypes, json, mmap, os, signal, socket, sys, threading

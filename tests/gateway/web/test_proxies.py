@@ -7,8 +7,8 @@ from pathlib import Path
 
 from dfs.gateway.web.pages import NEEDS_HTTPS
 from tests.gateway.web.site import ANN, BOB, Site, User, on_site
-from tests.gateway.web.test_login import PASSWORD, Browser, logged_in, with_passwords
-from tests.gateway.web.test_shares import share
+from tests.support.web_login import PASSWORD, Browser, logged_in, with_passwords
+from tests.support.web_shares import share
 
 
 def basic(password: str) -> str:

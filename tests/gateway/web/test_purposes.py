@@ -16,7 +16,7 @@ from dfs.client.feed import Follower
 from dfs.gateway.web.call import API, Route
 from dfs.gateway.web.routes import ROUTES
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Answer, Site, User, on_site
-from tests.gateway.web.test_shares import share
+from tests.support.web_shares import share
 
 Ids = dict[str, str]
 Asked = tuple[str, str, Any]

@@ -9,8 +9,8 @@ from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.trash import EmptyTrash, SetKeep
 from dfs.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
-from tests.gateway.web.test_meanwhile import TEAM, acl
-from tests.gateway.web.test_shares import share
+from tests.support.web_files import TEAM, acl
+from tests.support.web_shares import share
 
 
 async def lent(user: User) -> dict[str, bytes]:

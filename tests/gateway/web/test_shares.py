@@ -8,25 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from dfs.gateway.web.api.schemas import time_of
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site
-
-
-async def share(user: User, id: str, **terms: Any) -> Any:
-    return (await user.good("POST", f"files/{id}/share", terms))["shares"][0]
-
-
-async def status(user: User, target: str, method: str = "GET", body: Any = b"") -> int:
-    return (await user.ask(method, target, body)).status
-
-
-async def logged(user: User, target: str, method: str = "GET") -> str:
-    """What the access log gets of a request."""
-    request = Request(method, target, user.headers, Body(b""))
-    await user.gateway.answer(request)
-    return f"{request.who} {request.operation}"
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.support.web_shares import logged, share, status
 
 
 def in_a_minute(site: Site) -> str:

@@ -15,8 +15,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
 from dfs.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
-from tests.gateway.web.test_jobs import Jobs
-from tests.gateway.web.test_shares import status
+from tests.support.web_jobs import Jobs
+from tests.support.web_shares import status
 
 TEAM = 2000
 

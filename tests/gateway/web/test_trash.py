@@ -3,33 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 from dfs.client import snapshots
-from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.messages.trash import SetKeep
-from tests.client.scene import pattern
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
-
-LARGE = pattern(CONTENTS_MAX_BYTES + 1000)
-
-
-async def names(user: User, folder: str) -> list[str]:
-    return [
-        one["file_name"] for one in (await user.good("GET", f"files/{folder}/children"))["files"]
-    ]
-
-
-async def read(user: User, path: str) -> bytes:
-    answer = await user.ask("GET", path)
-    assert answer.status == 200, answer
-    return answer.data
-
-
-async def status(user: User, method: str, target: str, body: Any = b"", **headers: str) -> int:
-    return (await user.ask(method, target, body, **headers)).status
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
+from tests.support.web_reading import LARGE, names, read, status
 
 
 def test_a_new_tree_is_deleted_and_comes_back_as_it_was(tmp_path: Path) -> None:

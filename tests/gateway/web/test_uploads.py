@@ -10,42 +10,16 @@ import trio
 
 from dfs.gateway.web import uploads
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import PIECE_BYTES, Request
+from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota
-from dfs.runtime import Buffer, Env
+from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site
-from tests.gateway.web.test_files import id_at, names_in, refusal
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.support.web_files import id_at, names_in, refusal
+from tests.support.web_uploads import INITIATE, Stalling, begin, new
 
 FIRST, LAST = bytes(range(256)) * (uploads.CHUNK_BYTES // 256), b"the end"
-INITIATE = "files/upload/initiate"
-
-
-class Stalling(Body):
-    """A body that stops after its first bytes, until it is told to go on."""
-
-    def __init__(self, data: bytes) -> None:
-        super().__init__(data)
-        self.stalls, self.goes_on, self._has_begun = trio.Event(), trio.Event(), False
-
-    async def read(self, most_bytes: int = PIECE_BYTES) -> Buffer:
-        if not self._has_begun:
-            self._has_begun = True
-            return await super().read(2)
-        self.stalls.set()
-        await self.goes_on.wait()
-        return await super().read(most_bytes)
-
-
-def new(folder: str, size: int, name: str = "a", **more: Any) -> dict[str, Any]:
-    return {"file_name": name, "file_size": size, "parent_folder_id": folder, **more}
-
-
-async def begin(user: User, folder: str, size: int, name: str = "a") -> str:
-    return "files/upload/" + str(
-        (await user.good("POST", INITIATE, new(folder, size, name)))["upload_id"]
-    )
 
 
 def test_pieces_come_in_any_order_and_known_ones_are_not_needed(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes
 from tests.gateway.web.site import ANN, BOB, Body, Site, on_site
-from tests.gateway.web.test_files import LONG
+from tests.support.web_files import LONG
 
 
 def test_a_zip_has_harmless_names_and_only_what_the_visitor_may_read(tmp_path: Path) -> None:

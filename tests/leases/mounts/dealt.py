@@ -20,10 +20,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.fuse.test_differential import described, outcome
 from tests.leases.mounts.pace import Pace
 from tests.leases.mounts.steps import KINDS, ON_DESCRIPTORS, OPENING, USERS, Kind
 from tests.namespace.kernel_oracle import change_flags
+from tests.support.syscalls import described, outcome
 
 _LIBC = ctypes.CDLL(None)
 CLONE_FS = 0x200  # the working directory, in unshare(2)

@@ -17,9 +17,8 @@ from typing import Any
 from dfs.namespace import acls, flags
 from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
-from tests.fuse.test_differential import described
-from tests.fuse.test_mounted_names import rename_with
 from tests.namespace.kernel_oracle import change_flags, flags_of
+from tests.support.syscalls import described, rename_with
 
 SIZES = (0, 1, 100, 4095, 4096, 5000, 70_000, 200_000)
 MODES = (0o600, 0o644, 0o755, 0o700, 0o666, 0o777, 0o4755, 0o2775, 0o1777)

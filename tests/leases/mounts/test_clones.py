@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.fuse.space import used_bytes
-from tests.fuse.test_mounted_files import opened
+from tests.support.syscalls import opened
 
 pytestmark = pytest.mark.mount
 

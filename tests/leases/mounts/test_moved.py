@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuse.test_mounted_files import opened
 from tests.local.driver import Local
+from tests.support.syscalls import opened
 
 pytestmark = pytest.mark.mount
 

@@ -18,9 +18,9 @@ import pytest
 
 from dfs.upgrade.levels import HIGHEST
 from master.state.trash import LEAST_NS, LEAST_REMOVED_NS
-from tests.leases.mounts.test_rights import READ_BY_BOB
-from tests.leases.mounts.test_trash import Sides, described, dfs, until_kept
 from tests.local.driver import Local
+from tests.support.mounted_trash import Sides, described, dfs, until_kept
+from tests.support.syscalls import READ_BY_BOB
 
 pytestmark = pytest.mark.mount
 

@@ -8,36 +8,22 @@ import mmap
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from dfs.messages.common import ROOT, Credentials
 from dfs.namespace import acls, flags
-from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
-from tests.fuse.test_mounted_files import opened, refused
-from tests.fuse.test_mounted_names import CAPABILITY
 from tests.namespace.kernel_oracle import as_caller, change_flags
+from tests.support.syscalls import BOB, CAPABILITY, READ_BY_BOB, in_directory, opened, refused
 
 pytestmark = [
     pytest.mark.mount,
     pytest.mark.skipif(os.geteuid() != 0, reason="acts as several users"),
 ]
 
-BOB = Credentials(1001, 1001)
-ANY = 2**32 - 1  # what the kernel has for an id where there is none
-READ_BY_BOB = acls.pack(
-    (
-        AclEntry(OWNER, 6, ANY),
-        AclEntry(USER, 4, BOB.uid),
-        AclEntry(GROUP_OWNER, 0, ANY),
-        AclEntry(MASK, 4, ANY),
-        AclEntry(OTHERS, 0, ANY),
-    )
-)
 Sides = tuple[Path, Path]
 
 
@@ -49,17 +35,6 @@ def opened_by_bob(path: Path, how: int = os.O_RDONLY) -> int:
         os._exit(as_caller(BOB, lambda: os.open(path.name, how, dir_fd=directory)))
     os.close(directory)
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-
-
-@contextmanager
-def in_directory(path: Path) -> Iterator[None]:
-    """What is above it may be nobody else's."""
-    before = os.getcwd()
-    os.chdir(path)
-    try:
-        yield
-    finally:
-        os.chdir(before)
 
 
 def test_a_list_set_on_one_mount_holds_on_the_other(sides: Sides) -> None:

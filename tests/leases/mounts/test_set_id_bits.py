@@ -21,8 +21,8 @@ from pathlib import Path
 import pytest
 
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
-from tests.fuse.test_mounted_files import opened
 from tests.marks import always
+from tests.support.syscalls import opened
 
 pytestmark = [
     pytest.mark.mount,

@@ -21,11 +21,8 @@ from dfs import config
 from dfs.client import Client, open_client, snapshots
 from dfs.messages.snapshots import RemoveSnapshot, SetAccess
 from dfs.runtime.real import RealEnv
-from tests.fuse.test_mounted_files import opened, refused
-from tests.fuse.test_mounted_names import as_user
-from tests.leases.mounts.test_file_handles import handle_of, open_by
-from tests.leases.mounts.test_rights import in_directory
 from tests.local.driver import Local
+from tests.support.syscalls import as_user, handle_of, in_directory, open_by, opened, refused
 
 pytestmark = pytest.mark.mount
 

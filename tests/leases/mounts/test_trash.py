@@ -5,21 +5,19 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import stat
 import subprocess
-import time
 from pathlib import Path
 
 import boto3
 import pytest
 
-from master.state.trash import LEAST_NS, LEAST_REMOVED_NS, TIMES_AS_LONG
-from tests.leases.mounts.test_rights import READ_BY_BOB
+from master.state.trash import LEAST_NS, LEAST_REMOVED_NS
 from tests.local.driver import Local
+from tests.support.mounted_trash import Sides, described, dfs, until_kept
+from tests.support.syscalls import READ_BY_BOB
 
 pytestmark = pytest.mark.mount
 
-Sides = tuple[Path, Path]
 OLD = b"the thesis\n" * 10_000
 OVERWRITING = {
     "cp": "cp new cp",
@@ -27,19 +25,6 @@ OVERWRITING = {
     "editor": "cp new .editor.tmp && mv .editor.tmp editor",
     "rsync": "rsync new rsync",
 }
-
-
-def dfs(cluster: Local, *arguments: object) -> str:
-    done = cluster.dfs(*arguments, "--config", cluster.root / "client.toml")
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def until_kept(cluster: Local, mount: Path, least_ns: int) -> None:
-    """Wait until all present names are old enough for the trash."""
-    old_enough_ns = time.time_ns() + least_ns // TIMES_AS_LONG + 10**8
-    cluster.until((mount / ".snapshots").exists)  # a new cluster takes a moment
-    cluster.until(lambda: time.time_ns() > old_enough_ns)
 
 
 def restore_last_version(cluster: Local, path: str) -> None:
@@ -75,19 +60,6 @@ def make_tree(top: Path) -> None:
             os.setxattr(path, "system.posix_acl_access", READ_BY_BOB)
             os.link(path, top / f"link {number}")
             (path.parent / "symlink").symlink_to(path.name)
-
-
-def described(top: Path) -> dict[Path, object]:
-    return {path.relative_to(top): about(path) for path in (top, *top.rglob("*"))}
-
-
-def about(path: Path) -> object:
-    found = path.lstat()
-    fields = found.st_ino, found.st_mode, found.st_nlink, found.st_uid, found.st_gid
-    if stat.S_ISLNK(found.st_mode):
-        return fields, found.st_mtime_ns, path.readlink()
-    attributes = {name: os.getxattr(path, name) for name in os.listxattr(path)}
-    return fields, found.st_mtime_ns, attributes, path.is_file() and path.read_bytes()
 
 
 @pytest.mark.long

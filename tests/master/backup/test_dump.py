@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import stat
-import tracemalloc
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,18 +11,16 @@ from hypothesis import strategies as st
 
 from dfs.config import Raft
 from dfs.errors import Code, Failure
-from dfs.namespace.records import Inode, encode_entry, key
-from dfs.runtime import WriteBatch
 from dfs.runtime.real import RealEnv
 from master import tables as names
 from master.backup import format as dump
 from master.backup.format import Header, Reader
-from master.state import queries, records
-from master.state.records import Counters
+from master.state import queries
 from master.store import Store
 from master.tables import STATE_TABLES
 from tests.master.state.machine_driver import Driver
 from tests.master.state.memory_tables import MemoryTables
+from tests.support.large_dumps import many_inodes, peak_bytes
 
 HEADER = Header("cluster", 1, 77, 3, 1_000_000_000, members=((1, "a:1"), (2, "b:2")))
 PAIRS = st.dictionaries(st.binary(min_size=1, max_size=20), st.binary(max_size=60), max_size=12)
@@ -159,19 +155,6 @@ INODES = 100_000
 FRAME_BYTES = 256 << 10
 
 
-def many_inodes(first: int, count: int) -> WriteBatch:
-    """Inodes with a name each, as the state machine would keep them."""
-    batch = WriteBatch()
-    for number in range(first, first + count):
-        inode = Inode(number, stat.S_IFREG, 1, 0, 0, 0, 0, 1, 2, 3, 4, 1, 0, 0, 0, 0, 0, 0)
-        batch.put(names.INODES, key(number), inode.encode())
-        entry = encode_entry(number, number + 2)
-        batch.put(names.DENTRIES, key(1) + b"file number %d" % number, entry)
-    counters = Counters(first + count, 1, 1, first + count - 1, 0, 0)
-    batch.put(names.COUNTERS, records.COUNTERS_KEY, counters.encode())
-    return batch
-
-
 @pytest.fixture
 def large(tmp_path: Path) -> Iterator[Store]:
     """A store with very many inodes, on a real disk."""
@@ -180,16 +163,6 @@ def large(tmp_path: Path) -> Iterator[Store]:
         store.write_now(many_inodes(first, 5000))
     yield store
     store.close()
-
-
-def peak_bytes(work: Callable[[], object]) -> int:
-    """How much memory Python needed for it at the most, beyond what it had."""
-    tracemalloc.start()
-    try:
-        work()
-        return tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
 
 
 def test_a_large_state_is_dumped_and_read_in_little_memory(large: Store, tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from master.state.records import COUNTERS_KEY, FORMAT_KEY
 from master.state.transaction import Transaction
 from master.store import META, Store
 from tests.conftest import ExpectedLogs
-from tests.master.backup.test_dump import many_inodes
+from tests.support.large_dumps import many_inodes
 
 PAGE_BYTES = 4096
 ID = 7

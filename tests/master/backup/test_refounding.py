@@ -39,10 +39,10 @@ from master.state.level import level_of
 from master.state.recovery import JUMP, Recovering
 from master.store import JOURNAL, META, Store
 from tests.conftest import ExpectedLogs
-from tests.master.backup.test_dump import many_inodes, peak_bytes
 from tests.master.state import invariants
 from tests.master.state.machine_driver import SESSION, Driver
 from tests.master.state.memory_tables import MemoryTables
+from tests.support.large_dumps import many_inodes, peak_bytes
 
 HEADER = Header("cluster", 2, 77, 3, 1_000_000_000, members=((1, "a:1"), (2, "b:2")))
 

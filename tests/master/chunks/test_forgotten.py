@@ -19,7 +19,7 @@ from dfs.messages.common import Done
 from dfs.rpc import Request
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeServer, FakeWriter, servers_of
-from tests.master.chunks.test_repair import LIMITS, simulate
+from tests.support.fake_repair import LIMITS, simulate
 
 TIMEOUT_S = 100.0
 NOISE = "has lost its replica|not resynced|repair of chunk|cannot reach|every replica lost"

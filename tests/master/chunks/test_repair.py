@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -17,38 +16,25 @@ from dfs.messages.cluster import (
     DeleteReplicas,
     Emptying,
     FetchReplica,
-    GetRepairStatus,
     RemoveServer,
     RepairClass,
-    RepairStatus,
-    ServerMode,
     SetServerMode,
 )
 from dfs.messages.metadata import ChunkLocation
-from dfs.upgrade.levels import OURS, Release
+from dfs.upgrade.levels import Release
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of
 from tests.simulation.world import World
-
-Scenario = Callable[[FakeCluster, FakeWriter], Awaitable[None]]
-LIMITS = MasterLimits(repair_grace_s=30.0, deletion_grace_s=20.0)
-DRAINING, MAINTENANCE, IN_SERVICE = (
-    int(m) for m in (ServerMode.DRAINING, ServerMode.MAINTENANCE, ServerMode.IN_SERVICE)
+from tests.support.fake_repair import (
+    DRAINING,
+    IN_SERVICE,
+    LIMITS,
+    MAINTENANCE,
+    set_mode,
+    simulate,
+    simulate_disks,
+    status,
 )
-
-
-def simulate(
-    directory: Path, scenario: Scenario, zones: str, limits: MasterLimits = LIMITS
-) -> None:
-    world = World(1)
-
-    async def main() -> None:
-        cluster = FakeCluster(world, directory, zones, limits=limits)
-        await cluster.start()
-        async with cluster.client() as writer:
-            await scenario(cluster, writer)
-
-    world.run(main)
 
 
 def fetches(cluster: FakeCluster) -> list[tuple[int, FetchReplica]]:
@@ -57,19 +43,8 @@ def fetches(cluster: FakeCluster) -> list[tuple[int, FetchReplica]]:
     ]
 
 
-async def status(writer: FakeWriter) -> RepairStatus:
-    found: RepairStatus = await writer.client.cluster_call(GetRepairStatus())
-    return found
-
-
 async def class_of(writer: FakeWriter, name: str) -> RepairClass:
     return next(c for c in (await status(writer)).classes if c.name == name)
-
-
-async def set_mode(
-    writer: FakeWriter, server: int, mode: int, disk: str = "", seconds: float = 0.0
-) -> None:
-    await writer.client.cluster_call(SetServerMode(server, mode, disk, seconds))
 
 
 async def until_sets(
@@ -415,21 +390,6 @@ def test_a_disk_that_a_server_of_an_older_release_cannot_empty_is_emptied(tmp_pa
         assert (await status(writer)).servers == ()
 
     simulate_disks(tmp_path, scenario, Release("0.2.0", 1))
-
-
-def simulate_disks(directory: Path, scenario: Scenario, release: Release = OURS) -> None:
-    """Four servers, of which the first has the disks /a and /b, and runs that release."""
-    world = World(1)
-
-    async def main() -> None:
-        cluster = FakeCluster(world, directory, "aaaa", limits=LIMITS)
-        cluster.servers[1].disks = ("/a", "/b")
-        cluster.servers[1].release = release
-        await cluster.start()
-        async with cluster.client() as writer:
-            await scenario(cluster, writer)
-
-    world.run(main)
 
 
 def test_a_lost_replica_is_made_again(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

@@ -20,7 +20,7 @@ from master.tables import Tables
 from tests.client.scene import Scene, create, play
 from tests.master.state.history_model import Snapshotting
 from tests.simulation.taps import Taps
-from tests.simulation.test_snapshot_recovery import take
+from tests.support.sim_snapshots import take
 
 MANY = 150
 

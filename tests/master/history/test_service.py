@@ -15,7 +15,7 @@ from dfs.errors import Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
-from dfs.messages.snapshots import LEVEL, CreateSnapshot, Schedule, SetSchedule
+from dfs.messages.snapshots import LEVEL, CreateSnapshot
 from master.history.snapshots import retention
 from master.history.snapshots.summary import summary
 from master.history.trash_limits import SHORT_S
@@ -25,27 +25,10 @@ from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.master.state.machine_driver import Driver
-from tests.simulation.cluster import Knobs
-from tests.simulation.test_whole_cluster import content, write_file
+from tests.support.scenarios import content, write_file
+from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
 
 DAY_S = 86_400
-SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
-
-
-async def until_possible(s: Scene, client: Client) -> None:
-    while (await client.cluster_call(GetClusterStatus())).level < LEVEL:
-        await s.clock.sleep(0.5)
-
-
-async def intervals(client: Client) -> list[int]:
-    """The schedule of each snapshot, the oldest first."""
-    return [one.every_s for one in reversed((await snapshots.listed(client)).snapshots)]
-
-
-async def overdue(s: Scene, client: Client, every_s: int, keep: int) -> None:
-    """Set a schedule that has been due for ten intervals."""
-    due_ns = s.cluster.leading().raft.clock.now_ns() - 10 * every_s * 10**9
-    await client.cluster_call(SetSchedule(Schedule(every_s, keep, due_ns)))
 
 
 @pytest.mark.parametrize(("age_s", "wanted"), [(3, [(DAY_S, 7)]), (DAY_S, [])])

@@ -13,8 +13,8 @@ from dfs.messages.snapshots import Snapshot
 from master.history.snapshots.taking import AT_REST_S
 from tests.client.scene import MIB, Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.master.history.test_service import SLOW, until_possible
-from tests.simulation.test_deferred_sizes import FIRST, Log
+from tests.support.deferred_sizes import FIRST, Log
+from tests.support.sim_snapshots import SLOW, until_possible
 
 
 async def content(client: Client, snapshot: Snapshot, name: bytes) -> bytes:

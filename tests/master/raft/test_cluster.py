@@ -14,11 +14,7 @@ from master.store import JOURNAL
 from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import LIMITS, STATE_FILE, Cluster, address_of, changed, name_of
 from tests.master.raft.ledger import Add
-
-
-async def additions(cluster: Cluster, count: int, client: int = 1) -> None:
-    for number in range(1, count + 1):
-        await cluster.add(Add(client, number, b"c%d" % client, 1))
+from tests.support.raft_commands import additions
 
 
 def test_three_masters_elect_one_and_apply_the_same() -> None:

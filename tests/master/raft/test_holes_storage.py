@@ -27,8 +27,8 @@ from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import LIMITS, Cluster, changed, name_of
 from tests.master.raft.ledger import Add, Explode
 from tests.master.raft.rig import Rig, command, entries
-from tests.master.raft.test_cluster import additions
 from tests.simulation.world import NodeEnded
+from tests.support.raft_commands import additions
 
 BOTH = pytest.mark.parametrize("remedied", [False, True], ids=["open", "closed"])
 

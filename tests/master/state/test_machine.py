@@ -51,6 +51,7 @@ from tests.master.state import invariants
 from tests.master.state.machine_driver import SESSION, Driver
 from tests.master.state.memory_tables import MemoryTables
 from tests.namespace.random_operations import random_operation
+from tests.support.strategies import BYTES, NUMBERS
 
 # -- determinism
 
@@ -166,14 +167,6 @@ def test_a_message_that_is_no_command_is_refused_and_the_next_one_applied(
     assert queries.session(shared.tables, SESSION) is not None
 
 
-NUMBERS = st.one_of(
-    st.sampled_from((0, 1, 2, 3, 4, 7, -1, 2**31, 2**32 - 1, 2**32, 2**63 - 1, 2**63, 2**64 - 1)),
-    st.integers(-(2**63), 2**64 - 1),
-)
-BYTES = st.one_of(
-    st.sampled_from((b"", b".", b"..", b"file", b"directory", b"user.a", b"x" * 300)),
-    st.binary(max_size=20),
-)
 CREDENTIALS = st.builds(
     Credentials, NUMBERS, NUMBERS, st.lists(NUMBERS, max_size=2).map(lambda v: tuple(v))
 )

@@ -22,7 +22,7 @@ from master.state.commands import (
 )
 from tests.master.state import invariants
 from tests.master.state.machine_driver import Driver
-from tests.master.state.test_machine import BYTES, NUMBERS
+from tests.support.strategies import BYTES, NUMBERS
 
 SMALL = st.one_of(st.integers(-3, 3), NUMBERS)
 CHANGES = st.builds(

@@ -1,0 +1,11 @@
+"""TLS certificates for gateways under test."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+
+def make_certificate(chain: Path, key: Path) -> None:
+    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=here"]
+    subprocess.run([*command, "-out", chain, "-keyout", key], check=True, capture_output=True)

@@ -1,0 +1,11 @@
+"""The simulator's profiles whose turn it is today."""
+
+from __future__ import annotations
+
+import datetime
+
+from tests.simulation.profiles import PROFILES
+
+NOW = datetime.datetime.now(datetime.UTC)
+ROUND_DAYS = 7  # in which every profile has its day
+DUE = sorted(PROFILES)[NOW.toordinal() % ROUND_DAYS :: ROUND_DAYS]

@@ -1,0 +1,7 @@
+"""The manual's page on monitoring, which tests compare with the product."""
+
+from __future__ import annotations
+
+from tests.house import ROOT
+
+MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()

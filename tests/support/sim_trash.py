@@ -1,0 +1,16 @@
+"""Users and waiting, for tests of the trash on a simulated cluster."""
+
+from __future__ import annotations
+
+from dfs.client import Client
+from dfs.messages.common import Credentials
+from master.state.trash import TREES_LEVEL
+from tests.simulation.cluster import SimCluster
+
+ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
+
+
+async def until_kept(cluster: SimCluster, client: Client) -> None:
+    await cluster.until_registered(client, 3)
+    while client.shared.sessions.level < TREES_LEVEL:
+        await cluster.world.clock.sleep(0.5)

@@ -1,0 +1,23 @@
+"""Creating shares through the REST API, and seeing how requests are answered and logged."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dfs.http.connection import Request
+from tests.gateway.web.site import Body, User
+
+
+async def share(user: User, id: str, **terms: Any) -> Any:
+    return (await user.good("POST", f"files/{id}/share", terms))["shares"][0]
+
+
+async def status(user: User, target: str, method: str = "GET", body: Any = b"") -> int:
+    return (await user.ask(method, target, body)).status
+
+
+async def logged(user: User, target: str, method: str = "GET") -> str:
+    """What the access log gets of a request."""
+    request = Request(method, target, user.headers, Body(b""))
+    await user.gateway.answer(request)
+    return f"{request.who} {request.operation}"
