@@ -18,12 +18,12 @@ import trio
 from chunkserver import chain
 from chunkserver.chain import ChainRequest, Window
 from chunkserver.chain_waits import WaitingRequests
+from chunkserver.disk.background_sync import Streams
 from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.deferred_size import End
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, ReplicaEntry, Store
-from chunkserver.disk.streams import Streams
 from chunkserver.fence import Fence
 from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver

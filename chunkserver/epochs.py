@@ -9,7 +9,7 @@ When a new epoch is durable here, the leader is notified, and the masters keep t
 A new directory has its own identity, so it is not an old copy. A directory may be away while its
 server is running. Then the masters raise its epoch, so it counts as an old copy later: its replicas
 are being replaced on other disks of the server, or on a new one. The same holds for a disk that has
-failed, once any of its replicas have been replaced (`master.chunks.disks`).
+failed, once any of its replicas have been replaced (`master.chunks.disk_epochs`).
 
     start           replicas that existed before serve neither clients nor other servers (`vouched`)
     registration    the leader names the directories that are old copies. Their replicas become

@@ -15,7 +15,6 @@ from chunkserver.advertised_address import own_address
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
-from chunkserver.frozen import fence_while_away, sync_frozen
 from chunkserver.leader import ControlConnection
 from chunkserver.listing import Listing
 from chunkserver.local_reads import LocalReads
@@ -24,6 +23,7 @@ from chunkserver.resync.copy import Copier
 from chunkserver.resync.member import ResyncMember
 from chunkserver.resync.source import ResyncSource
 from chunkserver.scrub.service import Scrub
+from chunkserver.snapshot_sync import fence_while_away, sync_frozen
 from dfs.config import Chunkserver
 from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
@@ -32,7 +32,7 @@ from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handlers, Identity, Pool, serve
-from dfs.rpc.keys import key_handlers
+from dfs.rpc.key_report import key_handlers
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -20,8 +20,10 @@ from typing import Any
 MODULES = {
     "chunkserver.disk.arrivals": "chunkserver.disk.incoming",
     "chunkserver.disk.lane": "chunkserver.disk.io_threads",
+    "chunkserver.disk.streams": "chunkserver.disk.background_sync",
     "chunkserver.disk.told_end": "chunkserver.disk.deferred_size",
     "chunkserver.disk.turns": "chunkserver.disk.chunk_queues",
+    "chunkserver.frozen": "chunkserver.snapshot_sync",
     "chunkserver.neighbours": "chunkserver.local_reads",
     "chunkserver.own_address": "chunkserver.advertised_address",
     "chunkserver.scrub.pace": "chunkserver.scrub.throttle",
@@ -32,8 +34,8 @@ MODULES = {
     "dfs.cli.files.access": "dfs.library.access",
     "dfs.cli.files.cluster_side": "dfs.library.cluster_side",
     "dfs.cli.files.holes": "dfs.library.holes",
-    "dfs.cli.files.sides": "dfs.library.sides",
     "dfs.cli.files.manner": "dfs.cli.files.copy_options",
+    "dfs.cli.files.sides": "dfs.library.sides",
     "dfs.cli.operators.asking": "dfs.cli.operators.chunkserver_queries",
     "dfs.cli.operators.checks": "dfs.cli.operators.fsck_client",
     "dfs.cli.operators.chunkservers": "dfs.admin.chunkservers",
@@ -70,6 +72,7 @@ MODULES = {
     "dfs.levels": "dfs.upgrade.levels",
     "dfs.logs": "dfs.daemon.logs",
     "dfs.mountinfo": "dfs.daemon.mountinfo",
+    "dfs.namespace.history": "dfs.namespace.snapshot_inodes",
     "dfs.other_cluster": "dfs.rpc.wrong_cluster",
     "dfs.people": "dfs.gateway.accounts",
     "dfs.people.factors": "dfs.gateway.accounts.second_factor",
@@ -78,6 +81,9 @@ MODULES = {
     "dfs.people.visitor": "dfs.gateway.accounts.principal",
     "dfs.process": "dfs.daemon.process",
     "dfs.reloading": "dfs.daemon.reloading",
+    "dfs.rpc.encryption": "dfs.rpc.tls_contexts",
+    "dfs.rpc.keys": "dfs.rpc.key_report",
+    "dfs.rpc.peer": "dfs.rpc.endpoint",
     "dfs.runtime.ahead": "dfs.runtime.write_ahead_log",
     "dfs.runtime.news": "dfs.runtime.broadcast",
     "dfs.runtime.programs": "dfs.runtime.subprocesses",
@@ -138,6 +144,7 @@ MODULES = {
     "dfs.unknown_format": "dfs.errors",
     "dfs.web": "dfs.gateway.web",
     "dfs.web.admission": "dfs.gateway.web.authentication",
+    "dfs.web.api.access": "dfs.gateway.web.api.credentials",
     "dfs.web.api.shapes": "dfs.gateway.web.api.schemas",
     "dfs.web.api.short": "dfs.gateway.web.api.shortcuts",
     "dfs.web.heirs": "dfs.gateway.web.shared_file_replacement",
@@ -160,10 +167,12 @@ MODULES = {
     "master.check.driving": "master.check.runner",
     "master.check.ledger": "master.check.collector",
     "master.check.mending": "master.check.repair",
+    "master.check.rows": "master.check.table_reader",
     "master.chunks.absences": "master.chunks.missing_replicas",
     "master.chunks.census": "master.chunks.replica_audit",
     "master.chunks.pace": "master.chunks.repair_throttle",
     "master.chunks.reach": "master.chunks.reachability",
+    "master.chunks.recovery": "master.chunks.disaster_recovery",
     "master.chunks.redundancy": "dfs.chunk.redundancy",
     "master.chunks.settle_plan": "master.chunks.resync_plan",
     "master.chunks.settling": "master.chunks.resync",
@@ -194,6 +203,7 @@ MODULES = {
     "master.state.accesses": "master.state.access_times",
     "master.state.mending": "master.state.repair",
     "master.state.open_ends": "master.state.deferred_sizes",
+    "master.state.trash_shares": "master.state.trash_usage",
 }
 
 # Present module -> "old=new ...". `Class.old=new` is a method; `old=module:new` is in another
@@ -225,15 +235,11 @@ NAMES = {
     "chunkserver.scrub.precheck": "Survey=Precheck",
     "chunkserver.scrub.throttle": "Pace=Throttle",
     "dfs.cli.files.changes": "tell=print_changes",
-    "dfs.library.cluster_side": (
-        "TOKEN_BYTES=dfs.files.user_files: CAPABILITY=dfs.retired: "
-        "S3_RECORD=dfs.files.encrypted:RECORD inherit=dfs.retired:"
-    ),
+    "dfs.cli.files.copy_options": "Manner=CopyOptions",
     "dfs.cli.files.trash": "HOW=dfs.library.cluster_history:",
     "dfs.cli.files.versions": (
         "Version=dfs.library.cluster_history:Earlier all_versions=dfs.library.cluster_history:"
     ),
-    "dfs.cli.files.copy_options": "Manner=CopyOptions",
     "dfs.cli.measurements": "ROOM_BYTES=SPACE_BYTES forget_pages=drop_cached_pages",
     "dfs.cli.operators.chunkserver_queries": "Told=ServerReply",
     "dfs.cli.operators.drain": "Pace=DrainRate",
@@ -352,6 +358,10 @@ NAMES = {
     "dfs.gateway.web.zip_format": "Entry=ZipEntry",
     "dfs.http.connection": "Connection.answer_at_once=dfs.retired:",
     "dfs.http.proxies": "Proxies.shown=dfs.retired:client_in_head",
+    "dfs.library.cluster_side": (
+        "TOKEN_BYTES=dfs.files.user_files: CAPABILITY=dfs.retired: "
+        "S3_RECORD=dfs.files.encrypted:RECORD inherit=dfs.retired:"
+    ),
     "dfs.local.down": "Tell=Report",
     "dfs.local.gateway": "Tell=Report",
     "dfs.local.up": "Wish=UpOptions Tell=Report",
@@ -365,8 +375,8 @@ NAMES = {
         "Form=CacheEntry Program=CacheEntry Known=CacheEntry form_of=not_cached "
         "stamps=dfs.gateway.s3.gateway:"
     ),
+    "dfs.rpc.endpoint": "Endpoint.guests=.inbound",
     "dfs.rpc.outbox": "Outbox.room=wait_for_space",
-    "dfs.rpc.peer": "Endpoint.guests=.inbound",
     "dfs.runtime.broadcast": "News=Broadcast Broadcast.tell=notify_all",
     "dfs.runtime.real.sd_notify": "tell=notify",
     "dfs.runtime.shielding": "see_through=run_shielded",
@@ -404,10 +414,10 @@ NAMES = {
     "master.check.runner": "Driver=CheckRunner",
     "master.check.service": "Checking=CheckService",
     "master.check.snapshot_paths": "SnapshotPaths.told=locate",
+    "master.chunks.disaster_recovery": "Recovery.under_way=in_progress",
     "master.chunks.missing_replicas": "Absences=MissingReplicas",
     "master.chunks.placement": "room=capacity",
     "master.chunks.reachability": "ServerReach=ServerReachability",
-    "master.chunks.recovery": "Recovery.under_way=in_progress",
     "master.chunks.repair": (
         "Repair.has_room_elsewhere=has_space_elsewhere Repair.let_stay=cancel_moves "
         "Repair.pace=.throttle"

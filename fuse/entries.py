@@ -17,8 +17,8 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import FsInfo
 from dfs.messages.operations import SetAttributes
-from dfs.namespace.history import HISTORY
 from dfs.namespace.records import TIME_MAX_NS, TIME_MIN_NS
+from dfs.namespace.snapshot_inodes import HISTORY
 from fuse.callers import caller_of
 
 SECTOR_BYTES = 512  # the unit of st_blocks, whatever st_blksize says

@@ -36,7 +36,7 @@ from dfs.daemon.mountinfo import source_of
 from dfs.errors import Code, Failure, os_failure
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
 from fuse.backend import Backend
@@ -67,7 +67,7 @@ class MountOptions:
     atime: Policy = Policy.RELATIVE
     kernel_options: frozenset[str] = frozenset()  # such as "ro": see `fuse.options`
     background: bool = False  # without a master, mount all the same: programs wait
-    snapshots: bytes = history.NAME  # the name that leads to the snapshots; b"" for none
+    snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
 
     @property
     def options(self) -> set[str]:

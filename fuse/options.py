@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from dfs.client.access_times import Policy
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 
 # An option of the kernel -> the option that undoes it.
 OPPOSITES = {
@@ -67,7 +67,7 @@ class Options:
     config: str | None = None
     background: bool = False  # mount even if no master answers yet
     keep: bool = False  # replace the mount's process if it dies
-    snapshots: bytes = history.NAME  # the name that leads to the snapshots; b"" for none
+    snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
 
 
 def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options:

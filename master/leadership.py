@@ -64,9 +64,9 @@ from dfs.messages.metadata import CloseInode
 from dfs.rpc import Handlers, Pool, Request
 from master.check.service import CheckService
 from master.chunks.deletions import Deletions
+from master.chunks.disaster_recovery import Recovery
 from master.chunks.drain import DiskDrain
 from master.chunks.reachability import ServerReachability
-from master.chunks.recovery import Recovery
 from master.chunks.repair import Repair
 from master.chunks.replica_audit import ReplicaAudit
 from master.chunks.reports import Reports

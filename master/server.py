@@ -18,7 +18,7 @@ from dfs.config.key_file import Keyring
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
-from dfs.rpc.keys import key_handlers
+from dfs.rpc.key_report import key_handlers
 from dfs.runtime import Env
 from master.backup.dumps import Dumps
 from master.backup.opening import open_store

@@ -7,5 +7,6 @@
   describes the file.
 - `damage` tracks blocks that do not match their checksums, and the reports to the leader.
 - `quarantine` keeps files and blocks that cannot be used. `monitor` watches the disks.
-- `moving` and `incoming` move replicas between disks. `streams` syncs ahead of large writes.
+- `moving` and `incoming` move replicas between disks. `background_sync` syncs ahead of large
+  writes.
 """

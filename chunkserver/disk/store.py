@@ -78,7 +78,7 @@ class ReplicaEntry:
     doubtful: int = 0  # bitmap of the blocks that are in doubt after a stop
     # It is from an old copy of the disk, and was not opened since that is known.
     distrusted: bool = False
-    unsynced_bytes: int = 0  # written by clients since its last sync began (`streams`)
+    unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
 
 
 class Store:

@@ -48,7 +48,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.rows import Wanted
-from dfs.namespace import history, queries, read_only
+from dfs.namespace import queries, read_only, snapshot_inodes
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
@@ -63,7 +63,7 @@ class Client(Files):
     """An open session with a cluster. Made by `open_client`."""
 
     _space: tuple[FsInfo | None, float] = None, 0.0  # the last answer, and until when it is good
-    snapshots_name = history.NAME  # as it stands in links: `dfs.client.snapshot_names`
+    snapshots_name = snapshot_inodes.NAME  # as it stands in links: `dfs.client.snapshot_names`
 
     @property
     def root_inode(self) -> int:
@@ -177,7 +177,7 @@ class Client(Files):
     async def read_link(self, inode: int) -> bytes:
         """The target of a symlink. EINVAL."""
         target = await self.shared.rows.ask(partial(queries.read_link, inode=inode), Wanted(inode))
-        return await link_target(self, inode, target) if history.is_link(inode) else target
+        return await link_target(self, inode, target) if snapshot_inodes.is_link(inode) else target
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes:
         """An extended attribute's value. ENODATA."""

@@ -33,7 +33,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
-from dfs.namespace.history import is_history
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint
 from dfs.runtime import Env

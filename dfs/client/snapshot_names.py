@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 from dfs.errors import Code, Failure, os_failure
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Attributes
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.queries import DOTDOT_COOKIE
 
 if TYPE_CHECKING:
@@ -47,9 +47,9 @@ async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
     There is none in a snapshot, in a removed directory, and before the cluster knows snapshots.
     """
     try:
-        if directory >= history.INODE_END or not (await inodes.attributes(directory)).nlink:
+        if directory >= snapshot_inodes.INODE_END or not (await inodes.attributes(directory)).nlink:
             return None
-        return await inodes.attributes(history.listing_of(directory))
+        return await inodes.attributes(snapshot_inodes.listing_of(directory))
     except Failure as failure:
         if failure.code is not Code.ERRNO or failure.errno != errno.ENOENT:
             raise
@@ -72,7 +72,7 @@ async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
 
     It goes up from the directory as getcwd(3) does. Raises ENOENT and ENAMETOOLONG.
     """
-    at, up, down = history.present_of(link), b"../", b""
+    at, up, down = snapshot_inodes.present_of(link), b"../", b""
     top = SECOND_NAME if await _is_taken(client, client.snapshots_name) else client.snapshots_name
     while True:
         target = up + top + b"/" + snapshot + down

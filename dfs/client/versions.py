@@ -21,7 +21,7 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
 
@@ -94,7 +94,9 @@ async def by_trails(
 ) -> Frozen | None:
     """Return the first regular file at one of the trails that belongs to the caller."""
     for inode, name in trails:
-        then = history.in_slot(history.slot_of(snapshot.root), history.present_of(inode))
+        then = snapshot_inodes.in_slot(
+            snapshot_inodes.slot_of(snapshot.root), snapshot_inodes.present_of(inode)
+        )
         found = await _file(Tree(client, ROOT, then), name)
         if found is not None and caller.uid in (0, found.uid):
             return Frozen(snapshot, found)
@@ -112,4 +114,4 @@ async def _file(tree: Tree, path: bytes) -> Attributes | None:
 
 
 def _state(file: Attributes) -> tuple[int, int]:
-    return history.present_of(file.inode), file.data_version
+    return snapshot_inodes.present_of(file.inode), file.data_version

@@ -25,7 +25,7 @@ from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
-from dfs.namespace.history import is_history
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.runtime import Buffer
 
 LATELY_NS = 300 * 10**9

@@ -21,8 +21,8 @@ from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
-from dfs.namespace.history import present_of
 from dfs.namespace.permissions import WRITE
+from dfs.namespace.snapshot_inodes import present_of
 
 # Returns S3's record for a restored file: `dfs.gateway.s3.store.record.of_restored`.
 Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]

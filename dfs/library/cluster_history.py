@@ -23,7 +23,7 @@ from dfs.library.records import Change, Stat, Version, kind
 from dfs.library.sides import Node
 from dfs.messages.common import Attributes
 from dfs.messages.snapshots import Snapshot
-from dfs.namespace import acls, history
+from dfs.namespace import acls, snapshot_inodes
 
 Earlier = LostPath | Frozen
 HOW: tuple[Literal["removed", "replaced", "emptied"], ...] = ("removed", "replaced", "emptied")
@@ -39,7 +39,7 @@ def stat_of(attributes: Attributes) -> Stat:
 def snapshot_of(snapshot: Snapshot) -> records.Snapshot:
     """Convert a snapshot."""
     name = os.fsdecode(snapshot.name)
-    return records.Snapshot(name, f"/{history.NAME.decode()}/{name}", snapshot.taken_ns)
+    return records.Snapshot(name, f"/{snapshot_inodes.NAME.decode()}/{name}", snapshot.taken_ns)
 
 
 def version_of(path: bytes, one: Earlier) -> Version:

@@ -35,8 +35,8 @@ from dfs.messages.operations import (
 )
 from dfs.namespace import read_only
 from dfs.namespace.acls import ACCESS
-from dfs.namespace.history import is_listing
 from dfs.namespace.permissions import WRITE, owns
+from dfs.namespace.snapshot_inodes import is_listing
 from dfs.runtime import Buffer
 
 LONG_BYTES = 32 << 20  # a longer file has no name while it is written

@@ -46,7 +46,7 @@ class FetchDump(Message, tag=192):
 
 
 class GetRecovery(Message, tag=193):
-    """Get the progress of a recovery (`master.chunks.recovery`); `finish` ends the recovery.
+    """Get the progress of a recovery (`master.chunks.disaster_recovery`); `finish` ends it.
 
     Answers RecoveryStatus.
     """

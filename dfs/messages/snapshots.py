@@ -21,7 +21,7 @@ class Snapshot(Message, tag=280):
     name: bytes
     taken_ns: int
     every_s: int
-    root: int  # its root directory (`dfs.namespace.history`)
+    root: int  # its root directory (`dfs.namespace.snapshot_inodes`)
 
 
 class CreateSnapshot(Message, tag=281):

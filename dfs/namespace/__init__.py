@@ -18,5 +18,5 @@ LMDB, and in a client over the rows that it has. Callers may rely on this:
 - `permissions`, `acls`, `flags` and `read_only` decide what is allowed, and `refusals` has the
   errors.
 - `queries` reads without changing anything.
-- `history` numbers the inodes of snapshots, and `locks` has the rules of file locks.
+- `snapshot_inodes` numbers the inodes of snapshots, and `locks` has the rules of file locks.
 """

@@ -11,7 +11,7 @@ import errno
 from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.messages.operations import CloneChunks, Operation
-from dfs.namespace import extents, flags, history, read_only
+from dfs.namespace import extents, flags, read_only, snapshot_inodes
 from dfs.namespace.attributes import data_changed
 from dfs.namespace.records import Extent, Inode
 from dfs.namespace.refusals import check_regular, refusal
@@ -54,7 +54,8 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
         shared = Extent(extent.handle, generation, extent.cut_bytes, extent.blocks)
         extents.replace(rows, target, index, there.get(index), shared)
     extents.drop(rows, target, [index for index in there if index not in found])
-    if not history.is_history(source.number):  # clients know that a snapshot's chunks are shared
+    if not snapshot_inodes.is_history(source.number):
+        # clients know that a snapshot's chunks are shared
         source.clones = (source.clones + 1) % 2**32  # those that know its chunks have to ask again
         rows.changed(source)
     target.size_bytes = max(target.size_bytes, operation.end_bytes)
@@ -64,7 +65,7 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
 
 def is_from_snapshot(operation: Operation) -> bool:
     """Whether the operation needs the rows of a snapshot: it clones one of its files."""
-    return type(operation) is CloneChunks and history.is_history(operation.inode)
+    return type(operation) is CloneChunks and snapshot_inodes.is_history(operation.inode)
 
 
 def _fits(source: Inode, target: Inode, operation: CloneChunks) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 
 from dfs.messages.operations import CloneChunks, MakeLink, Operation
-from dfs.namespace.history import HISTORY
 from dfs.namespace.refusals import refusal
+from dfs.namespace.snapshot_inodes import HISTORY
 
 
 def check_inode(inode: int) -> None:

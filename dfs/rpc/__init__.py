@@ -5,16 +5,16 @@
 `Connection`. Handlers are given by message class. Connections between machines are encrypted.
 
 Modules, from the ground up: `codec` (messages to bytes), `frame` (the format of messages on the
-wire), `auth`, `encryption` and `handshake` (the proof of the key, and TLS), `keys` (reports which
-keys are in use), `inbox` and `outbox` (receive and send bytes), `calls` and `service` (the calling
-and the answering half), `connection`, `server`, `pool`, `retry`. `peer` and `identity` describe a
-node, `liveness` detects dead peers, `problem` carries errors, and `master_addresses` and
+wire), `auth`, `tls_contexts` and `handshake` (the proof of the key, and TLS), `key_report` (reports
+which keys are in use), `inbox` and `outbox` (receive and send bytes), `calls` and `service` (the
+calling and the answering half), `connection`, `server`, `pool`, `retry`. `endpoint` and `identity`
+describe a node, `liveness` detects dead peers, `problem` carries errors, and `master_addresses` and
 `wrong_cluster` help to find the right masters.
 """
 
 from dfs.rpc.calls import Received
 from dfs.rpc.connection import Connection
-from dfs.rpc.peer import Endpoint, Identity
+from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.pool import Pool
 from dfs.rpc.retry import Backoff
 from dfs.rpc.server import connect, meet, serve

@@ -23,11 +23,11 @@ from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
 from dfs.rpc.calls import Call, Calls, Received
 from dfs.rpc.codec import Message
+from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import PREFIX_BYTES, FrameLimits, Kind, Prefix
 from dfs.rpc.handshake import Introduction
 from dfs.rpc.liveness import Liveness, Verdict
 from dfs.rpc.outbox import Outbox, Outgoing
-from dfs.rpc.peer import Endpoint, Identity
 from dfs.rpc.problem import Problem, to_failure, to_problem
 from dfs.rpc.service import NOTICE_ID, Handlers, Service
 from dfs.runtime.network import Buffer

@@ -16,11 +16,11 @@ from dfs.config.key_file import oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, unproven
-from dfs.rpc.encryption import fingerprint_of
+from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
 from dfs.rpc.inbox import Inbox
-from dfs.rpc.peer import Endpoint, Identity
 from dfs.rpc.problem import Problem, to_problem
+from dfs.rpc.tls_contexts import fingerprint_of
 from dfs.runtime.network import Stream, send_all
 from dfs.runtime.tls import TlsStream
 

@@ -11,8 +11,8 @@ from dfs.errors import Code, Failure
 from dfs.rpc.calls import Received, copy_of
 from dfs.rpc.codec import Message
 from dfs.rpc.connection import Connection
+from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.meter import Meter
-from dfs.rpc.peer import Endpoint
 from dfs.rpc.server import NO_HANDLERS, connect
 from dfs.rpc.service import Handlers
 from dfs.runtime.network import Buffer

@@ -16,9 +16,9 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc.connection import Connection
+from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.handshake import Introduction, admit, greet
 from dfs.rpc.inbox import Inbox
-from dfs.rpc.peer import Endpoint, Identity
 from dfs.rpc.service import Handlers
 from dfs.runtime.network import Listener, Stream
 

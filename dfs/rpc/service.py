@@ -22,8 +22,8 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc.codec import Message
+from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.meter import Kind
-from dfs.rpc.peer import Endpoint
 from dfs.runtime.network import Buffer
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from master import tables as names
 from master.check import findings
 from master.check.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadable, decoded
 from master.check.names import Misplaced, drop_name, unname
-from master.check.rows import find_inode, is_directory
+from master.check.table_reader import find_inode, is_directory
 from master.state import trash
 from master.state.commands import AdjustInode, AttachInode, MendRecords
 from master.state.records import Orphan, OrphanKind

@@ -25,7 +25,7 @@ from dfs.namespace.records import (
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.rows import NUMBER_BYTES, find_inode, is_directory
+from master.check.table_reader import NUMBER_BYTES, find_inode, is_directory
 from master.state.commands import AdjustInode, MendRecords, RecordChange
 from master.tables import Tables
 

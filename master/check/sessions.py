@@ -14,7 +14,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key2, key_number
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.rows import Rows
+from master.check.table_reader import Rows
 from master.state import trash
 from master.state.commands import MendRecords, RecordChange
 from master.state.records import Orphan, OrphanKind, SessionRecord

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import Extent, key, key_number
 from dfs.namespace.tables import EXTENTS, Readable
 from master.check.findings import Found, Unreadable, decoded
@@ -102,18 +102,20 @@ class SnapshotPaths:
     def _path(self, holder: Record, inode: int) -> bytes:
         paths = self._paths.get(holder.number)
         below = b"" if paths is None else paths.of_inode(inode)
-        return b"/" + history.NAME + b"/" + holder.name + below
+        return b"/" + snapshot_inodes.NAME + b"/" + holder.name + below
 
 
 def find_scope(tables: Readable, top: int, found: dict[int, None]) -> Iterator[int]:
     """Like `find_below`. `top` may be in a snapshot; a list of snapshots means all of them."""
-    if not history.is_history(top):
+    if not snapshot_inodes.is_history(top):
         yield from find_below(tables, top, found)
         return
     for record in list(snapshots.up_to(tables)):
-        if history.slot_of(top) in (0, record.slot):
+        if snapshot_inodes.slot_of(top) in (0, record.slot):
             below: dict[int, None] = {}
-            yield from find_below(AsOf(tables, record.number), history.present_of(top), below)
+            yield from find_below(
+                AsOf(tables, record.number), snapshot_inodes.present_of(top), below
+            )
             found.update(below)
 
 

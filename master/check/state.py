@@ -23,8 +23,8 @@ from master.check.links import check_links
 from master.check.names import Names
 from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
-from master.check.rows import Rows
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
+from master.check.table_reader import Rows
 from master.check.trash import TrashRecords
 from master.state import records
 from master.state.commands import AdjustCounts, MendRecords

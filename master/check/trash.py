@@ -14,13 +14,13 @@ from dfs.namespace.tables import INODES, Readable
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.past import starting_with
-from master.state import evictions, name_ages, trash_shares
+from master.state import evictions, name_ages, trash_usage
 from master.state.commands import MendRecords
 from master.state.trash import Lost, records, trees
-from master.state.trash_shares import Share
+from master.state.trash_usage import Share
 from master.tables import SETTINGS
 
-_INDEXES = (records.BY_TIME, records.BY_INODE, trash_shares.BY_USER)
+_INDEXES = (records.BY_TIME, records.BY_INODE, trash_usage.BY_USER)
 _OF_DIRECTORIES: tuple[tuple[bytes, Callable[[bytes], object]], ...] = (
     (records.KEEPS, records.decode_number),
     (trees.REMOVALS, trees.Removals.decode),
@@ -64,7 +64,7 @@ class TrashRecords:
             yield _correction(Kind.TRASH_RECORD, text, records.NAMES + at, value, b"")
             return
         self._names += not lost.note
-        owner = trash_shares.share_key(lost.load, lost.uid)
+        owner = trash_usage.share_key(lost.load, lost.uid)
         names, load_bytes = self._shares.get(owner, Share())
         self._shares[owner] = Share(names + 1, load_bytes + lost.load_bytes)
         for entry in entries:
@@ -94,8 +94,8 @@ class TrashRecords:
 
     def _check_counts(self) -> Iterator[Found]:
         expected = {owner: share.encode() for owner, share in self._shares.items()}
-        for rest, _ in starting_with(self._tables, trash_shares.SHARES):
-            expected.setdefault(trash_shares.SHARES + rest, b"")
+        for rest, _ in starting_with(self._tables, trash_usage.SHARES):
+            expected.setdefault(trash_usage.SHARES + rest, b"")
         if self._names or self._tables.get(SETTINGS, records.COUNT) is not None:
             expected[records.COUNT] = records.encode_number(self._names)
         for at, value in expected.items():

@@ -7,5 +7,5 @@
 - `resync` makes the members of a set equal, and `repair` replaces members. `resync_plan` and
   `repair_plan` make the decisions, without I/O.
 - `drain` empties disks, and `deletions` deletes replicas that no chunk needs.
-- `recovery` rebuilds the chunk map after a loss of the masters.
+- `disaster_recovery` rebuilds the chunk map after a loss of the masters.
 """

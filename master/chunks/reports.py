@@ -30,7 +30,7 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
-from master.chunks.recovery import Recovery
+from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer

@@ -41,9 +41,10 @@ from dfs.messages.cluster import (
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
-from dfs.rpc.keys import GetKeys
+from dfs.rpc.key_report import GetKeys
 from dfs.upgrade.levels import Release
-from master.chunks import disks, placement
+from master.chunks import disk_epochs
+from master.chunks import placement
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
 from master.refusals import Refusals
@@ -338,7 +339,7 @@ class Chunkservers:
             # An old dump was loaded: new chunks must not get the handles of these.
             await self._raft.propose(AdjustCounts(next_handle=message.top_handle + 1))
         known = queries.epochs(self._tables, message.server)
-        if absent := disks.raised(known, message):
+        if absent := disk_epochs.raised(known, message):
             await self._raft.propose(NoteEpochs(message.server, absent))
         if new := tuple((d, epoch) for d, epoch in message.epochs if d not in known):
             with suppress(Failure):  # their records may be damaged; the server reports them again
@@ -367,7 +368,7 @@ class Chunkservers:
     def _count_missing(self, request: Request) -> MissingDisks:
         message: CountMissingDisks = request.message
         known = queries.epochs(self._tables, message.server)
-        return MissingDisks(disks.count_missing(known, message.present))
+        return MissingDisks(disk_epochs.count_missing(known, message.present))
 
     async def _accept_disk(self, request: Request) -> Done:
         message: AcceptDisk = request.message

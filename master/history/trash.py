@@ -44,7 +44,7 @@ from master.history.restores import Restores
 from master.history.trash_limits import TrashLimits
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import trash, trash_shares
+from master.state import trash, trash_usage
 from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.trash import Found, Lost, Note, records, trees
 
@@ -140,9 +140,7 @@ class Trash:
 
     def _find_losses_of(self, request: Request) -> LossesOf:
         asked: FindLossesOf = request.message
-        found = trash_shares.of_user(
-            self._tables, trash_shares.Load, asked.uid % 2**32, asked.after
-        )
+        found = trash_usage.of_user(self._tables, trash_usage.Load, asked.uid % 2**32, asked.after)
         page, known = list(islice(found, 8 * PAGE)), {ROOT_INODE: True}
         holders = dict.fromkeys(key_number(at) for _, at in page)
         directories = tuple(number for number in holders if self._is_below(number, known))
@@ -222,7 +220,7 @@ class Trash:
             return BroughtBack(await self._empty_below(request))
         if message.caller.uid != ROOT.uid:
             raise os_failure(errno.EPERM, "only root empties the whole trash")
-        forgotten, after, left = 0, b"", trash_shares.total(self._tables)
+        forgotten, after, left = 0, b"", trash_usage.total(self._tables)
         while left > 0:  # names are lost meanwhile, so this might never end otherwise
             page = list(islice(records.by_end(self._tables, TIME_MAX_NS, after), AT_ONCE))
             if not page:

@@ -38,13 +38,13 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_ages, queries, snapshots, trash, trash_shares
+from master.state import name_ages, queries, snapshots, trash, trash_usage
 from master.state.commands import EvictLost, ForgetLost
 from master.state.level import level_at_least
 from master.state.past import Past
 from master.state.recovery import recovering
 from master.state.trash import TREES_LEVEL, Lost, expiry, records, trees
-from master.state.trash_shares import Load
+from master.state.trash_usage import Load
 
 log = logging.getLogger(__name__)
 
@@ -191,7 +191,7 @@ class TrashLimits:
                 await self._purge(half)
 
     async def _keep_limits(self) -> None:
-        await self._take(Measure(None, _as_one), trash_shares.total(self._tables) - NAMES_MAX)
+        await self._take(Measure(None, _as_one), trash_usage.total(self._tables) - NAMES_MAX)
         if self._limits.contents_bytes:  # otherwise no small files are added
             held = self._amounts(Load.CONTENTS).total()
             excess = held - CONTENTS_MOST * self._limits.contents_bytes
@@ -307,7 +307,7 @@ class TrashLimits:
         """How many bytes of that load each user has; None: how many names."""
         amounts = Counter[int]()
         for one in Load if load is None else (load,):
-            for uid, share in trash_shares.shares(self._tables, one):
+            for uid, share in trash_usage.shares(self._tables, one):
                 amounts[uid] += share.names if load is None else share.load_bytes
         return amounts
 
@@ -346,7 +346,7 @@ class TrashLimits:
         tables, loads = self._tables, Load if measure.load is None else (measure.load,)
         victims, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
         has_trees = level_at_least(tables, TREES_LEVEL)
-        for place, at in islice(trash_shares.of_user(tables, loads, uid, after), AT_ONCE):
+        for place, at in islice(trash_usage.of_user(tables, loads, uid, after), AT_ONCE):
             if gained >= need or len(victims) >= AT_ONCE:
                 break
             last = place

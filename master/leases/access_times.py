@@ -10,7 +10,7 @@ from functools import partial
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import ReportAccess
-from dfs.namespace.history import is_history
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.shared import Shared

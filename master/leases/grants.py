@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from dfs.messages.rows import Changing
-from dfs.namespace.history import is_history
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc import Connection
 from master.leases.size_recovery import SizeRecovery
 from master.leases.table import LeaseTable

@@ -28,7 +28,7 @@ from dfs.messages.common import Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Changing, GetRows, Recall, Recalled, ReturnLeases, Rows
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import decode_entry, key
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Connection, Handlers, Request
@@ -192,7 +192,7 @@ class Leases:
         If another session has reported a lease on the inode, nobody can own it.
         """
         is_known = self.holders.all_reported() or self.table.holders(inode)
-        return not is_known and not history.is_history(inode)
+        return not is_known and not snapshot_inodes.is_history(inode)
 
     def is_busy(self, inode: int, session: int) -> bool:
         """Whether the session gets no lease on the inode now.
@@ -200,8 +200,11 @@ class Leases:
         That is so while a change of the inode is in flight, and while the inode is reserved for
         another session.
         """
-        if history.is_history(inode):
-            return not history.is_leased(inode) or self.closed_slots[history.slot_of(inode)] > 0
+        if snapshot_inodes.is_history(inode):
+            return (
+                not snapshot_inodes.is_leased(inode)
+                or self.closed_slots[snapshot_inodes.slot_of(inode)] > 0
+            )
         return inode in self._busy or self._postponed.is_busy(inode, session, self._now())
 
     @property
@@ -303,7 +306,7 @@ class Leases:
         If that contradicts the leases of other sessions, ends the session and raises NO_SESSION.
         """
         for place, inode in enumerate(inodes):
-            own = place < owned and not history.is_history(inode)
+            own = place < owned and not snapshot_inodes.is_history(inode)
             if inode in self.size_recovery:
                 self.size_recovery.give_back(inode)
             if not self.table.may_hold(session, inode, own=own):

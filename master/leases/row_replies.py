@@ -15,7 +15,7 @@ from typing import Protocol
 from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
 from dfs.messages.rows import InodeRows, Rows, Wanted
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import (
     FIRST_COOKIE,
     NUMBER_END,
@@ -263,7 +263,9 @@ class _ReplyBuilder:
         after = after_cookie if after_cookie >= FIRST_COOKIE else 0
         limit = min(limit, self._limits.max_directory_page)
         start, end = key2(directory.number, after + 1), key(directory.number + 1)
-        if history.is_history(directory.number):  # names of later times need not be passed over
+        if snapshot_inodes.is_history(
+            directory.number
+        ):  # names of later times need not be passed over
             end = max(start, key2(directory.number, directory.next_cookie))
         found = list(islice(self._tables.scan(DIRINDEX, start, end), limit + 1))
         names, entries = [], []

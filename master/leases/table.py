@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 
 
 class LeaseTable:
@@ -101,7 +101,10 @@ class LeaseTable:
 
     def in_slot(self, slot: int) -> list[int]:
         """The inodes of that snapshot on which there are leases; none for slot 0."""
-        first, end = history.in_slot(slot, 0), history.in_slot(slot, 0) + history.INODE_END
+        first, end = (
+            snapshot_inodes.in_slot(slot, 0),
+            snapshot_inodes.in_slot(slot, 0) + snapshot_inodes.INODE_END,
+        )
         return [inode for inode in self._holders if first <= inode < end] if slot else []
 
     def owner(self, inode: int) -> int:

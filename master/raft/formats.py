@@ -162,7 +162,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
     # not know them); `lineage`: the group of masters to which its disk belongs; `cluster`: the name
     # of the cluster ("": not sent); `version` and `level`: its release and the highest level that
     # it knows; `address`: its address according to its configuration; `wall_ns`: its clock (ns
-    # since 1970 UTC); `started_ns`: its clock when its process began (`clones`)
+    # since 1970 UTC); `started_ns`: its clock when its process began (`duplicate_members`)
     "hello": {
         "nonce": bytes,
         "founding": bytes,

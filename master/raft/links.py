@@ -7,7 +7,7 @@ is identified by its id and its disk, not by its address.
 The master with the higher id dials the one with the lower id. The lower one dials, too, but waits
 three times as long, because the higher one may not know it (if it was away while members changed).
 If there are two connections, the one with the later hello is kept and the other is closed,
-unless they lead to different processes (`clones`).
+unless they lead to different processes (`duplicate_members`).
 
 A connection becomes a link when the node has accepted its hello. A link that receives nothing for
 `link_timeout_s` is closed, so that messages do not wait for a silent peer for ever.

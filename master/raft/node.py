@@ -16,7 +16,7 @@ proposal or the message (`_short_step`). They never wait, so steps still follow 
 What operators request, such as another member or leader, is in `membership_changes`. It runs
 between two flushes. A master with an empty disk takes part once it knows the founding members
 (`bootstrap`). A master that shows another disk under a known id is refused, and its process ends
-(`membership`). So is a second process on a copy of a member's disk (`clones`).
+(`membership`). So is a second process on a copy of a member's disk (`duplicate_members`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
 from dfs.upgrade.levels import OURS, Release
-from master.raft import clones, formats, membership
+from master.raft import duplicate_members, formats, membership
 from master.raft import hello as greeting
 from master.raft.bootstrap import Bootstrap
 from master.raft.clock import GroupClock
@@ -103,7 +103,7 @@ class RaftNode:
         )
         self.refused: dict[int, str] = {}  # masters that were refused: reasons by id
         self.started_ns, self.loopback = env.clock.wall_ns(), ""
-        self._clones = clones.Clones(env.clock, config.raft)
+        self._clones = duplicate_members.Clones(env.clock, config.raft)
         self.clones = Refusals(env.clock, _CLONE_NAMED_S)
         self._fetched: tuple[int, int] | None = None  # index and term of a fetched snapshot
         self._flush_wanted = False
@@ -345,7 +345,7 @@ class RaftNode:
         self.loopback = await loopback_address(self._env, config.listen, config.advertise)
         for me in membership.stored_members(self._store):
             if me.id == self.id and me.address != self._endpoint.identity.address:
-                await clones.must_be_alone(self._endpoint, me.address, self.limits)
+                await duplicate_members.must_be_alone(self._endpoint, me.address, self.limits)
 
     async def _prepare_disk(self) -> None:
         membership.claim(self._store, self._env, self._config.cluster)
@@ -640,7 +640,7 @@ class RaftNode:
         if stays[1] != goes[1] == self._links.address(link.peer):
             stays, goes = goes, stays
         here, there = (f"{said} (seen as {seen.address})" for seen, said in (goes, stays))
-        reason = clones.reason(link.peer, here, there)
+        reason = duplicate_members.reason(link.peer, here, there)
         log.error("%s: %s", self._env.name, reason)
         self.clones.note(Refusal("master", link.peer, goes[1], reason))
         self._links.send_over(goes[0], {"type": "refused", "reason": reason})

@@ -3,7 +3,7 @@
 A state that was loaded from a dump, or from a single surviving master, may lack the last changes of
 the old cluster. So it begins a recovery (`begin`), which lasts until an operator ends it
 (`end_recovery`). Meanwhile `settings` has the key "recovering", and the leader updates the chunk
-map from the chunkservers' reports (`adopt_replicas`, `master.chunks.recovery`).
+map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_recovery`).
 
 `begin` changes the state so that clients and servers cannot confuse old and new numbers:
 

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule, Snapshot
-from dfs.namespace import history, queries
+from dfs.namespace import queries, snapshot_inodes
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
@@ -91,7 +91,7 @@ class Record(NamedTuple):
 
     def to_message(self) -> Snapshot:
         """Return what operators see of it."""
-        root = history.in_slot(self.slot, ROOT_INODE)
+        root = snapshot_inodes.in_slot(self.slot, ROOT_INODE)
         return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root)
 
     def encode(self) -> bytes:
@@ -104,8 +104,8 @@ class Record(NamedTuple):
 
 
 def slot_for(number: int) -> int:
-    """Return the slot of the snapshot with that number (`dfs.namespace.history`)."""
-    return 1 + (number - 1) % history.SLOTS
+    """Return the slot of the snapshot with that number (`dfs.namespace.snapshot_inodes`)."""
+    return 1 + (number - 1) % snapshot_inodes.SLOTS
 
 
 # -- looking
@@ -192,7 +192,7 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     """See `TakeSnapshot`. Raises as `check_new`."""
     tables, counters = transaction.tables, transaction.counters
     check_new(tables, command.name)
-    if counters.next_inode >= history.INODE_END:
+    if counters.next_inode >= snapshot_inodes.INODE_END:
         raise refusal(errno.EOVERFLOW, "inode numbers have become too high for snapshots")
     before = catalog(tables)
     number = before.last + 1

@@ -18,7 +18,7 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Submit
 from dfs.messages.rows import GetRows, Rows, Wanted
 from dfs.messages.snapshots import RemoveSnapshot, SetAccess, Snapshot
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from master.state import snapshots as catalog
 from tests.client.scene import MIB, Scene, create, pattern, play
 
@@ -109,8 +109,8 @@ def test_a_snapshot_is_a_tree_as_it_was(tmp_path: Path) -> None:
         top = await find(mount, b"/.snapshots")
         listed, _ = await command.entries_after(top.inode, b"", 10, b"")
         assert ([entry.name for entry in listed], top.nlink) == ([b"one"], 3)
-        for missing in (later, history.INODE_END - 1):
-            in_one = history.in_slot(history.slot_of(old.inode), missing)
+        for missing in (later, snapshot_inodes.INODE_END - 1):
+            in_one = snapshot_inodes.in_slot(snapshot_inodes.slot_of(old.inode), missing)
             assert await error_of(mount.attributes(in_one)) == errno.ENOENT
         assert await error_of(find(mount, b"/.snapshots/one/.snapshots")) == errno.ENOENT
         asked = s.doors.count(GetRows)
@@ -133,7 +133,7 @@ def test_links_lead_to_the_same_path_and_a_real_name_wins(tmp_path: Path) -> Non
         new = await make_directory(mount, 1, b"new")  # the masters do not know it yet
         assert await names(mount, b"/new/.snapshots") == [b"one", b"two"]
         assert (await find(mount, b"/new/.snapshots/..")).inode == new
-        real = await make_directory(mount, new, history.NAME)
+        real = await make_directory(mount, new, snapshot_inodes.NAME)
         assert (await find(command, b"/new/.snapshots")).inode == real
 
     with_snapshot(tmp_path, check)
@@ -158,10 +158,10 @@ def test_nobody_changes_or_owns_a_snapshot(tmp_path: Path) -> None:
             errno.EXDEV: [ops.MakeLink(file, 1, b"x", ROOT)],
             errno.EROFS: [
                 ops.Create(top, b"x", 0o644, True, ROOT),
-                ops.MakeDirectory(history.SNAPSHOTS, b"x", 0o755, ROOT),
+                ops.MakeDirectory(snapshot_inodes.SNAPSHOTS, b"x", 0o755, ROOT),
                 ops.MakeLink(present.inode, top, b"x", ROOT),
                 ops.Unlink(top, b"file", ROOT),
-                ops.RemoveDirectory(history.SNAPSHOTS, b"one", ROOT),
+                ops.RemoveDirectory(snapshot_inodes.SNAPSHOTS, b"one", ROOT),
                 ops.Rename(top, b"file", 1, b"x", 0, ROOT),
                 ops.Rename(1, b"file", top, b"x", 0, ROOT),
                 ops.SetAttributes(file, ROOT, size_bytes=0),

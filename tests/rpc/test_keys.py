@@ -11,7 +11,7 @@ import trio
 from dfs.config.key_file import Keyring, fingerprint
 from dfs.errors import Code, Failure
 from dfs.rpc import Connection, Endpoint, Identity, Pool, Request, connect, serve
-from dfs.rpc.keys import GetKeys, Keys, key_handlers
+from dfs.rpc.key_report import GetKeys, Keys, key_handlers
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import SOON_S, Ask, Stage, Told, limits, simulated_stage
 

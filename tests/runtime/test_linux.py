@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.rpc.encryption import Encryption
+from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime import linux
 from dfs.runtime.real import RealDisk
 

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from dfs.rpc.encryption import Encryption, fingerprint_of
+from dfs.rpc.tls_contexts import Encryption, fingerprint_of
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import recv_exactly, send_all
 from dfs.runtime.tls import RECORD_BYTES, TlsStream

@@ -21,8 +21,8 @@ from dfs.cli.output import remark
 from dfs.cli.progress import Progress
 from dfs.errors import ChangedError, Code, Failure, quoted
 from dfs.library.sides import Node, Side, Source, Target
-from dfs.namespace.history import is_history, is_link, is_listing
 from dfs.namespace.paths import base_name
+from dfs.namespace.snapshot_inodes import is_history, is_link, is_listing
 
 # Shares data from the start on without copying it. Returns the number of bytes.
 Clone = Callable[[Source, Target], Awaitable[int]]

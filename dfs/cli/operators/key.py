@@ -22,7 +22,7 @@ from dfs.errors import Code, Failure, first_failure, printable
 if TYPE_CHECKING:
     from dfs.messages.cluster import ClusterStatus
     from dfs.rpc import Endpoint
-    from dfs.rpc.keys import Keys
+    from dfs.rpc.key_report import Keys
     from dfs.runtime import Env
 
 ASK_TIMEOUT_S = 5.0
@@ -106,7 +106,7 @@ async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> Serve
     import trio
 
     from dfs.rpc import connect
-    from dfs.rpc.keys import GetKeys
+    from dfs.rpc.key_report import GetKeys
 
     try:
         async with trio.open_nursery() as nursery:

@@ -25,8 +25,8 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
-from dfs.namespace.history import is_history
 from dfs.namespace.permissions import bits_lost_by_change
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc.calls import copy_of
 from dfs.runtime.lock import Lock
 

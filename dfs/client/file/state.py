@@ -27,7 +27,7 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import CloneChunks
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
-from dfs.namespace.history import is_history
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.runtime.network import Buffer
 from dfs.runtime.shielding import run_shielded
 

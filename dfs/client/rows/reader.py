@@ -23,7 +23,7 @@ from dfs.client.rows.leases import Leases
 from dfs.config import Rpc
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.rows import GetRows, Rows, Wanted
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.rpc import Connection
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -163,7 +163,7 @@ class RowReader:
             leases.arrived(connection, rows)
 
         may_last = any(
-            history.is_history(one.inode) for one in wanted
+            snapshot_inodes.is_history(one.inode) for one in wanted
         )  # `master.history.snapshots.scans`
         rows = await self._leader.ask(
             lambda: GetRows(leases.session.number, wanted), Rows, arrived=arrived, may_last=may_last

@@ -24,8 +24,8 @@ from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, ListLost, LostName, LostNames, ShowLost
-from dfs.namespace.history import present_of
 from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.namespace.snapshot_inodes import present_of
 from dfs.runtime import Env
 
 OPENINGS = 10  # attempts, because the leader may be moving the file to the trash

@@ -26,7 +26,7 @@ from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.names import GetNames, Names
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
 T = TypeVar("T")
@@ -154,7 +154,7 @@ def check_name(name: bytes) -> None:
     """Raise EINVAL or ENAMETOOLONG unless a principal may give a file that name."""
     if len(name) > NAME_MAX_BYTES:
         raise os_failure(errno.ENAMETOOLONG)
-    is_reserved = name in (b"", b".", b"..", history.NAME) or name.startswith(HIDDEN)
+    is_reserved = name in (b"", b".", b"..", snapshot_inodes.NAME) or name.startswith(HIDDEN)
     if is_reserved or b"/" in name or b"\0" in name:
         raise os_failure(errno.EINVAL, "a name")
 
@@ -184,7 +184,7 @@ class Finder:
 
     async def all_by_id(self, inode: int) -> AsyncGenerator[Node, None]:
         """Yield a file once for each of its names that the principal reaches."""
-        if 0 < inode < history.HISTORY:
+        if 0 < inode < snapshot_inodes.HISTORY:
             async with aclosing(self._ancestries.to(inode)) as ancestries:
                 async for ancestry in ancestries:
                     if (node := await self._reached(ancestry)) is not None:
@@ -195,7 +195,7 @@ class Finder:
 
         Only folders that the principal may list count. The trash has to remember the name.
         """
-        if not 0 < inode < history.HISTORY:
+        if not 0 < inode < snapshot_inodes.HISTORY:
             return None
         lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
         for directory, name in reversed(lost.names):

@@ -8,8 +8,8 @@ from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
 from dfs.gateway.web.api import (
-    access,
     content,
+    credentials,
     files,
     jobs,
     openapi,
@@ -40,7 +40,7 @@ ROUTES: tuple[Route, ...] = (
     openapi.route_for(lambda: ROUTES),
     # -- people
     *people.ROUTES,
-    *access.ROUTES,
+    *credentials.ROUTES,
     *login.ROUTES,
     *account.ROUTES,
     # -- shares and links

@@ -32,7 +32,7 @@ from dfs.messages.snapshots import (
     Snapshots,
 )
 from dfs.messages.trash import Eviction
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.runtime.broadcast import Broadcast
@@ -200,16 +200,16 @@ class SnapshotService:
     async def _change_list(self, command: object, slot: int = 0) -> None:
         """Commit a command once no client caches the list of snapshots, nor rows of that slot."""
         leases = self._leases
-        leases.occupy((history.SNAPSHOTS,))
+        leases.occupy((snapshot_inodes.SNAPSHOTS,))
         leases.closed_slots[slot] += 1
 
         def reopen() -> None:
             leases.closed_slots[slot] -= 1
-            leases.release((history.SNAPSHOTS,))
+            leases.release((snapshot_inodes.SNAPSHOTS,))
 
         try:
             await leases.until_reported()
-            await leases.clear([history.SNAPSHOTS, *leases.table.in_slot(slot)])
+            await leases.clear([snapshot_inodes.SNAPSHOTS, *leases.table.in_slot(slot)])
             leases.check_leading()
             waiter = self._raft.submit(command)
         except BaseException:

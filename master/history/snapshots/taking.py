@@ -17,7 +17,7 @@ of all clients:
 4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are
    resynced. Otherwise a power loss or a broken chain could change the snapshot later. If a server
    has restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
-   Servers that count as dead are left out; `chunkserver.frozen` explains why they can change
+   Servers that count as dead are left out; `chunkserver.snapshot_sync` explains why they can change
    nothing.
 
 The snapshot is hidden until then. A leader drops hidden ones that it is not working on.

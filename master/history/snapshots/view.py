@@ -1,4 +1,4 @@
-"""Shows the rows of snapshots under the inode numbers of `dfs.namespace.history`. Pure.
+"""Shows the rows of snapshots under the inode numbers of `dfs.namespace.snapshot_inodes`. Pure.
 
 Clients see only snapshots that are shown. These rows differ from what was stored:
 
@@ -19,7 +19,7 @@ from functools import partial
 from typing import Protocol
 
 from dfs.layout import ROOT_INODE
-from dfs.namespace import history, queries, records
+from dfs.namespace import queries, records, snapshot_inodes
 from dfs.namespace.records import FIRST_COOKIE, Inode, key, key2, key_number
 from dfs.namespace.tables import (
     DENTRIES,
@@ -37,12 +37,12 @@ from master.state.past import AsOf, Pair
 from master.state.snapshots import Record
 
 CAPABILITY = b"security.capability"
-_FIRST_KEY = key(history.HISTORY)
+_FIRST_KEY = key(snapshot_inodes.HISTORY)
 
 
 def showing(tables: Readable, inode: int, scans: Scans | None = None) -> Readable:
     """Return tables that have the inode. Those of the present need no view."""
-    return View(tables, scans=scans) if history.is_history(inode) else tables
+    return View(tables, scans=scans) if snapshot_inodes.is_history(inode) else tables
 
 
 class _Part(Protocol):
@@ -81,7 +81,7 @@ class View:
         return iter(()) if part is None else part.scan(table, inode, start, end or key(inode + 1))
 
     def _part(self, inode: int) -> _Part | None:
-        kind = inode >> history.INODE_BITS
+        kind = inode >> snapshot_inodes.INODE_BITS
         if kind not in self._parts:
             self._parts[kind] = _part(self._tables, inode, self._scans)
         return self._parts[kind]
@@ -90,12 +90,12 @@ class View:
 def _part(tables: Readable, inode: int, scans: Scans | None) -> _Part | None:
     if inode >= records.NUMBER_END or not level_at_least(tables, snapshots.LEVEL):
         return None
-    if not history.slot_of(inode):
-        return None if history.is_link(inode) else _Lists(tables)
-    record = snapshots.by_slot(tables, history.slot_of(inode))
+    if not snapshot_inodes.slot_of(inode):
+        return None if snapshot_inodes.is_link(inode) else _Lists(tables)
+    record = snapshots.by_slot(tables, snapshot_inodes.slot_of(inode))
     if record is None or not record.shown:
         return None
-    return _Links(record) if history.is_link(inode) else _Snapshot(tables, record, scans)
+    return _Links(record) if snapshot_inodes.is_link(inode) else _Snapshot(tables, record, scans)
 
 
 class _Snapshot:
@@ -104,7 +104,7 @@ class _Snapshot:
     def __init__(self, tables: Readable, record: Record, scans: Scans | None) -> None:
         self._rows, self._record = AsOf(tables, record.number), record
         self._scan = self._rows.scan if scans is None else partial(scans.scan, self._rows)
-        self._first = history.in_slot(record.slot, 0)
+        self._first = snapshot_inodes.in_slot(record.slot, 0)
 
     def get(self, table: str, inode: int, rest: bytes) -> bytes | None:
         number = inode - self._first
@@ -138,7 +138,7 @@ class _Snapshot:
             bits = row.mode & (stat.S_ISUID | stat.S_ISGID)
             row.mode, row.rdev = row.mode & ~bits, bits if stat.S_ISREG(row.mode) else row.rdev
         elif row.number == self._first + ROOT_INODE:
-            row.parent = history.SNAPSHOTS
+            row.parent = snapshot_inodes.SNAPSHOTS
         else:
             row.parent += self._first
         row.atime_ns, row.quota, row.clones = row.mtime_ns, 0, self._record.number % 2**32
@@ -170,7 +170,7 @@ class _Lists:
 
     def get(self, table: str, inode: int, rest: bytes) -> bytes | None:
         if table == INODES:
-            return self._inode(inode).encode() if history.present_of(inode) else None
+            return self._inode(inode).encode() if snapshot_inodes.present_of(inode) else None
         record = snapshots.by_name(self._tables, rest) if table == DENTRIES else None
         return None if record is None or not record.shown else _entry(inode, record)[1]
 
@@ -185,14 +185,14 @@ class _Lists:
         catalog = snapshots.catalog(self._tables)
         born_ns = queries.inode_record(self._tables, ROOT_INODE).btime_ns
         mode = 0o500 if catalog.root_only else 0o555
-        row = records.new_directory(inode, mode, 0, 0, born_ns, history.present_of(inode))
+        row = records.new_directory(inode, mode, 0, 0, born_ns, snapshot_inodes.present_of(inode))
         for hidden, record in enumerate(snapshots.up_to(self._tables)):
             if record.shown:
                 row.entries, row.next_cookie = catalog.kept - hidden, _cookie(record) + 1
                 # NFS clients read a directory again only if its time has changed.
                 row.atime_ns = row.mtime_ns = row.ctime_ns = record.taken_ns + row.entries
                 break
-        row.nlink += row.entries if inode == history.SNAPSHOTS else 0
+        row.nlink += row.entries if inode == snapshot_inodes.SNAPSHOTS else 0
         return row
 
 
@@ -201,10 +201,10 @@ def _cookie(record: Record) -> int:
 
 
 def _entry(listing: int, record: Record) -> Pair:
-    listed = history.listed_in(listing, record.slot)
+    listed = snapshot_inodes.listed_in(listing, record.slot)
     return key(listing) + record.name, records.encode_entry(listed, _cookie(record))
 
 
 def _indexed(listing: int, record: Record) -> Pair:
-    listed = history.listed_in(listing, record.slot)
+    listed = snapshot_inodes.listed_in(listing, record.slot)
     return key2(listing, _cookie(record)), records.encode_index(listed, record.name)

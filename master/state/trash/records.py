@@ -15,7 +15,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "lost c"                                  # number of records, without notes
 
 Ids rise with time. The contents of an emptied file stand under the file's own number and the empty
-name. `trash_shares` counts the records by user.
+name. `trash_usage` counts the records by user.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from dfs.namespace.records import (
     range_of,
 )
 from dfs.namespace.tables import DENTRIES, INODES, Readable
-from master.state import trash_shares
+from master.state import trash_usage
 from master.state.transaction import Transaction
 from master.tables import ORPHANS, SETTINGS, Tables
 
@@ -86,7 +86,7 @@ class Lost(NamedTuple):
     directory_ns: int  # the directory's mtime before
     is_alone: bool = False  # it does not come back when its directory does
     brief: int = 0  # see `Age`
-    load: int = 0  # a `trash_shares.Load`
+    load: int = 0  # a `trash_usage.Load`
     load_bytes: int = 0
     note: int = 0  # a `Note`
     origin: int = 0  # an `Origin`
@@ -104,7 +104,7 @@ class Lost(NamedTuple):
 
     def as_note(self, note: Note) -> Lost:
         """Return the note that takes this record's place."""
-        return self._replace(inode=0, note=note, load=trash_shares.Load.NONE, load_bytes=0)
+        return self._replace(inode=0, note=note, load=trash_usage.Load.NONE, load_bytes=0)
 
 
 Found = tuple[int, Lost]  # id and record
@@ -249,7 +249,7 @@ def index_keys(at: bytes, lost: Lost) -> list[bytes]:
     """Return the keys of a record's entries in all indexes. Each has the value `index_value`."""
     id = id_of(at)
     place = key2(lost.ends_ns, id)
-    keys = [BY_TIME + place, trash_shares.index_key(lost.load, lost.uid, place)]
+    keys = [BY_TIME + place, trash_usage.index_key(lost.load, lost.uid, place)]
     return keys if lost.note else [*keys, BY_INODE + key2(lost.inode, id)]
 
 
@@ -263,7 +263,7 @@ def put(tables: Tables, at: bytes, lost: Lost) -> None:
     place = key2(lost.ends_ns, id)
     tables.put(SETTINGS, NAMES + at, lost.encode())
     tables.put(SETTINGS, BY_TIME + place, value)
-    trash_shares.enter(tables, lost.load, lost.uid, place, lost.load_bytes, at)
+    trash_usage.enter(tables, lost.load, lost.uid, place, lost.load_bytes, at)
     if not lost.note:
         tables.put(SETTINGS, BY_INODE + key2(lost.inode, id), value)
         tables.put(SETTINGS, COUNT, encode_number(count(tables) + 1))
@@ -278,7 +278,7 @@ def take_record(transaction: Transaction, at: bytes) -> Lost | None:
     place = key2(lost.ends_ns, id_of(at))
     tables.delete(SETTINGS, NAMES + at)
     tables.delete(SETTINGS, BY_TIME + place)
-    trash_shares.strike(tables, lost.load, lost.uid, place, lost.load_bytes)
+    trash_usage.strike(tables, lost.load, lost.uid, place, lost.load_bytes)
     if not lost.note:
         tables.delete(SETTINGS, BY_INODE + key2(lost.inode, id_of(at)))
         tables.put(SETTINGS, COUNT, encode_number(max(0, count(tables) - 1)))
@@ -293,5 +293,5 @@ def change(transaction: Transaction, at: bytes, lost: Lost) -> None:
 
 def weighed(tables: Tables, lost: Lost, inode: Inode) -> Lost:
     """Return the record with the space that this inode takes."""
-    load, load_bytes = trash_shares.weigh(tables, inode)
+    load, load_bytes = trash_usage.weigh(tables, inode)
     return lost._replace(load=load, load_bytes=load_bytes)

@@ -9,7 +9,7 @@ import pytest
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Refused
 from dfs.messages.operations import CommitWrite
-from dfs.namespace import history
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
 from master.check import findings
@@ -178,7 +178,10 @@ def test_lost_data_is_told_with_its_path_in_the_newest_snapshot(kept: Kept) -> N
 
 
 def test_a_check_may_be_restricted_to_a_directory_of_a_snapshot(kept: Kept) -> None:
-    for top, has_small in ((history.in_slot(1, kept.sub), False), (history.SNAPSHOTS, True)):
+    for top, has_small in (
+        (snapshot_inodes.in_slot(1, kept.sub), False),
+        (snapshot_inodes.SNAPSHOTS, True),
+    ):
         scope: dict[int, None] = {}
         list(find_scope(kept.tables, top, scope))
         assert kept.gone in scope

@@ -59,7 +59,7 @@ WARNINGS = (
     "master.chunks.servers",
     "master.clients.reaper",
     "master.metrics",
-    "master.chunks.recovery",
+    "master.chunks.disaster_recovery",
     "master.chunks.reports",
 )
 

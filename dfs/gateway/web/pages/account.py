@@ -19,7 +19,7 @@ from dfs.files.user_files import is_errno
 from dfs.gateway.accounts import second_factor
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web import authentication, errors
-from dfs.gateway.web.api import access, people
+from dfs.gateway.web.api import credentials, people
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
@@ -49,13 +49,13 @@ async def show(call: Call) -> Response:
 
 
 async def _page(call: Call, status: int = 200, **values: object) -> Response:
-    tokens = (await access.list_tokens(call)).tokens
+    tokens = (await credentials.list_tokens(call)).tokens
     return render(
         "account.html",
         status,
         account=call.principal.account,
         space=(await people.me(call)).space,
-        sessions=(await access.list_sessions(call)).sessions,
+        sessions=(await credentials.list_sessions(call)).sessions,
         tokens=[(token, await _folder_shown(call, token.folder_id)) for token in tokens],
         days=_DAYS,
         **values,
@@ -132,7 +132,7 @@ async def remove_factor(call: Call, form: Form) -> Response:
 
 
 async def end_session(call: Call, _form: Form) -> Response:
-    await access.end_session(call)
+    await credentials.end_session(call)
     return redirect("/account?done=session")
 
 
@@ -144,14 +144,14 @@ async def make_token(call: Call, form: Form) -> Response:
         days = int(form["days"] if form["days"] in _DAYS else _DAYS[0])
         fields["expires_at"] = time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
     try:
-        wanted = msgspec.convert(fields, access.NewToken)
+        wanted = msgspec.convert(fields, credentials.NewToken)
     except msgspec.ValidationError:
         raise invalid("The token lacks a name or a scope.", "Fill in the form.") from None
-    return await _page(call, made=await access.make_token(call, wanted))
+    return await _page(call, made=await credentials.make_token(call, wanted))
 
 
 async def end_token(call: Call, _form: Form) -> Response:
-    await access.end_token(call)
+    await credentials.end_token(call)
     return redirect("/account?done=token")
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from dfs.config.key_file import fingerprint
 from dfs.rpc.codec import Message
-from dfs.rpc.peer import Endpoint, Inbound
+from dfs.rpc.endpoint import Endpoint, Inbound
 
 
 class GetKeys(Message, tag=204):

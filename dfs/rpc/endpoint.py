@@ -8,9 +8,9 @@ from typing import Protocol
 from dfs.config import Rpc
 from dfs.config.key_file import Keyring
 from dfs.rpc.buffers import BufferPool
-from dfs.rpc.encryption import Encryption
 from dfs.rpc.identity import Identity as Identity
 from dfs.rpc.meter import Meter
+from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime.env import Env
 from dfs.runtime.network import Stream
 
