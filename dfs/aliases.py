@@ -217,6 +217,7 @@ NAMES = {
         "DataDir.make_room_for_name=free_space_for_name DataDir.has_room_for=has_space_for"
     ),
     "chunkserver.disk.deferred_size": "ToldEnd=DeferredSize DeferredSize.tell=advance",
+    "chunkserver.disk.format": "runs_in=dfs.layout:",
     "chunkserver.disk.incoming": "Arrivals=IncomingReplicas",
     "chunkserver.disk.moving": "Moving=ReplicaMover",
     "chunkserver.disk.quarantine": "Kept=QuarantineEntry",

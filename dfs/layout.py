@@ -33,3 +33,14 @@ def block_pieces(offset: int, length_bytes: int) -> Iterator[tuple[int, int]]:
         length = min(BLOCK_BYTES - offset % BLOCK_BYTES, end - offset)
         yield offset, length
         offset += length
+
+
+def runs_in(bitmap: int) -> Iterator[tuple[int, int]]:
+    """Yield the blocks of a bitmap as ranges: the first block, and the one after the last."""
+    stop = 0
+    while bitmap >> stop:
+        rest = bitmap >> stop
+        first = stop + (rest & -rest).bit_length() - 1
+        ones = ~(bitmap >> first)
+        stop = first + (ones & -ones).bit_length() - 1
+        yield first, stop

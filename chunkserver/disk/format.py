@@ -45,7 +45,6 @@ from a damaged one (`is_of_unknown_format`). The next number is 3, because 2 is 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 
 from msgspec import Struct
 
@@ -224,17 +223,6 @@ def block_bits(first: int, end: int) -> int:
 def blocks_in(bitmap: int) -> list[int]:
     """Return the blocks of a bitmap in order."""
     return [block for block in range(bitmap.bit_length()) if bitmap >> block & 1]
-
-
-def runs_in(bitmap: int) -> Iterator[tuple[int, int]]:
-    """Yield the blocks of a bitmap as ranges: the first block, and the one after the last."""
-    stop = 0
-    while bitmap >> stop:
-        rest = bitmap >> stop
-        first = stop + (rest & -rest).bit_length() - 1
-        ones = ~(bitmap >> first)
-        stop = first + (ones & -ones).bit_length() - 1
-        yield first, stop
 
 
 def zeros_checksum(length_bytes: int) -> int:

@@ -36,13 +36,13 @@ from functools import partial
 import trio
 
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.format import block_bits, block_count, runs_in
+from chunkserver.disk.format import block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
-from dfs.layout import BLOCK_BYTES
+from dfs.layout import BLOCK_BYTES, runs_in
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import Emptying
 from dfs.runtime import Env

@@ -33,14 +33,14 @@ from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
-from chunkserver.disk.format import Header, block_bits, block_count, blocks_in, runs_in
+from chunkserver.disk.format import Header, block_bits, block_count, blocks_in
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCK_BYTES
+from dfs.layout import BLOCK_BYTES, runs_in
 from dfs.messages.chunks import Clearing, ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState, ReplicaReport
 from dfs.runtime import Env

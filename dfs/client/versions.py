@@ -21,7 +21,7 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
-from dfs.namespace import snapshot_inodes
+from dfs.namespace.snapshot_inodes import in_slot, present_of, slot_of
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
 
@@ -94,9 +94,7 @@ async def by_trails(
 ) -> Frozen | None:
     """Return the first regular file at one of the trails that belongs to the caller."""
     for inode, name in trails:
-        then = snapshot_inodes.in_slot(
-            snapshot_inodes.slot_of(snapshot.root), snapshot_inodes.present_of(inode)
-        )
+        then = in_slot(slot_of(snapshot.root), present_of(inode))
         found = await _file(Tree(client, ROOT, then), name)
         if found is not None and caller.uid in (0, found.uid):
             return Frozen(snapshot, found)
@@ -114,4 +112,4 @@ async def _file(tree: Tree, path: bytes) -> Attributes | None:
 
 
 def _state(file: Attributes) -> tuple[int, int]:
-    return snapshot_inodes.present_of(file.inode), file.data_version
+    return present_of(file.inode), file.data_version

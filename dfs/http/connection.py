@@ -8,7 +8,6 @@ from the gateway's budget (`dfs.daemon.memory_budget`).
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
@@ -26,8 +25,6 @@ from dfs.errors import Refusal as Refusal
 from dfs.http.proxies import SIGNATURE, address_of
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import remaining
-
-log = logging.getLogger(__name__)
 
 HEAD_MAX_BYTES = 32 << 10
 HEAD_BYTES = 8 << 10  # enough for most heads and small bodies; a silent client takes no more memory

@@ -15,15 +15,12 @@ ways:
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
 from dfs.runtime import Stream
 from dfs.runtime.network import recv_exactly
-
-log = logging.getLogger(__name__)
 
 Network = IPv4Network | IPv6Network
 

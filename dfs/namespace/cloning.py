@@ -55,7 +55,7 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
         extents.replace(rows, target, index, there.get(index), shared)
     extents.drop(rows, target, [index for index in there if index not in found])
     if not snapshot_inodes.is_history(source.number):
-        # clients know that a snapshot's chunks are shared
+        # Not for a snapshot: clients know that its chunks are shared.
         source.clones = (source.clones + 1) % 2**32  # those that know its chunks have to ask again
         rows.changed(source)
     target.size_bytes = max(target.size_bytes, operation.end_bytes)

@@ -13,7 +13,6 @@ source, the suspicious chunks of one batch, and the findings. The configuration 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -43,8 +42,6 @@ from master.state.records import Chunk
 from master.state.recovery import recovering
 from master.store import Store
 from master.tables import Tables
-
-log = logging.getLogger(__name__)
 
 COPY = "check.mdb"
 MAP = -1  # the chunk map as a source; servers are identified by their ids

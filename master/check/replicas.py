@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, runs_in
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
 from master.check.findings import Discard, Found, Kind, ResyncChunk
@@ -156,7 +156,7 @@ def _damage(chunk: Chunk, serving: list[ListedReplica]) -> Iterator[Found]:
     for replica in serving:
         lost &= int.from_bytes(replica.damaged, "big")
     longest = max(replica.length_bytes for replica in serving)
-    for first, end in _runs(lost):
+    for first, end in runs_in(lost):
         begin, stop = first * BLOCK_BYTES, min(end * BLOCK_BYTES, longest)
         yield Found(
             Kind.DAMAGED_RANGE,
@@ -167,17 +167,6 @@ def _damage(chunk: Chunk, serving: list[ListedReplica]) -> Iterator[Found]:
             length_bytes=stop - begin,
             handle=chunk.handle,
         )
-
-
-def _runs(bitmap: int) -> Iterator[tuple[int, int]]:
-    """Yield (first, end) of each run of set bits, in order."""
-    block = 0
-    while bitmap >> block:
-        zeros = bitmap >> block
-        first = block + (zeros & -zeros).bit_length() - 1
-        ones = ~(bitmap >> first)
-        block = first + (ones & -ones).bit_length() - 1
-        yield first, block
 
 
 def _differences(chunk: Chunk, serving: Mapping[int, ListedReplica]) -> Iterator[Found]:

@@ -11,8 +11,6 @@ and the first writer creates all replicas.
 
 from __future__ import annotations
 
-import logging
-
 import trio
 
 from dfs.errors import Code, Failure
@@ -28,8 +26,6 @@ from master.state import queries
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
 from master.state.records import Chunk
 from master.state.replicas import next_version
-
-log = logging.getLogger(__name__)
 
 RAISED_AT_ONCE = 1024  # chunks in one command
 JOIN_ATTEMPTS = 4  # a client may change the set at the same moment, more than once

@@ -43,8 +43,7 @@ from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
 from dfs.upgrade.levels import Release
-from master.chunks import disk_epochs
-from master.chunks import placement
+from master.chunks import disk_epochs, placement
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
 from master.refusals import Refusals

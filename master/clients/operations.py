@@ -31,6 +31,7 @@ from dfs.messages.metadata import (
 )
 from dfs.messages.operations import GROWING, AllocateChunks, Create, DropReplicas, Operation
 from dfs.namespace import read_only
+from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
@@ -155,7 +156,7 @@ class Operations:
                 self._check_space(sender.session, numbered)
                 operations.append(self._filled_in(numbered))
             except Failure as error:
-                refused[numbered.sequence] = _refusal(error)
+                refused[numbered.sequence] = as_answer(error)
         answers = await self._commit(sender, operations) if operations else {}
         answers |= refused
         return Submitted(tuple(answers[n.sequence] for n in message.operations))
@@ -233,7 +234,3 @@ class Operations:
             elif chunk.version == operation.version:
                 self._repair.move_away(chunk.handle, operation.failed, hurried=True)
         return changed
-
-
-def _refusal(error: Failure) -> Refused:
-    return Refused(int(error.code), error.errno, error.message, error.detail)

@@ -23,7 +23,7 @@ from dfs.runtime.disk import DiskSpace, Encryption
 from dfs.runtime.linux import pread_nowait
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real.encryption import encryption
-from dfs.runtime.real.key_value import RealKeyValue, verify_file
+from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 
 IOV_MAX = os.sysconf("SC_IOV_MAX")
 TEMPORARY_SUFFIX = ".tmp"
@@ -176,7 +176,7 @@ class RealDisk:
         finally:
             file.close()
         os.rename(temporary, path)
-        _sync_directory(os.path.dirname(path))
+        sync_directory(os.path.dirname(path))
 
     def rename(self, old: str, new: str) -> None:
         os.rename(old, new)
@@ -198,7 +198,7 @@ class RealDisk:
         except FileExistsError:
             if not os.path.isdir(path):
                 raise
-        _sync_directory(os.path.dirname(path))
+        sync_directory(os.path.dirname(path))
 
     def list_directory(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
@@ -208,7 +208,7 @@ class RealDisk:
 
     def sync_directory(self, path: str) -> None:
         self._slow_sync()
-        _sync_directory(path)
+        sync_directory(path)
 
     def space(self, path: str) -> DiskSpace:
         status = os.statvfs(path)
@@ -244,11 +244,3 @@ class RealDisk:
     def _slow_sync(self) -> None:
         if self._sync_delay_s > 0:
             time.sleep(self._sync_delay_s)
-
-
-def _sync_directory(path: str) -> None:
-    fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

@@ -74,7 +74,7 @@ class RealKeyValue:
         except lmdb.Error as error:
             _raise(error, self._path)
         if fresh:
-            _sync_directory_of(self._path)
+            sync_directory(os.path.dirname(self._path))
 
     def get(self, table: str, key: bytes) -> bytes | None:
         with self._guard:
@@ -153,7 +153,7 @@ class RealKeyValue:
             _raise(error, path)
         self._slow_sync()
         _sync_file(path)
-        _sync_directory_of(path)
+        sync_directory(os.path.dirname(path))
 
     def replace_with(self, path: str) -> None:
         check_file(path)
@@ -162,7 +162,7 @@ class RealKeyValue:
         _sync_file(path)
         with self._guard:
             os.rename(path, self._path)  # the open environment still uses the old file
-            _sync_directory_of(self._path)
+            sync_directory(os.path.dirname(self._path))
             self._close()
             # The old file's table of readers is not valid for the new one.
             if os.path.exists(self._path + LOCK_SUFFIX):
@@ -292,8 +292,9 @@ def _sync_file(path: str) -> None:
         os.close(fd)
 
 
-def _sync_directory_of(path: str) -> None:
-    fd = os.open(os.path.dirname(path) or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def sync_directory(path: str) -> None:
+    """Make the names in a directory durable."""
+    fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
     finally:

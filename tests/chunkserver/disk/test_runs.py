@@ -7,7 +7,8 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chunkserver.disk.format import blocks_in, runs_in
+from chunkserver.disk.format import blocks_in
+from dfs.layout import runs_in
 
 
 @given(st.integers(0, 2**70))
