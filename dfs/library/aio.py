@@ -12,7 +12,7 @@ import io
 import os
 import sys
 import weakref
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Generic, Self, TypeVar
@@ -249,16 +249,16 @@ class File:
         if keeps and self._error is not None:
             raise self._error
 
-    def _abandon(self, last: bytes = b"") -> None:
-        """Write the last bytes and close, without waiting. A replacement is dropped."""
+    def _abandon(self, last: Sequence[tuple[int, bytes]] = ()) -> None:
+        """Write the last pieces and close, without waiting. A replacement is dropped."""
         if self.closed:
             return
         self.closed, keeps = True, not self._is_replacement and self._error is None
 
         async def work(_: Backend) -> None:
             try:
-                if keeps and last:
-                    await self._handle.write(None if self.flags.appends else self._position, last)
+                for offset, data in last if keeps else ():
+                    await self._handle.write(None if self.flags.appends else offset, data)
             finally:
                 await (self._handle.close() if keeps else self._handle.discard())
 

@@ -74,7 +74,8 @@ class RawFile(io.RawIOBase):
 
     def __init__(self, file: aio.File, mode: str) -> None:
         self._file, self.name, self.mode = file, file.name, mode
-        self._last = b""  # flushed by the garbage collector in the loop's thread, which cannot wait
+        # What the garbage collector flushes in the loop's thread, which cannot wait; by offset.
+        self._last: list[tuple[int, bytes]] = []
 
     def readable(self) -> bool:
         return self._file.flags.reads
@@ -108,8 +109,9 @@ class RawFile(io.RawIOBase):
 
     def write(self, data: Any) -> int:
         if self._file._loop.is_current:
-            self._last += bytes(data)
-            return memoryview(data).nbytes
+            self._last.append((self.tell(), piece := bytes(data)))
+            self.seek(len(piece), os.SEEK_CUR)
+            return len(piece)
         return complete(self._file.write(data))
 
     def truncate(self, size: int | None = None) -> int:

@@ -84,8 +84,9 @@ def test_a_file_that_is_collected_in_the_connections_thread_is_written(fs, here)
         held.clear()
         gc.collect(0)
 
-    held = [fs.open(f"{here}/f", "w")]
-    held[0].write("late")
+    held = [fs.open(f"{here}/f", "w+b")]
+    held[0].write(b"late")
+    held[0].seek(1)
     fs._aio._connection.loop().submit(collect).result()
     until(lambda: fs.exists(f"{here}/f") and get(fs, f"{here}/f") == b"late", 60)
 
