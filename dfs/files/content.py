@@ -69,7 +69,7 @@ class Version:
             version.record = await encrypted.record_if_encrypted(files, version.attributes, file)
             if version.record and not takes_ciphertext:
                 raise encrypted.EncryptedError
-            await version._settle(span)
+            await version._pin(span)
         except BaseException:
             await version.close()
             raise
@@ -129,7 +129,7 @@ class Version:
     async def _is_current(self) -> bool:
         return _state(await self._files.attributes(self.file.inode)) == _state(self.attributes)
 
-    async def _settle(self, span: Span) -> None:
+    async def _pin(self, span: Span) -> None:
         start, stop = span(self.attributes)
         claim_reading(stop - start)
         if stop - start > READ_BYTES:

@@ -38,7 +38,7 @@ DECODED = 4  # how many times its length it takes besides, if its type is not `A
 
 @dataclass(slots=True)
 class _Read(Generic[T]):
-    """A decoded document, and its file's row, which tells whether it is still current."""
+    """A decoded document, and its file's row, which shows whether it is still current."""
 
     stamp: Stamp
     value: T

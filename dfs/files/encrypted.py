@@ -1,7 +1,7 @@
-"""Tells whether a file has the ciphertext of an object that S3 has encrypted.
+"""Detects whether a file has the ciphertext of an object that S3 has encrypted.
 
-Only the S3 gateway decrypts. Every other way out of the cluster but a mount refuses such a file,
-so that nobody takes the ciphertext for his document. `dfs.gateway.s3.store.record` describes the
+Only the S3 gateway decrypts. Every other access method but a mount refuses such a file,
+so that nobody takes the ciphertext for the document. `dfs.gateway.s3.store.record` describes the
 attribute.
 """
 

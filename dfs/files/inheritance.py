@@ -32,7 +32,8 @@ async def take_after(
     `is_peoples`. The names of the copied extended attributes are added to `taken`.
 
     If the old file is another user's and may not be written, the new one is the writer's, with the
-    same permissions. It keeps the group if he is in it. Another group gets no more than all others.
+    same permissions. It keeps the group if the writer is in it. Another group gets no more than all
+    others.
     """
     if not may(old, files.caller, WRITE) and old.uid != files.caller.uid:
         gid = old.gid if in_group(files.caller, old.gid) else new.gid

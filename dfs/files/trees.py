@@ -24,7 +24,7 @@ from dfs.messages.operations import Keep, RemoveDirectory, Unlink
 from dfs.namespace import flags
 from dfs.namespace.permissions import EXECUTE, READ, sticky_forbids
 
-NAMES_MAX = 250_000  # in one tree; the trash has room for four of these
+NAMES_MAX = 250_000  # in one tree; the trash can hold four of these
 
 
 class StoppedError(Exception):

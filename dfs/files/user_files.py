@@ -72,9 +72,8 @@ async def listed(
     """Yield the entries behind a name while they have the prefix, each with that attribute."""
     ends = False
     while not ends:
-        with memory_budget.holding(
-            page * memory_budget.ENTRY_BYTES // 2
-        ):  # on its way it is still encoded
+        # In flight a page is still encoded, and smaller.
+        with memory_budget.holding(page * memory_budget.ENTRY_BYTES // 2):
             entries, ends = await client.entries_after(directory, after, page, xattr)
         with memory_budget.holding(sum(map(weight_of, entries))):
             for entry in entries:
@@ -107,8 +106,8 @@ async def attribute_of(
 class Files:
     """The cluster's files as one user may use them. Errors are `Failure`, as for system calls.
 
-    An instance serves one request, or the whole life of the gateway (`lasts`). In the second case
-    each step counts by itself. For several steps that belong together, use `anew`. `keep` says
+    An instance serves one request, or the whole lifetime of the gateway (`lasts`). In the second
+    case each step counts by itself. For several steps that belong together, use `anew`. `keep` says
     for how long the trash has a file that `give_name` replaces.
     """
 
@@ -370,7 +369,7 @@ class Files:
         return await self.client.open_file(inode, self.caller, write=False)
 
     async def contents(self, inode: int) -> bytes | None:
-        """All bytes of a small file if they are at hand, else None. Raises EACCES, ENOENT."""
+        """All bytes of a small file if they are cached, else None. Raises EACCES, ENOENT."""
         require(await self.client.attributes(inode), self.caller, READ, b"")
         return self.client.known_contents(inode)
 

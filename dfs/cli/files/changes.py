@@ -32,7 +32,7 @@ LOOK_S = 0.5  # between two looks at the feed
 def command(target: Target, directory: str, since: str | None, follow: bool, off: bool) -> int:
     """Print what there is below a directory, and then what changes, as lines of JSON.
 
-    Each line has a path with what is there now, or "gone": true. A line with a "cursor" tells where
+    Each line has a path with what is there now, or "gone": true. A line with a "cursor" says where
     to go on later (--since). A directory that moves is gone at its old path; what is below moves
     along, and may have no lines. So keep a copy by "parent" and name (docs/use/changes.md). A
     cursor is good for up to a week. Masters note changes from the first use of this command on.

@@ -45,9 +45,9 @@ def copy_options(
     @click.option("--sync", is_flag=True, help="Each file durable before it gets its name.")
     @click.option("-q", "--quiet", is_flag=True, help="No progress bar.")
     @functools.wraps(command)
-    def with_manner(
+    def with_options(
         target: Target, sources: tuple[str, ...], destination: str, **options: bool
     ) -> int:
         return command(target, sources, destination, CopyOptions(**options))
 
-    return with_manner
+    return with_options

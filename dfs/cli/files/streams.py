@@ -42,7 +42,7 @@ class StreamSource:
 
     async def _readable(self) -> bool:
         """Wait for data from a pipe or terminal. Returns False for files that need no waiting."""
-        if sys.platform != "linux":  # only epoll tells the two apart
+        if sys.platform != "linux":  # only epoll distinguishes the two
             return False
         try:
             await trio.lowlevel.wait_readable(self._descriptor)

@@ -36,7 +36,7 @@ from dfs.namespace.xattrs import NAMES_MAX_BYTES, USER
 
 
 class Cluster(Struct):
-    """`born_ns` is the time of the root directory's creation, which tells clusters apart."""
+    """`born_ns` is the time of the root directory's creation, which identifies the cluster."""
 
     born_ns: int
 
