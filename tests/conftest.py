@@ -15,9 +15,11 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import posixpath
 import re
 import signal
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 import hypothesis
@@ -81,6 +83,25 @@ def _timeout_s(item: pytest.Item) -> float:
     """What a test asks for where the usual time is not enough; 0 for most."""
     marker = item.get_closest_marker("timeout")
     return float(marker.args[0]) if marker else 0.0
+
+
+def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
+    """With `--durations`, also each folder's total. Reports hold the times of all workers."""
+    if config.option.durations is None:
+        return
+    terminalreporter.section("total duration by folder")
+    reports = (report for group in terminalreporter.stats.values() for report in group)
+    for folder, seconds in folder_totals(reports):
+        terminalreporter.write_line(f"{seconds:8.1f}s {folder}")
+
+
+def folder_totals(reports: Iterable[object]) -> list[tuple[str, float]]:
+    """Seconds of setup, call and teardown by folder, without subfolders; the slowest first."""
+    totals: Counter[str] = Counter()
+    for report in reports:
+        if isinstance(report, pytest.TestReport):
+            totals[posixpath.dirname(report.nodeid.split("::")[0])] += report.duration
+    return totals.most_common()
 
 
 def unexpected(records: list[logging.LogRecord], patterns: list[str]) -> list[str]:

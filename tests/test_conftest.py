@@ -1,10 +1,12 @@
-"""The watch over log lines itself."""
+"""The watch over log lines itself, and the totals by folder."""
 
 from __future__ import annotations
 
 import logging
 
-from tests.conftest import ExpectedLogs, unexpected
+import pytest
+
+from tests.conftest import ExpectedLogs, folder_totals, unexpected
 
 
 def record(name: str, level: int, text: str) -> logging.LogRecord:
@@ -29,3 +31,16 @@ def test_notices_and_strangers_are_left_alone() -> None:
 def test_the_fixture_accepts_what_it_was_told_of(expected_logs: ExpectedLogs) -> None:
     expected_logs("spilled milk")
     logging.getLogger("chunkserver.test").error("spilled %s", "milk")
+
+
+def test_durations_are_summed_by_folder() -> None:
+    seconds = {
+        "tests/test_units.py::test_a": 2.5,
+        "tests/rpc/test_calls.py::test_b[/a/b]": 1.0,
+        "tests/rpc/test_pool.py::test_c@group": 2.0,  # as xdist names a test of a group
+    }
+    reports = [
+        pytest.TestReport(name, ("", 0, ""), {}, "passed", None, "call", duration=duration)
+        for name, duration in seconds.items()
+    ]
+    assert folder_totals([*reports, "a warning"]) == [("tests/rpc", 3.0), ("tests", 2.5)]
