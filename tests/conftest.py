@@ -52,8 +52,8 @@ hypothesis.settings.load_profile(os.environ.get("DFS_HYPOTHESIS_PROFILE", "defau
 # as each other, so that none goes on alone when all else is done.
 CLUSTER_FOLDERS = (
     ("acceptance", "crash", "disks", "whole"),
-    ("cli", "local", "s3"),
-    ("leases", "library", "web"),
+    ("cli", "local", "gateway/s3"),
+    ("leases", "library", "gateway/web"),
 )
 
 
@@ -72,9 +72,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not hasattr(config, "workerinput"):
         return
     for item in items:
-        folder = item.path.relative_to(Path(__file__).parent).parts[0]
+        path = item.path.relative_to(Path(__file__).parent)
         for together in CLUSTER_FOLDERS:
-            if folder in together and item.get_closest_marker("mount"):
+            if item.get_closest_marker("mount") and any(map(path.is_relative_to, together)):
                 item.add_marker(pytest.mark.xdist_group(together[0]))
     items.sort(key=_timeout_s, reverse=True)
 
