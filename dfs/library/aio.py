@@ -152,6 +152,7 @@ class File:
             return await self._run(work)
         except BaseException as error:
             interrupted = OSError(errno.EINTR, "a write was interrupted", self.name)
+            interrupted.__cause__ = error
             self._error = error if isinstance(error, OSError) else interrupted
             raise
 
@@ -247,7 +248,9 @@ class File:
         end = handle.close if keeps and self._error is None else handle.discard
         await self._fs._run(lambda _: end(), self.name, loop=self._loop, is_shielded=True)
         if keeps and self._error is not None:
-            raise self._error
+            # Ctrl-C or a cancellation that is leaving a `with` block must not become an OSError.
+            cause = self._error.__cause__
+            raise cause if cause is not None and cause is sys.exception() else self._error
 
     def _abandon(self, last: Sequence[tuple[int, bytes]] = ()) -> None:
         """Write the last pieces and close, without waiting. A replacement is dropped."""

@@ -34,6 +34,13 @@ BLOCK_BYTES = 1 << 20
 ERROR_MAX_BYTES = 1 << 16
 
 
+class _UnsentError(Exception):
+    """The connection has ended before the whole request was sent, so that had no effect."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
+
+
 class RestClient:
     """One user's requests to one gateway. Tasks may share it."""
 
@@ -108,17 +115,19 @@ class RestClient:
     async def _repeat(self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
         deadline, pause_s = trio.current_time() + self._retry_for_s, PAUSE_S
         while True:
-            connection = None
+            connection, is_unsent = None, False
             try:
                 connection = self._kept() or await _in_thread(self._connect)
                 return await _in_thread(attempt, connection)
             except (OSError, HTTPException) as error:
                 failure = errors.of_network(error, self.url)
+            except _UnsentError as unsent:
+                failure, is_unsent = errors.of_network(unsent.error, self.url), True
             except Failure as refusal:
                 failure = refusal
             if connection is not None:
                 connection.close()
-            is_harmless = is_safe or connection is None or failure.detail == "too_many"
+            is_harmless = is_safe or is_unsent or connection is None or failure.detail == "too_many"
             is_in_time = trio.current_time() + pause_s < deadline
             if not (failure.retryable and is_harmless and is_in_time and self._has_answered):
                 raise failure
@@ -163,10 +172,15 @@ class RestClient:
             connection.sock.settimeout(SILENCE_S)
         try:
             connection.request(method, self._base + target, body, headers)
-        except ConnectionError:
-            if connection.sock is None:  # else a refusal may have come before the body's end
-                raise
-        answer = connection.getresponse()
+        except (ConnectionError, ssl.SSLEOFError) as error:
+            if connection.sock is None:
+                raise _UnsentError(error) from None
+            try:
+                answer = connection.getresponse()  # a refusal may have come before the body's end
+            except (OSError, HTTPException):
+                raise _UnsentError(error) from None
+        else:
+            answer = connection.getresponse()
         if answer.status >= 300:
             raise errors.of_answer(answer.status, answer.read(ERROR_MAX_BYTES), self.url, about)
         self._has_answered = True

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import signal
 import subprocess
 import sys
+import threading
+from urllib.parse import urlsplit
 
 import pytest
 import trio
 
 import dfs
-from tests.library.conftest import get
+from tests.library.conftest import get, put
 from tests.waiting import until
 
 pytestmark = pytest.mark.mount
@@ -94,3 +97,62 @@ def test_a_file_that_is_collected_in_the_connections_thread_is_written(fs, here)
 def test_importing_dfs_loads_no_library():
     code = "import sys, dfs; print([m for m in sys.modules if m.startswith(('dfs.', 'trio'))])"
     assert subprocess.check_output([sys.executable, "-c", code]) == b"['dfs.aliases']\n"
+
+
+def test_ctrl_c_in_a_write_is_not_turned_into_an_os_error(fs, here):
+    def interrupt(file):
+        async def write(*_):
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            await trio.sleep_forever()
+
+        file._file._handle.write = write
+        file.write(b"x")
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt), fs.open(f"{here}/f", "wb", 0) as file:
+            interrupt(file)
+        file = fs.open(f"{here}/g", "wb", 0)
+        with pytest.raises(KeyboardInterrupt):
+            interrupt(file)
+        with pytest.raises(InterruptedError):  # who goes on has to learn that data is missing
+            file.close()
+    finally:
+        signal.signal(signal.SIGINT, before)
+
+
+def test_an_upload_is_repeated_if_its_connection_ends_in_the_body(site, web_fs, here):
+    data, ended = bytes(32 << 20), []
+
+    async def forward(source, target):
+        count = 0
+        async for piece in source:
+            count += len(piece)
+            if count > 1 << 20 and not ended:
+                ended.append(count)
+                break
+            await target.send_all(piece)
+        raise trio.BrokenResourceError
+
+    async def relay(client):
+        try:
+            gateway = await trio.open_tcp_stream("127.0.0.1", urlsplit(site.url).port)
+            async with gateway, trio.open_nursery() as both:
+                both.start_soon(forward, client, gateway)
+                both.start_soon(forward, gateway, client)
+        except* trio.BrokenResourceError:
+            pass
+
+    async def main():
+        listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        url = f"http://127.0.0.1:{listeners[0].socket.getsockname()[1]}"
+        async with trio.open_nursery() as nursery:
+            await nursery.start(trio.serve_listeners, relay, listeners)
+            async with dfs.aio.connect(url, site.token) as fs, fs.open(f"{here}/f", "ab") as file:
+                await file.write(data)
+            nursery.cancel_scope.cancel()
+
+    put(web_fs, f"{here}/f", b"old")
+    trio.run(main)
+    assert ended
+    assert get(web_fs, f"{here}/f") == b"old" + data
