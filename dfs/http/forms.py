@@ -34,7 +34,7 @@ class FormReader:
         self._on_part()
         try:
             kind, options = parse_options_header(content_type)
-            if kind != b"multipart/form-data" or not options.get(b"boundary"):
+            if kind.lower() != b"multipart/form-data" or not options.get(b"boundary"):
                 raise ValueError(kind)
             self._parser = MultipartParser(
                 options[b"boundary"],

@@ -276,11 +276,10 @@ class Manifest:
         """What does not hold; `survived`: the mount lived, so everything must be there."""
         if survived and self.in_doubt:
             return [Violation(f"an error on a mount that lived: {o}") for o in self.in_doubt]
-        attempts = [
-            _names_wrong(tree, seen) or self._contents_wrong(tree, seen, survived, power)
-            for tree in (self._trees()[:1] if survived else self._trees())
-        ]
-        return min(attempts, key=len)
+        trees = self._trees()[:1] if survived else self._trees()
+        if fitting := [tree for tree in trees if not _names_wrong(tree, seen)]:
+            return min((self._contents_wrong(t, seen, survived, power) for t in fitting), key=len)
+        return min((_names_wrong(tree, seen) for tree in trees), key=len)
 
     def _trees(self) -> list[Tree]:
         """The names at each moment that may be left: from now back to the last sync.

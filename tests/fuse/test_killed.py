@@ -69,7 +69,9 @@ async def begun(place: Path, name: str, silence: Silence) -> subprocess.Popen[by
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_who_waits_for_the_cluster_can_be_killed(tmp_path: Path, name: str) -> None:
+def test_who_waits_for_the_cluster_can_be_killed(tmp_path: Path, name: str, expected_logs) -> None:
+    expected_logs("is in use")  # the kernel may release the dead program's files a moment later
+
     async def body(client: Silent) -> None:
         program = await begun(tmp_path / "mounted", name, client.silence)
         program.kill()

@@ -14,7 +14,7 @@ import pytest
 
 from tests.house import ROOT
 from tests.metrics.scraping import Scrape
-from tests.support.monitoring_page import MONITORING
+from tests.support.monitoring_page import METRICS
 
 DASHBOARD = json.loads((ROOT / "docs/dashboard.json").read_text())
 PANELS: list[dict[str, Any]] = DASHBOARD["panels"]
@@ -32,9 +32,7 @@ def targets() -> Iterator[tuple[str, str]]:
 
 
 def documented_labels(name: str) -> set[str]:
-    (row,) = [
-        line for line in MONITORING.splitlines() if line.startswith("|") and f"`{name}`" in line
-    ]
+    (row,) = [line for line in METRICS.splitlines() if line.startswith("|") and f"`{name}`" in line]
     return set(re.findall(r"`(\w+)`", row.split("|")[2]))
 
 

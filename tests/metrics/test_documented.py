@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 
 from tests.house import ROOT
-from tests.support.monitoring_page import MONITORING
+from tests.support.monitoring_page import METRICS, MONITORING
 
-METRICS = (ROOT / "docs/reference/metrics.md").read_text()
 ALERTS = (ROOT / "docs/alerts.yml").read_text()
 NAME = re.compile(r"\b(?:dfs|process)_[a-z_]+\b")
 SUFFIXES = ("_bucket", "_count", "_sum")  # of a histogram's samples

@@ -65,12 +65,17 @@ def test_what_is_forgotten_is_read_anew_however_the_kernel_has_cached_it(
     file.forget(0, 8 << 20)
     if file.pread_cached(view, 0) is not None:
         pytest.skip("this file system is in memory")
-    for offset in (0, 1 << 16, (2 << 20) - (1 << 16), 5 << 20, (8 << 20) - (1 << 16)):
+
+    def is_dropped(offset: int, at: int) -> bool:
         file.pread_into(memoryview(bytearray(8 << 20)), 0)
-        assert file.pread_cached(view, offset) == 1
+        assert file.pread_cached(view, at) == 1
         file.forget(offset, 1 << 16)
-        assert file.pread_cached(view, offset) is None
-        assert file.pread_cached(view, offset + (1 << 16) - 1) is None
+        return file.pread_cached(view, at) is None
+
+    for offset in (0, 1 << 16, (2 << 20) - (1 << 16), 5 << 20, (8 << 20) - (1 << 16)):
+        for at in (offset, offset + (1 << 16) - 1):
+            # A miss starts read-ahead, which may be done before the same call looks again.
+            assert any(is_dropped(offset, at) for _ in range(5))
     file.close()
 
 

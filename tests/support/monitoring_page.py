@@ -4,4 +4,5 @@ from __future__ import annotations
 
 from tests.house import ROOT
 
+METRICS = (ROOT / "docs/reference/metrics.md").read_text()
 MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
