@@ -209,6 +209,8 @@ class FileHistory:
         synced = may.size
         for operation in self._operations[certain:]:
             may.possible(self._writer, operation)
+            if operation.do == "truncate":  # what is written behind it later was never synced
+                synced = min(synced, operation.count)
         size, rest = divmod(len(data), BLOCK_BYTES)
         if rest or size not in may.sizes:
             sizes = sorted(dict.fromkeys(may.sizes))

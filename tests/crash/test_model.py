@@ -106,6 +106,15 @@ def test_closing_makes_nothing_safe() -> None:
     assert texts(SYNCED, {"f": file(bytes(2 * BLOCK_BYTES))}, power=True)
 
 
+def test_blocks_that_were_truncated_and_written_again_are_not_synced() -> None:
+    again = [*SYNCED[:3], Operation(4, "truncate", file=1, count=1, acknowledged=True)]
+    again.append(overwrite(5, 1, 1))
+    seen: Seen = {"f": file(blocks((2, 0), (0, 1)))}
+    assert texts(again, seen, power=True) == []
+    assert texts(again, seen)
+    assert texts(again, {"f": file(blocks((0, 0), (0, 1)))}, power=True)
+
+
 def test_a_file_that_cannot_be_read_is_always_wrong() -> None:
     seen: Seen = {"f": Found(5, 1, b"", "Input/output error")}
     for survived in (True, False):
