@@ -33,7 +33,7 @@ def targets() -> Iterator[tuple[str, str]]:
 
 def documented_labels(name: str) -> set[str]:
     (row,) = [line for line in METRICS.splitlines() if line.startswith("|") and f"`{name}`" in line]
-    return set(re.findall(r"`(\w+)`", row.split("|")[2]))
+    return set(re.findall(r"\w+", row.partition(f"`{name}` {{")[2].partition("}")[0]))
 
 
 def labels(scrapes: list[Scrape], name: str) -> dict[str, set[str]]:
