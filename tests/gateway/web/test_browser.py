@@ -98,6 +98,7 @@ def give(home: Path, *paths: Path) -> None:
         shutil.chown(path, home.stat().st_uid)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_dropped_folder_arrives_although_the_network_fails(
     office: Office, tmp_path: Path
