@@ -27,7 +27,6 @@ from dfs.messages.operations import (
     Unlink,
     named,
 )
-from dfs.namespace.records import key
 from dfs.rpc.codec import encode
 from dfs.runtime.write_ahead_log import merged
 from master.state import feed, snapshots, trash
@@ -75,7 +74,7 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
     read.
     """
     try:
-        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command, now_ns)):
+        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command)):
             batch = encode(CommandBatch(now_ns, (encode(command),)))
             StateMachine(_Scratch(tables)).apply(batch)
     except Failure:
@@ -85,24 +84,21 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
         raise Failure(Code.DISK, text) from error
 
 
-def _is_plain(tables: Tables, command: ApplyOperations, now_ns: int) -> bool:
-    """Whether the operations concern neither chunks, quotas, trash, feed nor snapshots.
+def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
+    """Whether the operations concern neither chunks, quotas, versions, feed nor snapshots.
 
     Raises if the tables needed for that cannot be read.
     """
     operations = [numbered.operation for numbered in command.operations]
-    if feed.find(tables) is not None:
-        return False
-    if any(_concerns_chunks_or_trash(tables, one, now_ns) for one in operations):
+    if feed.find(tables) is not None or any(map(_concerns_chunks_or_trash, operations)):
         return False
     Transaction(_Scratch(tables), 0).find_session(command.session)
-    return next(tables.scan(QUOTAS), None) is None and not _concern_snapshots(tables, operations)
+    if next(tables.scan(QUOTAS), None) is not None or _concern_snapshots(tables, operations):
+        return False
+    return trash.are_first_losses(tables, (one for one in operations if isinstance(one, Unlink)))
 
 
-def _concerns_chunks_or_trash(tables: Tables, operation: Operation, now_ns: int) -> bool:
-    if isinstance(operation, Unlink):
-        at = key(operation.parent) + operation.name
-        return bool(operation.keep) or not trash.passes_over(tables, at, now_ns, operation.listed)
+def _concerns_chunks_or_trash(operation: Operation) -> bool:
     if isinstance(operation, SetAttributes):
         return operation.size_bytes is not None
     if isinstance(operation, SetContents):

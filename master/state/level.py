@@ -7,6 +7,8 @@ in `settings`. So releases that know no levels refuse a state that they could no
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT
@@ -15,7 +17,9 @@ from dfs.upgrade.levels import HIGHEST
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.records import FORMAT_KEY
-from master.state.transaction import Transaction
+
+if TYPE_CHECKING:
+    from master.state.transaction import Transaction
 
 
 def level_of(tables: Readable) -> int:
@@ -40,7 +44,8 @@ def raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
     if command.level > HIGHEST:
         text = f"the state rises to level {command.level}, and this release knows {HIGHEST}"
         raise Failure(Code.DISK, f"{text}: start the newer release here")
-    if command.level > level_of(transaction.tables):
+    if command.level > transaction.level:
+        transaction.level = command.level
         value = bytes([FORMAT + command.level])
         transaction.tables.put(names.SETTINGS, FORMAT_KEY, value)
     return Done()

@@ -102,6 +102,8 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
     caller: Credentials | None = getattr(operation, "caller", None)
     transaction.uid = 0 if caller is None else trash.who(transaction.tables, caller)
     transaction.empties, transaction.keep = 0, getattr(operation, "keep", 0)
+    if type(operation) is not ops.Unlink:
+        transaction.days.clear()
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode
     try:
@@ -130,10 +132,11 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
     finally:
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
         transaction.keep, transaction.operation, transaction.called_ns = 0, None, 0
+        transaction.days.clear()
 
 
 def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
-    had_snapshots = level.level_at_least(transaction.tables, snapshots.LEVEL)
+    had_snapshots = transaction.level >= snapshots.LEVEL
     answer = level.raise_level(transaction, command)
     if not had_snapshots and command.level >= snapshots.LEVEL:
         snapshots.begin(transaction)

@@ -51,11 +51,13 @@ def note(tables: Tables, at: bytes, age: Age) -> None:
     tables.put(SETTINGS, WAITING + key(age.left_ns) + at, bytes([FORMAT]))
 
 
-def drop(tables: Tables, at: bytes) -> None:
+def drop(tables: Tables, at: bytes) -> Age | None:
+    """Remove the note on a name, and return it."""
     age = find(tables, at)
     if age is not None:
         tables.delete(SETTINGS, MOVED + at)
         tables.delete(SETTINGS, WAITING + key(age.left_ns) + at)
+    return age
 
 
 def due(tables: Tables, now_ns: int, limit: int) -> list[bytes]:

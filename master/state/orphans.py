@@ -55,11 +55,11 @@ def _reap_inode(transaction: Transaction, number: int, budget: int) -> tuple[int
     inode = rows.find_inode(number)
     if inode is None or inode.nlink:
         return 0, True
-    if trash.leads_to(transaction.tables, number):
+    if places := trash.records_of(transaction.tables, number, trash.LOOKS_AT):
         inode.quota = 0
         rows.changed(inode)
         effects.carry_out(transaction, rows)
-        trash.keep(transaction, inode)
+        trash.keep(transaction, inode, places)
         return 1, False
     cost, finished = removal.free(rows, inode, budget)
     effects.carry_out(transaction, rows)

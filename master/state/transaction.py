@@ -18,6 +18,7 @@ from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
 from dfs.namespace.rows import Rows
 from master import tables as names
 from master.state import records
+from master.state.level import level_of
 from master.state.records import Counters, Orphan, SessionRecord
 from master.tables import Tables
 
@@ -32,9 +33,11 @@ class Transaction:
         "called_ns",
         "clock_ns",
         "counters",
+        "days",
         "empties",
         "is_answered",
         "keep",
+        "level",
         "now_ns",
         "operation",
         "sender",
@@ -53,6 +56,9 @@ class Transaction:
         self.empties = 0
         self.keep = 0  # a `Keep`: for how long the trash has what the operation loses
         self.uid = 0  # the user on whose behalf the operation runs
+        self.level = level_of(tables)
+        # `trash.days_of` by directory, during a run of unlinks, which cannot change it
+        self.days: dict[int, int] = {}
         self._sessions: dict[int, SessionRecord | None] = {}
         self._changed_sessions: dict[int, SessionRecord] = {}
         self._replica_sets: dict[bytes, int] = {}

@@ -100,9 +100,13 @@ def share_key(load: int, uid: int) -> bytes:
     return SHARES + _owner(load, uid)
 
 
-def _add(tables: Tables, at: bytes, names: int, load_bytes: int) -> None:
+def share_of(tables: Tables, at: bytes) -> Share:
     stored = tables.get(SETTINGS, at)
-    share = Share() if stored is None else Share.decode(stored)
+    return Share() if stored is None else Share.decode(stored)
+
+
+def _add(tables: Tables, at: bytes, names: int, load_bytes: int) -> None:
+    share = share_of(tables, at)
     names, load_bytes = share.names + names, max(0, share.load_bytes + load_bytes)
     if names > 0:
         tables.put(SETTINGS, at, Share(names, load_bytes).encode())

@@ -330,6 +330,35 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("record", [trash.COUNT, trash.KEEPS, b"lost o", b"lost r", b"lost n"])
+def test_a_removal_that_needs_a_damaged_record_of_the_trash_ends_one_master_at_most(
+    tmp_path: Path, expected_logs: ExpectedLogs, record: bytes
+) -> None:
+    """The leader does not try out the first removal of a name, but reads what it needs."""
+    expected_logs(".")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await until_kept(cluster, client)
+            root = client.root_inode
+            await client.cluster_call(SetKeep(root, 1, ROOT))
+            await write_files(client, 3)
+            await cluster.world.clock.sleep(30)
+            await client.perform(Unlink(root, b"0", ROOT))
+            await client.perform(Rename(root, b"1", root, b"0", 0, ROOT))
+            await client.commit()
+            tables = cluster.running[cluster.leader()].tables
+            assert any(at.startswith(record) for at, _ in tables.scan(names.SETTINGS))
+            await spoil_all(cluster, names.SETTINGS, record)
+            with pytest.raises(Failure):  # noqa: PT012
+                await client.perform(Unlink(root, b"0" if record == b"lost n" else b"2", ROOT))
+                await client.commit()
+            await cluster.world.clock.sleep(10)
+            assert sum(alive(cluster)) >= 2
+
+    simulate(tmp_path, scenario)
+
+
 async def make_history(cluster: SimCluster, client: Client) -> None:
     """Let the masters have every kind of record of the trash, the feed and snapshots."""
     root = client.root_inode

@@ -37,8 +37,8 @@ from master.state.trash.losses import (
     TIMES_AS_LONG,
     VERSIONS_MAX,
     Entries,
+    are_first_losses,
     follow,
-    passes_over,
     who,
 )
 from master.state.trash.records import (
@@ -99,6 +99,7 @@ __all__ = [
     "Lost",
     "Note",
     "Page",
+    "are_first_losses",
     "count",
     "days_of",
     "ending",
@@ -118,7 +119,6 @@ __all__ = [
     "next_holder",
     "of_name",
     "page",
-    "passes_over",
     "records_of",
     "take_record",
     "wake_kept",

@@ -25,12 +25,12 @@ from master.tables import ORPHANS, SETTINGS, Tables
 OF_DIRECTORY = (KEEPS, trees.REMOVALS, trees.RESTORED, trees.ARRIVALS)
 
 
-def keep(transaction: Transaction, inode: Inode) -> None:
-    """Keep an orphan that nobody has open, because a lost name leads to it."""
+def keep(transaction: Transaction, inode: Inode, places: tuple[bytes, ...] = ()) -> None:
+    """Keep an orphan that nobody has open, because lost names lead to it: those at `places`."""
     tables = transaction.tables
     tables.delete(ORPHANS, key(inode.number))
     transaction.add_orphan(NUMBER_END + inode.number, Orphan(OrphanKind.KEPT))
-    for at in records.records_of(tables, inode.number, LOOKS_AT):
+    for at in places or records.records_of(tables, inode.number, LOOKS_AT):
         lost = records.find(tables, at)  # the file may have been written to meanwhile
         if lost is not None and (weighed := records.weighed(tables, lost, inode)) != lost:
             records.change(transaction, at, weighed)

@@ -21,6 +21,7 @@ after `mv a b`. Only these second records move on with further renames.
 from __future__ import annotations
 
 import stat
+from collections.abc import Iterable
 from itertools import takewhile
 
 from dfs.layout import ROOT_INODE
@@ -31,8 +32,8 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_number, range_of
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
-from master.state import name_ages, quota_use
-from master.state.level import level_at_least, level_of
+from master.state import name_ages, quota_use, trash_usage
+from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
 from master.state.trash import records, trees
@@ -63,18 +64,21 @@ Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 
 def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
+    if transaction.level < LEVEL:
+        return
     gone, moved = _left_entries(transaction.tables, changes)
     emptied = _emptied(transaction, changes)
-    level = level_of(transaction.tables) if gone or moved or emptied else 0
-    if level < LEVEL:
-        return
     for at, inode in gone:
         _lose_name(transaction, at, inode, replaced=changes[DENTRIES][at] is not None)
-    for at, inode in moved:
+    # All are looked up first: two names may be exchanged.
+    moves = [
+        (at, inode, of_name(transaction.tables, key_number(at), at[8:])) for at, inode in moved
+    ]
+    for at, inode, earlier in moves:
         if changes[DENTRIES][at] is None:
-            _note_move(transaction, at, inode)
-    if moved and level >= TREES_LEVEL:
-        _take_versions_along(transaction, changes, moved)
+            _note_move(transaction, at, inode, earlier)
+    if moves and transaction.level >= TREES_LEVEL:
+        _take_versions_along(transaction, changes, moves)
     for before in emptied:
         _lose_contents(transaction, changes, before)
 
@@ -86,25 +90,31 @@ def who(tables: Tables, caller: Credentials) -> int:
     return uid if 0 <= uid < ID_END else ID_END - 1  # records have 32 bits for it
 
 
-def passes_over(tables: Tables, at: bytes, now_ns: int, listed: int = 0) -> bool:
-    """Whether the removal of a file's name would neither read nor write a record.
+def are_first_losses(tables: Tables, unlinks: Iterable[Unlink]) -> bool:
+    """Whether none of these names has records, so that each removal adds one at most.
 
-    That holds for a new file that was not listed, under a name that has lost nothing. `at` is a key
-    of `dentries`, and `listed` is as in `Unlink`.
+    Reads all that adding them needs, and raises if that is damaged.
     """
-    directory, name = key_number(at), at[8:]
-    if name.endswith(BACKUP) or name_ages.find(tables, at):
-        return False
-    if of_name(tables, directory, name, notes=True):
-        return False
-    entry = tables.get(DENTRIES, at)
-    if entry is None:  # its creation is not applied yet
-        above = find_inode(tables, directory) if listed else None
-        return not listed or (above is not None and 0 < listed < above.next_cookie)
-    number, cookie = decode_entry(entry)
-    inode = find_inode(tables, number)
-    is_new = inode is None or 2 * TIMES_AS_LONG * (now_ns - inode.btime_ns) < LEAST_REMOVED_NS
-    return is_new and 0 <= listed < cookie
+    directories, users = set[int](), set[int]()
+    for unlink in unlinks:
+        at = key(unlink.parent) + unlink.name
+        if unlink.keep or at.endswith(BACKUP) or name_ages.find(tables, at):
+            return False
+        if of_name(tables, unlink.parent, unlink.name, notes=True):
+            return False
+        entry = tables.get(DENTRIES, at)  # None if its creation is not applied yet
+        if entry and (inode := find_inode(tables, decode_entry(entry)[0])):
+            trash_usage.weigh(tables, inode)
+        directories.add(unlink.parent)
+        users.add(who(tables, unlink.caller))
+    for directory in sorted(directories):
+        records.days_of(tables, directory)
+        trees.removals(tables, directory)
+    for uid in sorted(users):
+        records.count(tables)
+        for load in trash_usage.Load:
+            trash_usage.share_of(tables, trash_usage.share_key(load, uid))
+    return True
 
 
 def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:
@@ -139,17 +149,20 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     if row is None or above is None or at[8:].startswith(HIDDEN):
         return
     inode, mtime_ns = Inode.decode(number, row), Inode.decode(directory, above).mtime_ns
-    age, is_listed = _age(transaction, at, inode), _is_listed(transaction, at)
-    name_ages.drop(tables, at)
+    earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
+    age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
+    has_versions = bool(earlier)
     if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
-        at, age, replaced = at.removesuffix(BACKUP), saved, True
+        at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
     least_ns, own = trees.PART_NS * is_listed, None
-    if stat.S_ISDIR(inode.mode) and level_at_least(tables, TREES_LEVEL):
+    if stat.S_ISDIR(inode.mode) and has_trees:
         own = _removal_of(transaction, inode)
         least_ns = max(least_ns, own.ends_ns - transaction.now_ns)
     lost = _record(transaction, at, how, inode, age, mtime_ns, days_at=directory, least_ns=least_ns)
-    if lost is None or not level_at_least(tables, TREES_LEVEL):
+    if lost is not None and has_versions:
+        _thin_out(transaction, at)
+    if lost is None or not has_trees:
         return
     if own is not None:
         trees.put_removals(tables, number, own)
@@ -160,18 +173,16 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
     """Return the operation, if it removes a name and the level allows to use all of its fields."""
     operation = transaction.operation
-    if not isinstance(operation, Unlink | RemoveDirectory):
-        return None
-    return operation if level_at_least(transaction.tables, TREES_LEVEL) else None
+    has_trees = transaction.level >= TREES_LEVEL
+    return operation if has_trees and isinstance(operation, (Unlink, RemoveDirectory)) else None
 
 
 def _is_listed(transaction: Transaction, at: bytes) -> bool:
     """Whether a program may have found the name that is removed in a listing."""
-    operation = transaction.operation
-    if not isinstance(operation, Unlink | RemoveDirectory) or not operation.listed:
+    removal = _removal(transaction)
+    if removal is None or not removal.listed:
         return False
-    cookie = decode_entry(transaction.tables.get(DENTRIES, at) or b"")[1]
-    return not 0 <= operation.listed < cookie and _removal(transaction) is not None
+    return not 0 <= removal.listed < decode_entry(transaction.tables.get(DENTRIES, at) or b"")[1]
 
 
 def _lost_ns(transaction: Transaction) -> int:
@@ -179,7 +190,7 @@ def _lost_ns(transaction: Transaction) -> int:
     removal = _removal(transaction)
     if removal is not None and removal.called_ns > 0:
         return removal.called_ns
-    return transaction.called_ns if level_at_least(transaction.tables, TREES_LEVEL) else 0
+    return transaction.called_ns if transaction.level >= TREES_LEVEL else 0
 
 
 def _removal_of(transaction: Transaction, directory: Inode) -> trees.Removals:
@@ -206,25 +217,29 @@ def _saved_over(transaction: Transaction, at: bytes, inode: int) -> Age | None:
     return None if tables.get(DENTRIES, original) is None else age
 
 
-def _note_move(transaction: Transaction, at: bytes, number: int) -> None:
+def _note_move(transaction: Transaction, at: bytes, number: int, earlier: list[Found]) -> None:
     """Note the age of a name that a file is moved away from, unless it is too young to count."""
     tables = transaction.tables
-    row = tables.get(INODES, key(number))
-    age = None if row is None else _age(transaction, at, Inode.decode(number, row))
-    name_ages.drop(tables, at)
-    if age is not None and TIMES_AS_LONG * (age.left_ns - age.since_ns) >= LEAST_REMOVED_NS:
+    inode = find_inode(tables, number)
+    if inode is None:
+        name_ages.drop(tables, at)
+        return
+    age = _leave(transaction, at, inode, earlier)
+    if TIMES_AS_LONG * (age.left_ns - age.since_ns) >= LEAST_REMOVED_NS:
         name_ages.note(tables, at, age)
 
 
-def _take_versions_along(transaction: Transaction, changes: Changes, moved: Entries) -> None:
+def _take_versions_along(
+    transaction: Transaction, changes: Changes, moved: list[tuple[bytes, int, list[Found]]]
+) -> None:
     """Show the earlier versions of renamed files under their new names."""
     tables, moves = transaction.tables, list[tuple[bytes, bytes, list[Found]]]()
     places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
-    for old, number in moved:  # all are looked up first: two names may be exchanged
+    for old, number, earlier in moved:
         new, row = places[number], changes[INODES][key(number)] or b""
         is_directory = stat.S_ISDIR(Inode.mode_of(row))
         if not is_directory:
-            moves.append((old, new, _versions_to_move(tables, old, new)))
+            moves.append((old, new, _versions_to_move(tables, old, new, earlier)))
         if old[:8] == new[:8]:
             continue
         if is_directory:
@@ -251,22 +266,24 @@ def _move_versions(transaction: Transaction, old: bytes, new: bytes, versions: l
     _thin_out(transaction, new)
 
 
-def _versions_to_move(tables: Tables, old: bytes, new: bytes) -> list[Found]:
+def _versions_to_move(tables: Tables, old: bytes, new: bytes, earlier: list[Found]) -> list[Found]:
     """An editor's backup is soon removed, and a gateway's hidden file has no versions to show."""
     if new == old + BACKUP or new[8:].startswith(HIDDEN):
         return []
-    newest_first = reversed(of_name(tables, key_number(old), old[8:]))
-    found = list(takewhile(lambda one: one[1].how == How.REPLACED, newest_first))
+    found = list(takewhile(lambda one: one[1].how == How.REPLACED, reversed(earlier)))
     return found if found and records.days_of(tables, key_number(new)) else []
 
 
-def _age(transaction: Transaction, at: bytes, inode: Inode) -> Age:
-    """Return the age of a name that this inode leaves now."""
+def _leave(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> Age:
+    """Return the age of a name that this inode leaves now, and drop the note on the name.
+
+    `earlier` is what has been lost under it.
+    """
     tables, now_ns, born_ns = transaction.tables, transaction.now_ns, inode.btime_ns
     is_brief = now_ns - born_ns < BRIEF_NS
     own = Age(inode.number, now_ns, born_ns, int(is_brief))
-    before = name_ages.find(tables, at)
-    for _, lost in of_name(tables, key_number(at), at[8:])[-1:]:
+    before = name_ages.drop(tables, at)
+    for _, lost in earlier[-1:]:
         if before is not None and before.left_ns >= lost.lost_ns:
             break
         if lost.how != How.REMOVED:  # the name has gone on with another file
@@ -313,9 +330,10 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     """Return a new inode for a file's contents, without chunks yet. None: they are not kept."""
     tables, file, number = transaction.tables, before.number, transaction.take_number()
     how, mtime_ns, days_at = How.EMPTIED, before.mtime_ns, before.quota or ROOT_INODE
-    age = _age(transaction, key(file), before)._replace(inode=number)
+    age = _leave(transaction, key(file), before, of_name(tables, file, b""))._replace(inode=number)
     if not _record(transaction, key(file), how, before, age, mtime_ns, days_at=days_at):
         return None
+    _thin_out(transaction, key(file))
     contents = tables.get(CONTENTS, key(file)) if before.contents else None
     if contents is not None:
         changes.setdefault(CONTENTS, {})[key(number)] = contents
@@ -344,20 +362,22 @@ def _record(
     tables, now_ns = transaction.tables, transaction.now_ns
     inode, since_ns = age.inode, age.since_ns
     worth_ns = LEAST_REMOVED_NS if how == How.REMOVED else LEAST_NS
-    needed_ns = records.needed_until(tables, inode) - now_ns
+    needed_ns = records.needed_until(tables, inode) - now_ns if stat.S_ISDIR(held.mode) else 0
     kept_ns = max(TIMES_AS_LONG * (now_ns - since_ns), needed_ns, least_ns)
     if transaction.keep:
         kept_ns = DAYS_MAX * DAY_NS
     if kept_ns >= worth_ns:
-        kept_ns = min(kept_ns, records.days_of(tables, days_at) * DAY_NS)
+        days = transaction.days if type(transaction.operation) is Unlink else {}
+        if days_at not in days:
+            days[days_at] = records.days_of(tables, days_at)
+        kept_ns = min(kept_ns, days[days_at] * DAY_NS)
     if kept_ns < worth_ns:
         return None
     times = _lost_ns(transaction) or now_ns, since_ns, now_ns + kept_ns
     is_alone = transaction.keep == Keep.ALONE
-    lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief)
-    lost = records.weighed(tables, lost, held)
+    load = trash_usage.weigh(tables, held)
+    lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
-    _thin_out(transaction, at)
     return lost
 
 
@@ -368,7 +388,7 @@ def _thin_out(transaction: Transaction, at: bytes) -> None:
     dropped = dict(_too_many(versions, transaction.now_ns))
     if not dropped:
         return
-    has_trees, surplus = level_at_least(tables, TREES_LEVEL), len(versions) - VERSIONS_MAX
+    has_trees, surplus = transaction.level >= TREES_LEVEL, len(versions) - VERSIONS_MAX
     gap_ns = 0
     for id, lost in versions:
         place = at + b"\0" + key(id)

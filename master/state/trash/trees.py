@@ -167,12 +167,11 @@ def arrived_ns(tables: Readable, directory: int, top: int) -> int:
 def note_loss(tables: Tables, directory: int, lost: Lost, began_ns: int | None) -> None:
     """The directory has a new record. `began_ns`: when its removal began; None if it is none."""
     before = removals(tables, directory) or Removals(0, 0, 0)
-    after = before._replace(ends_ns=max(before.ends_ns, lost.ends_ns))
+    run = before.began_ns, before.last_ns
     if began_ns is not None:
         goes_on = began_ns - before.last_ns <= RUN_GAP_NS
-        began_ns = min(began_ns, before.began_ns) if goes_on else began_ns
-        after = after._replace(began_ns=began_ns, last_ns=lost.lost_ns)
-    put_removals(tables, directory, after)
+        run = min(began_ns, before.began_ns) if goes_on else began_ns, lost.lost_ns
+    put_removals(tables, directory, Removals(*run, max(before.ends_ns, lost.ends_ns), *before[3:]))
 
 
 def of_removal(tables: Readable, directory: int, lost_ns: int, listed_ns: int) -> Removals:

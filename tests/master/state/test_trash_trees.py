@@ -74,12 +74,13 @@ def test_a_new_name_that_nobody_has_listed_is_not_kept(state: Trees) -> None:
     top = state.inode("top")
     for listed in (0, 5):
         state.file(b"journal", top)
-        assert trash.passes_over(state.tables, top.to_bytes(8) + b"journal", state.now_ns, listed)
         state.done(Unlink(top, b"journal", ROOT, listed=listed))
     assert trash.count(state.tables) == 0
     state.file(b"journal", top)
-    assert not trash.passes_over(state.tables, top.to_bytes(8) + b"journal", state.now_ns, 8)
-    state.done(Unlink(top, b"journal", ROOT, listed=8))
+    unlink = Unlink(top, b"journal", ROOT, listed=8)
+    assert trash.are_first_losses(state.tables, [unlink])
+    state.done(unlink)
+    assert not trash.are_first_losses(state.tables, [unlink])
     state.wait(HOUR_NS - SECOND_NS)
     assert trash.count(state.tables) == 1
     state.wait(2 * SECOND_NS)
