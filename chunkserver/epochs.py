@@ -59,9 +59,9 @@ class DiskEpochs:
         found = [(directory.identity, directory.epoch) for directory in known]
         return tuple((name, max(epoch, self._durable.get(name, 0))) for name, epoch in found)
 
-    async def judged(self, old: Epochs, directories: Sequence[DataDir]) -> None:
+    async def judged(self, old: Epochs, directories: Sequence[DataDir] | None = None) -> None:
         """Take the leader's list of old copies among these directories. The others may serve."""
-        for directory in directories:
+        for directory in self._store.directories if directories is None else directories:
             known = dict(old).get(directory.identity, 0)
             if known and directory.identity not in self._old:
                 text = "%s: %s is an old copy, or was away (epoch %d of %d): its %d replicas"

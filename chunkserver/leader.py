@@ -77,12 +77,12 @@ class Board:
     heartbeat_s: float
     leader: str = ""
     disks: tuple[DiskReport, ...] = ()
-    setup: Setup | None = None
     alive_at: float = 0.0
     refused_by: str = ""
     confirmed_at: float = 0.0
     registered_at: float = -math.inf  # like `confirmed_at`, for registrations
     returned_at: float = -math.inf
+    setup: Setup | None = None
 
     def last_confirmed(self) -> float:
         return max(self.confirmed_at, self.registered_at)

@@ -5,28 +5,198 @@ Nothing else imports this module.
 
 from __future__ import annotations
 
+import errno
 import re
+from collections import namedtuple
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
 from typing import Any
 
+from dfs.client import OpenFile
+from dfs.client.rows.inode_state import OWNED
+from dfs.client.tree import naming
+from dfs.errors import Code, Failure
+from dfs.files.content import Version
+from dfs.files.encrypted import record_if_encrypted
 from dfs.files.inheritance import take_after
+from dfs.files.replacing import NewFile
 from dfs.files.user_files import Files
-from dfs.messages.common import Attributes
+from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.metadata import CloseInode
+from dfs.messages.operations import Create
 
+ANNOUNCED_BLOCKS = 64
 AWAY_EPOCHS = 1 << 32
 CAPABILITY = b"security.capability"
-PAGES_S = 0.1
+LOOK_S, PAGES_S = 1.0, 0.1
 UMASK = 0o022
+
+
+# -- `ClusterSource` and `ClusterTarget`
+
+
+def _files(session: Any) -> Files:
+    return Files(session.env, session.client, session.caller)
+
+
+def source_arguments(session: Any, file: OpenFile, path: bytes) -> tuple[Version, bytes]:
+    version = Version(_files(session), file)
+    version._is_clone = True  # so it is read as it is, even while it changes
+    return version, path
+
+
+def target_arguments(session: Any, file: OpenFile, places: Any, old: object) -> tuple[Any, ...]:
+    """The file to replace is looked up at the end, so `old` is not needed."""
+    (temporary, final), made = places, file.attributes
+    new = NewFile(_files(session), temporary.parent, temporary.name, made, made.mode & 0o777)
+    new.file, new._is_open = file, True
+    return session, new, final
+
+
+async def share(self: Any, source: Any) -> Any:
+    """Share the source's chunks. Both files then continue after the shared part."""
+    clone = self.new.file.clone
+    with naming(self._place.path):
+        while done := await clone(source.file, source.offset, self._offset, FILE_MAX_BYTES):
+            source.offset += done
+            self._offset += done
+    return self._offset
+
+
+async def know(self: Any, source: Any) -> None:
+    """Read S3's record of the source. Without it, an encrypted object could not be read."""
+    self._record = await record_if_encrypted(self.new.files, source.version.attributes, source.file)
 
 
 async def inherit(session: Any, new: Attributes, old: Attributes, *, access: bool) -> None:
     """Give a new file the attributes of the one that it replaces: see `take_after`."""
     if access:
-        await take_after(Files(session.env, session.client, session.caller), new, old)
+        await take_after(_files(session), new, old)
+
+
+# -- the web gateway's `Destination` and `Parts`
+
+
+def as_root(self: Any) -> Files:
+    """Return the files for removing a hidden name, whoever owns its file by now."""
+    return Files(self.files.env, self.files.client, ROOT, lasts=True)
+
+
+async def mode(self: Any) -> int:
+    """Return the new file's first mode. A replacement is private."""
+    return 0o666 if (await self.place()).old is None else 0o600
+
+
+async def create(self: Any, mode: int) -> tuple[bytes, OpenFile]:
+    """Create a file with a hidden name."""
+    folder, files = self.folder.inode, self.files
+    name = await self.leftovers.new_name(folder)
+    return name, await files.client.create_file(
+        Create(folder, name, mode, True, files.caller, UMASK)
+    )
+
+
+def guesses(self: Any) -> Any:
+    return import_module("dfs.gateway.accounts.login_throttle").Attempts(self.env.clock)
+
+
+# -- The client. It writes a removed file out for the trash, so only their callers drop any data.
+
+
+def discard(self: Any) -> None:
+    """`WriteBack`: the file is removed, so write nothing more, which is no error."""
+    self._failed = lambda _failure: None
+    self.abandon(Failure(Code.ERRNO, f"inode {self.inode} was removed", errno=errno.ENOENT))
+
+
+def _left(opens: Any) -> Any:
+    """Return inode -> `drop`. From now on a change of an inode's handles removes its entry."""
+
+    def counting(count: Callable[[int], object], inode: int) -> object:
+        opens._left.pop(inode, None)
+        return count(inode)
+
+    if not hasattr(opens, "_left"):
+        opens._left = {}
+        opens.add, opens.remove = partial(counting, opens.add), partial(counting, opens.remove)
+    return opens._left
+
+
+def leave(self: Any, inode: int, drop: Callable[[], None]) -> None:
+    """`Opens`: a program closes a handle that stays open. After the last, `let_go` calls `drop`."""
+    if self._handles[inode] == 1:
+        _left(self)[inode] = drop
+
+
+def is_used(self: Any, inode: int) -> bool:
+    return inode in self and inode not in _left(self)
+
+
+def let_go(self: Any, inode: int) -> None:
+    _left(self).pop(inode, lambda: None)()
+
+
+def leave_inode(self: Any, inode: int) -> None:
+    """`Sessions`: as `close_inode`, for a file that nothing here will change any more."""
+    if self.current.opens.remove(inode):
+        self._leader.notify(CloseInode(self.id, inode))
+
+
+def is_new(self: Any) -> bool:
+    """`InodeState`: whether this client has made the inode and owned it ever since."""
+    return self.ownership is OWNED and self.grant is None
+
+
+def is_unseen(self: Any, inode: int) -> bool:
+    return inode in self._states and is_new(self._states[inode])
+
+
+def is_removed(self: Any) -> bool:
+    return False
+
+
+# -- Servers and the mount. `dfs` cannot import their modules before they are needed.
+
+
+def is_spent(self: Any) -> Any:
+    """`TrashLimits`: whether space is needed that the trash cannot give."""
+    return self._is_spent and (self.lacks_space() or self._is_asked())
+
+
+def has_scheduled(self: Any) -> bool:
+    """`SnapshotService`: whether there are scheduled snapshots, or some are being deleted."""
+    deleting = import_module("master.state.snapshots").deleting(self._tables)
+    return any(deleting) or bool(self._retention.scheduled())
+
+
+def shortened(self: Any) -> Any:
+    return import_module("fuse.shortened").Shortened(self.pages._env, self._backend.trust_s)
+
+
+def check_range(message: Any, length_bytes: int, max_chain: int) -> None:
+    """Raise Failure BAD_MESSAGE for a write outside a chunk, or with too long a chain."""
+    if not 0 <= message.offset < (end := message.offset + length_bytes) <= CHUNK_BYTES:
+        raise Failure(Code.BAD_MESSAGE, f"a chunk has no range [{message.offset}, {end})")
+    if len(message.chain) >= max_chain:
+        raise Failure(Code.BAD_MESSAGE, f"a chain of {len(message.chain) + 1}, {max_chain} at most")
+
+
+@contextmanager
+def around(self: Any, turn: object, request: object) -> Iterator[None]:
+    self.begin(turn, request)
+    try:
+        yield
+    finally:
+        self.end(turn)
 
 
 # -- `dfs.s3.ready_answers`. The S3 gateway has no response cache, so every look-up is a miss.
 
 KEPT, FORMS, HEAD_MAX_BYTES, HEADERS_MAX, DEPTH_MAX = 10_000, 1000, 2048, 32, 16
+Again = namedtuple("Again", "data body_bytes about id")
 
 
 def not_cached(*_arguments: object, **_keywords: object) -> None:

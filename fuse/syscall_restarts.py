@@ -44,9 +44,9 @@ class Attempt:
     __slots__ = ("_restarts", "directories", "signature", "thread")
 
     def __init__(
-        self, restarts: Restarts, thread: int, signature: Signature, directories: frozenset[int]
+        self, restarts: Restarts, thread: int, words: Signature, directories: frozenset[int]
     ) -> None:
-        self._restarts, self.thread, self.signature = restarts, thread, signature
+        self._restarts, self.thread, self.signature = restarts, thread, words
         self.directories = directories
 
     def conflicts(self) -> bool:
@@ -239,6 +239,6 @@ class Restarts:
         return directories
 
 
-def named_in(signature: Signature) -> tuple[int, ...]:
+def named_in(words: Signature) -> tuple[int, ...]:
     """The directories in which the operation names something."""
-    return tuple(directory for directory, names in signature[1] if names)
+    return tuple(directory for directory, names in words[1] if names)

@@ -9,47 +9,40 @@ import io
 import subprocess
 import sys
 import tarfile
-from functools import cache
+from functools import cache, partial
 
 import pytest
 
 from dfs import aliases
+from dfs.client.tree import Place
+from dfs.files.user_files import Files
+from dfs.gateway.accounts.principal import Principal
+from dfs.messages.operations import Create
+from tests.files.access_methods import session_of
+from tests.gateway.web.site import ANN, on_site
 from tests.house import PACKAGES, ROOT
 
 RELEASE = "07e69c4f"
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-DOCUMENTED = (
-    *(
-        f"dfs.client.{name}"
-        for name in ["client", "tree", "trash", "versions", "snapshots", "diff", "feed"]
+# Releases, and how many of their names are missing: internals that later ones have redesigned.
+MISSING = {RELEASE: 0, "3aaf5fb2": 3, "a64cc6b": 150, "f1cdf44": 471}
+# Classes whose old fields do not suffice for today's work.
+REBUILT = {
+    "dfs.s3.objects:New": "it is a `NewFile`, which needs the `Files` of its writer",
+    "dfs.s3.forms:Form": "it needs the `FormReader` that has read its fields",
+    **dict.fromkeys(
+        (f"dfs.s3.ready_answers:{name}" for name in ("Form", "Program", "Known")),
+        "it needs the response cache, which checked signatures and permissions a second way",
     ),
-    *("dfs.client.file.open_file", "dfs.config", "dfs.errors", "dfs.layout", "dfs.cli.main"),
-    *(f"dfs.runtime.{name}" for name in ["clock", "disk", "env", "network", "real.env"]),
-)
-# Methods of internal objects that went with the faults that they were part of.
-REMOVED = [
-    "ClusterTarget.share",
-    "ClusterTarget.know",
-    "WriteBack.discard",
-    "Opens.leave",
-    "Opens.is_used",
-    "Opens.let_go",
-    "Sessions.leave_inode",
-    "Leases.is_unseen",
-    "Destination.as_root",
-    "Destination.mode",
-    "Destination.create",
-    "TrashLimits.is_spent",
-    "SnapshotService.has_scheduled",
-]
+}
 pytestmark = pytest.mark.xdist_group("aliases")
 
 
 @cache
-def released_modules():
-    archive = subprocess.run(["git", "archive", RELEASE, *PACKAGES], cwd=ROOT, capture_output=True)
+def released_modules(release=RELEASE):
+    archive = subprocess.run(["git", "archive", release, *PACKAGES], cwd=ROOT, capture_output=True)
     if archive.returncode:
-        pytest.skip(f"needs the history of this repository, with {RELEASE}")
+        pytest.skip(f"needs the history of this repository, with {release}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         return {
             file.name[:-3].replace("/", ".").removesuffix(".__init__"): ast.parse(
@@ -85,15 +78,29 @@ def find(module, dotted):
     return found
 
 
-def test_every_public_name_is_found_by_its_old_path():
+@pytest.mark.parametrize("release", MISSING)
+def test_public_names_are_found_by_their_old_paths(release):
     missing = []
-    for module, tree in released_modules().items():
+    for module, tree in released_modules(release).items():
         for name in ("__name__", *dict(public_names(tree))):
             try:
                 find(module, name)
             except (ImportError, AttributeError):
-                missing += [f"{module}:{name}"] * (name not in REMOVED)
-    assert not missing, "\n".join(missing)
+                missing.append(f"{module}:{name}")
+    assert len(missing) == MISSING[release], "\n".join(missing)
+
+
+def test_no_old_module_hides_a_present_one():
+    paths = (ROOT / name.replace(".", "/") for name in aliases.MODULES)
+    assert not [p for p in paths if p.with_suffix(".py").exists() or (p / "__init__.py").exists()]
+
+
+def definitions(*kinds):
+    """Yield the release's functions or classes: the old path, the node, what it is now."""
+    for module, tree in released_modules().items():
+        for name, node in public_names(tree):
+            if isinstance(node, kinds) and f"{module}:{name}" not in REBUILT:
+                yield f"{module}:{name}", node, find(module, name)
 
 
 def calls_of(node):
@@ -106,15 +113,115 @@ def calls_of(node):
     yield positional, keywords
 
 
-@pytest.mark.parametrize("module", DOCUMENTED)
-def test_documented_functions_take_the_calls_that_they_took(module):
-    for name, node in public_names(released_modules()[module]):
-        function = find(module, name)
-        function = getattr(function, "__func__", function)
-        if isinstance(node, FUNCTIONS) and inspect.isfunction(function):
-            for arguments, keywords in calls_of(node):
-                bound = inspect.signature(function).bind(*arguments, **{k: k for k in keywords})
-                assert all(key == was for key, was in bound.arguments.items()), name
+def constructor_of(node, cls):
+    """Return a class's `__init__`, or the one that its fields have generated; None for neither."""
+    for member in node.body:
+        if isinstance(member, FUNCTIONS) and member.name == "__init__":
+            return member
+    if not any(hasattr(cls, a) for a in ("__dataclass_fields__", "_fields", "__struct_fields__")):
+        return None
+    head = " ".join(map(ast.unparse, (*node.decorator_list, *node.keywords)))
+    positional, named = ["self"], []
+    for field in (each for each in node.body if isinstance(each, ast.AnnAssign)):
+        text = ast.unparse(field)
+        if "ClassVar" not in text and "init=False" not in text:
+            has_default = field.value and ("= field(" not in text or "default" in text)
+            among = named if "kw_only=True" in head + text else positional
+            among.append(field.target.id + "=0" * bool(has_default))
+    parameters = ", ".join(positional + ["*"] * bool(named) + named)
+    return ast.parse(f"def __init__({parameters}): ...").body[0] if positional[1:] + named else None
+
+
+def takes_the_calls(node, function):
+    """Whether each old argument reaches the parameter of its name, or of its new name."""
+    renamed, signature = {}, inspect.signature(function)
+    while getattr(getattr(function, "__code__", None), "co_filename", "") == aliases.__file__:
+        known = inspect.getclosurevars(function).nonlocals
+        if "find" in known:  # a method that is defined elsewhere
+            return takes_the_calls(node, known["find"](known["name"]))
+        if "old" not in known:
+            converter = find("dfs.retired", known["new"])
+            return takes_the_calls(node, with_self(converter))
+        renamed[known["old"]], function = known["new"], function.__wrapped__
+    given = {each.arg for each in node.args.posonlyargs} | {"self", "cls"}
+    for arguments, keywords in calls_of(node):
+        first = [name for name in arguments if name in given]
+        by_name = [name for name in arguments if name not in given] + keywords
+        for positional, named in ((arguments, keywords), (first, by_name)):
+            named = {renamed.get(name, name): name for name in named}
+            try:
+                bound = signature.bind(*positional, **named).arguments
+            except TypeError:
+                return False
+            plain = [(key, was) for key, was in bound.items() if isinstance(was, str)]
+            if any(key != renamed.get(was, was) and was not in given for key, was in plain):
+                return False
+    return True
+
+
+def with_self(function):
+    """Return a function that has this one's parameters after a `self`."""
+
+    def method(): ...
+
+    signature = inspect.signature(function)
+    first = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    method.__signature__ = signature.replace(parameters=[first, *signature.parameters.values()])
+    return method
+
+
+def test_functions_and_methods_take_the_calls_that_they_took():
+    changed = []
+    for path, node, found in definitions(*FUNCTIONS):
+        function = getattr(found, "__func__", found)
+        if not inspect.isfunction(function):
+            continue  # a property, a command or the like
+        is_property = any("property" in ast.unparse(each) for each in node.decorator_list)
+        if is_property or not takes_the_calls(node, function):
+            changed.append(path)
+    assert not changed, "\n".join(changed)
+
+
+def test_constructors_take_the_calls_that_they_took():
+    changed = []
+    for path, node, cls in definitions(ast.ClassDef):
+        if old := constructor_of(node, cls):
+            new = cls.__new__ if issubclass(cls, tuple) else cls.__init__
+            if not takes_the_calls(old, new if inspect.isfunction(new) else with_self(cls)):
+                changed.append(path)
+    assert not changed, "\n".join(changed)
+
+
+def attributes_in(node):
+    """Return the fields, members and attributes that a class's body or its methods assign."""
+    names = {
+        name.id
+        for member in node.body
+        for target in getattr(member, "targets", [getattr(member, "target", None)])
+        for name in getattr(target, "elts", [target])
+        if isinstance(name, ast.Name)
+    }
+    for each in ast.walk(node):
+        if isinstance(each, ast.Attribute) and isinstance(each.ctx, ast.Store):
+            names |= {each.attr} if getattr(each.value, "id", "") == "self" else set()
+    return {name for name in names if name[0] != "_"}
+
+
+@cache
+def present_classes(module):
+    is_ours = module.partition(".")[0] in PACKAGES
+    nodes = ast.parse(inspect.getsource(sys.modules[module])).body if is_ours else ()
+    return {node.name: attributes_in(node) for node in nodes if isinstance(node, ast.ClassDef)}
+
+
+def test_classes_keep_their_fields_members_and_attributes():
+    missing = []
+    for path, node, cls in definitions(ast.ClassDef):
+        lost = {name for name in attributes_in(node) if not hasattr(cls, name)}
+        for base in cls.__mro__ if lost else ():
+            lost -= present_classes(base.__module__).get(base.__name__, set())
+        missing += [f"{path}.{name}" for name in sorted(lost)]
+    assert not missing, "\n".join(missing)
 
 
 def test_messages_keep_their_fields():
@@ -141,9 +248,87 @@ assert Visitor is Principal and dfs.s3.signing is sigv4 and sigv4.__spec__.name 
 def test_an_old_attribute_is_the_new_one():
     from master.locks.table import LockedFile
 
-    file = LockedFile()
-    file.keeper = 7
+    file = LockedFile(keeper=6)
+    file.keeper += 1
     assert (file.keeper, file.delegate) == (7, 7)
+
+
+def test_a_renamed_parameter_has_both_names():
+    from dfs.cli.operators.fsck import Repair
+
+    assert Repair(mended=["a"]) == Repair(repaired=["a"]) == Repair(["a"]) != Repair()
+    with pytest.raises(TypeError):
+        Repair(mended=[], repaired=[])
+
+
+def test_a_handle_that_was_left_is_dropped_unless_it_is_opened_again():
+    from dfs.client.masters.session import Opens
+
+    opens, dropped = Opens(), []
+    for inode in (1, 2):
+        opens.add(inode)
+        opens.leave(inode, partial(dropped.append, inode))
+    opens.add(2)
+    assert (opens.is_used(1), opens.is_used(2)) == (False, True)
+    for inode in (1, 1, 2):
+        opens.let_go(inode)
+    assert dropped == [1]
+
+
+def test_retired_methods_work_on_a_cluster(tmp_path):
+    from dfs.cli.files.cluster_side import ClusterSource, ClusterTarget
+    from dfs.web.conditions import Wish
+    from dfs.web.saving import Destination
+
+    async def work(site):
+        client, data = site.mount, bytes(range(256)) * 1024
+        session, folder = session_of(site, ANN, client), int(await site.folder(ANN, "/old", 0o700))
+        made = []
+        for name in (b"a", b"hidden", b"dropped"):
+            made.append(await client.create_file(Create(folder, name, 0o644, True, session.caller)))
+        first, hidden, dropped = made
+        assert client.shared.leases.is_unseen(first.inode)
+        assert not client.shared.leases.is_unseen(1 << 40)
+        await first.write(0, data)
+        await first.sync()
+
+        source = ClusterSource(session, first, b"/old/a")
+        places = Place(folder, b"hidden", b"/old/hidden"), Place(folder, b"b", b"/old/b")
+        target = ClusterTarget(session, hidden, places=places, old=None)
+        await target.know(source)
+        assert await target.share(source) == source.offset
+        while len(piece := await source.read(1 << 20)):
+            await target.write(piece)
+        await target.commit(None, sync=True)
+        await source.close()
+        copy = await target.new.files.open((await client.lookup(folder, b"b")).inode)
+        assert bytes(await copy.read(0, 1 << 20)) == data
+        await copy.close()
+
+        await dropped.write(0, data)
+        writes = client._files[dropped.inode]._writes
+        writes.discard()
+        assert (writes.is_clean, client.shared.meter.write_errors) == (True, 0)
+        await dropped.close()
+        opens = client.shared.sessions.current.opens
+        opens.add(folder)
+        client.shared.sessions.leave_inode(folder)
+        assert folder not in opens
+
+        parts = site.gateways[0].parts
+        node = await parts.finder(visitor=Principal(ANN)).by_path(b"/old")
+        files = Files(parts.env, parts.client, session.caller)
+        place = Destination(node, files, wish=Wish(b"c"), leftovers=parts.uploads.leftovers)
+        name, file = await place.create(await place.mode())
+        assert file.attributes.mode & 0o777 == 0o644
+        await place.as_root().discard(folder, name, file)
+        assert await files.child(folder, name) is None
+        assert parts.guesses is parts.guesses
+
+        leadership = site.scene.cluster.leadership()
+        assert leadership.trash.limits.is_spent() is leadership.snapshots.has_scheduled() is False
+
+    on_site(tmp_path, work)
 
 
 def test_a_name_that_never_existed_is_an_ordinary_error():

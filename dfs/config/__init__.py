@@ -147,8 +147,6 @@ class MasterLimits:
     servers_return_s: float = 2.5  # a new leader waits this long for known chunkservers to register
     hand_over_s: float = 10.0  # how long `dfs snapshot create` waits for a silent client
     pause_s: float = 0.8  # longest pause of all writers while a snapshot is taken
-    # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
-    clock_doubt_s: float = 86_400.0
     reap_batch: int = 256  # orphans, chunks and deletions that one log command cleans up
     reap_interval_s: float = 1.0  # interval of the cleanup of orphans and of unneeded replicas
     check_slice: int = 256  # records that `dfs fsck` reads at a time, outside the event loop
@@ -215,6 +213,8 @@ class MasterLimits:
     dump_frame_bytes: int = 256 << 10  # uncompressed metadata in a frame of a dump
     # Size of one piece when a dump is fetched, and of one transaction when it is loaded.
     dump_piece_bytes: int = 1 << 20
+    # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
+    clock_doubt_s: float = 86_400.0
 
 
 @dataclass(frozen=True)
@@ -275,9 +275,6 @@ class ChunkserverLimits:
     epoch_s: float = 60.0
     verify_bytes_per_s: int = 128 << 20  # rate at which `dfs fsck --deep` reads replicas
     drain_bytes_per_s: int = 64 << 20  # rate at which a drained disk's replicas move to other disks
-    even_band: float = 0.1  # difference in the used fraction of a server's disks that is tolerated
-    disk_probe_s: float = 10.0  # interval at which a small sync is timed on each disk
-    slow_sync_s: float = 0.25  # a disk on which a small sync takes longer gets new chunks last
     suspect_after_s: float = 1.5  # how long a broken chain is left for the writer to report
     settle_packet_bytes: int = 1 << 20  # data sent at a time in a resync
     stop_sync_s: float = 5.0  # an orderly stop syncs written data for at most this long
@@ -299,6 +296,9 @@ class ChunkserverLimits:
     suspicion_batch: int = 256  # damaged replicas reported in one message
     # A report of damage is repeated after this time if the master has not dealt with it.
     suspicion_repeat_s: float = 30.0
+    even_band: float = 0.1  # difference in the used fraction of a server's disks that is tolerated
+    disk_probe_s: float = 10.0  # interval at which a small sync is timed on each disk
+    slow_sync_s: float = 0.25  # a disk on which a small sync takes longer gets new chunks last
 
 
 @dataclass(frozen=True)

@@ -89,6 +89,7 @@ class Request:
     operation: str = "-"
     is_secure: bool = False
     tls_version: str = ""
+    head: bytes = b""  # unused; older programs pass it
     still: Callable[[], Awaitable[None]] = nothing  # to be called often during long work
     client: str = ""  # the client's address, if a trusted proxy has sent it
     is_forwarded: bool = False  # whether a trusted proxy has forwarded it

@@ -79,8 +79,6 @@ class LiveServer:
     disks: tuple[DiskReport, ...]
     heard_at: float  # boottime
     release: Release
-    setup: Setup | None = None
-    clock_ahead_s: float = 0.0
     stalled_s: float = 0.0
     recent: int = 0
     reported: bool = False  # whether its full report is complete
@@ -93,6 +91,9 @@ class LiveServer:
     test_at: float = 0.0  # monotonic
     problem: str = ""  # why it counts as dead though it sends heartbeats
     unreached: str = ""  # why the last few tests have failed
+    # From its reports.
+    setup: Setup | None = None
+    clock_ahead_s: float = 0.0
 
     @property
     def is_slow(self) -> bool:
@@ -354,7 +355,7 @@ class Chunkservers:
             message.disks,
             self._now(),
             message.release,
-            message.setup,
+            setup=message.setup,
         )
         self.notes.drop_server(message.server)  # the old notes may be wrong by now
         log.info(

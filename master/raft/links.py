@@ -30,7 +30,6 @@ from dfs.runtime import Env
 from dfs.upgrade.levels import Release
 from master.raft import formats
 from master.raft.formats import Message
-from master.raft.hello import release_in
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +53,7 @@ class Link:
     address: str  # the address that the master reports; "" from older ones
     heard_at: float  # monotonic
     release: Release
-    started_ns: int  # when that process began; 0 from older ones
+    started_ns: int = 0  # when that process began; 0 from older ones
 
 
 @dataclass
@@ -140,7 +139,14 @@ class Links:
             self._greeted[connection] = trio.Event()
             self.send_over(connection, self.hello())
 
-    def accept(self, connection: Connection, hello: Message) -> None:
+    def accept(
+        self,
+        connection: Connection,
+        nonce: bytes,
+        release: Release,
+        address: str,
+        started_ns: int = 0,
+    ) -> None:
         """The peer's hello was accepted: from now on this connection is the link to it."""
         assert self._nursery is not None
         self.greet(connection)
@@ -150,8 +156,7 @@ class Links:
         if known is not None and known.connection is connection:
             return
         now = self.env.clock.monotonic()
-        about = hello["address"], now, release_in(hello), hello["started_ns"]
-        link = self._links[peer] = Link(peer, connection, hello["nonce"], *about)
+        link = self._links[peer] = Link(peer, connection, nonce, address, now, release, started_ns)
         if known is not None:
             known.connection.close()
         self._nursery.start_soon(self._watch, link)

@@ -623,7 +623,8 @@ class RaftNode:
             self._founding.empty_disk(peer, nonce)
         self.refused.pop(peer, None)
         self.clones.forget(peer, message["address"])
-        self._links.accept(connection, message)
+        release = greeting.release_in(message)
+        self._links.accept(connection, nonce, release, message["address"], message["started_ns"])
         self.clock.heard(peer, message["wall_ns"])
         assert self.nursery is not None
         self._reach.begin(peer, self.nursery)

@@ -98,12 +98,12 @@ class ChunkWriter:
         self,
         shared: Shared,
         locations: ChunkLocations,
-        report_truncations: Callable[[], Awaitable[None]] | None = None,
+        report_cuts: Callable[[], Awaitable[None]] | None = None,
         on_copied: Callable[[ChunkLocation], None] = lambda _: None,
     ) -> None:
-        """`report_truncations` has the masters commit finished truncations. Writes need it."""
+        """`report_cuts` has the masters commit finished truncations. Writes need it."""
         self._shared, self._locations = shared, locations
-        self._report_truncations = report_truncations
+        self._report_truncations = report_cuts
         self._recovering, self._truncating, self._copying = Lock(), Lock(), Lock()
         self._session = shared.sessions.current  # only this one has a right to write
         self._copies = partial(Copies, shared, locations, self._session, on_copied)

@@ -232,15 +232,13 @@ class Uncommitted:
             if end is not None:
                 self.put_back(end)
 
-    def take(self, committed: int = 0) -> int | None:
+    def take(self, told: int = 0) -> int | None:
         """Remove what may be committed now. Returns where it ends in the file; None for nothing.
 
-        Writes up to number `committed` need no commit any more.
+        Writes up to number `told` need no commit any more.
         """
         before = self._unfinished()
-        ends = [
-            end for oldest, newest, end in self._packets if oldest < before and newest > committed
-        ]
+        ends = [end for oldest, newest, end in self._packets if oldest < before and newest > told]
         self._packets = [p for p in self._packets if p[0] >= before]
         return max(ends, default=None)
 

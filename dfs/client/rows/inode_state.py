@@ -14,7 +14,7 @@ but has uncommitted changes, is released as well.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass
 from enum import Enum
 
 import trio
@@ -63,6 +63,7 @@ class InodeState:
     # Recalls that wait until caches (a kernel's) have invalidated the inode. Until then it counts
     # as leased, though no row of it may be held any more.
     invalidating: int = 0
+    is_new: InitVar[bool] = False  # ignored; older programs pass it
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
 

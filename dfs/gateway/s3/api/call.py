@@ -80,6 +80,7 @@ class Call:
     _bucket: Bucket | None = field(default=None)
     version: str | None = None  # the version of the object, if the URL does not name it
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
+    found: Found | None = None  # unused; older programs pass it
 
     @property
     def bucket(self) -> Bucket:
