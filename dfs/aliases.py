@@ -178,6 +178,7 @@ dfs.cli.operators.lock_tables lock_report(told)=overview locks_as_dict(told)=ove
 dfs.cli.operators.notices Steady=Debouncer Debouncer.told=.reported Debouncer(told)=reported
 dfs.cli.operators.scrub status_report(told)=replies quarantine_report(told)=replies
 dfs.cli.operators.watch Memory=StateFile StateFile.told=load
+dfs.cli.output quoted=dfs.errors:
 dfs.cli.sizes SIZE_END=dfs.config.units:
 dfs.cli.target Session=CommandSession
 dfs.client.chunks.holes told_data_map=reported_data_map

@@ -105,12 +105,16 @@ class Client(Files):
         leases = self.shared.leases
         return leases.held.xattr(inode, name) if leases.valid() else None
 
-    def known_contents(self, inode: int) -> bytes | None:
-        """The bytes of a small file that is not open here. Raises Failure CORRUPT."""
-        row = None if inode in self._files else self.known_attributes(inode)
+    def known_contents(self, inode: int, version: int | None = None) -> bytes | None:
+        """The bytes of a small file that is not open here, if it has that `data_version`.
+
+        Raises Failure CORRUPT.
+        """
+        row = None if inode in self._files else self.shared.leases.held.record(inode)
         if row is None or not stat.S_ISREG(row.mode) or row.size_bytes > CONTENTS_MAX_BYTES:
             return None
-        known = self.shared.rows.known(queries.contents, inode)
+        is_wanted = version in (None, row.data_version)
+        known = self.shared.rows.known(queries.contents_of, row) if is_wanted else None
         if known is None:
             return None
         self.shared.meter.read_bytes += row.size_bytes

@@ -108,15 +108,17 @@ class Claim:
     def try_keep(self, purpose: str, size_bytes: int) -> bool:
         """Claim memory that is used again and again: only its largest size counts."""
         more = size_bytes - self._peaks.get(purpose, 0)
-        if more > 0 and not self.try_take(more):
-            return False
         if more > 0:
+            if not self.try_take(more):
+                return False
             self._peaks[purpose] = size_bytes
         return True
 
     def give_back(self, size_bytes: int) -> None:
         """Release a part."""
         self.held_bytes = max(0, self.held_bytes - size_bytes)
+        if not self._reserved:
+            return
         needed = self.held_bytes - self._free
         wanted = min(self._reserved, needed + self._step if needed > 0 else 0)
         if wanted != self._reserved:
@@ -127,8 +129,10 @@ class Claim:
         """Release all, and claim so much in its place. Returns False if that does not fit."""
         self._peaks.clear()
         self.epoch += 1
-        self.give_back(max(0, self.held_bytes - but_bytes))
-        return self.try_take(but_bytes - self.held_bytes)
+        if but_bytes > self.held_bytes:
+            return self.try_take(but_bytes - self.held_bytes)
+        self.give_back(self.held_bytes - but_bytes)
+        return True
 
 
 _current: ContextVar[Claim | None] = ContextVar("claim", default=None)
@@ -170,7 +174,8 @@ def try_keep(purpose: str, size_bytes: int) -> bool:
 
 def keep(purpose: str, size_bytes: int) -> None:
     """Like `try_keep`. Raises OverloadedError."""
-    if not try_keep(purpose, size_bytes):
+    claim = _current.get()
+    if claim is not None and not claim.try_keep(purpose, size_bytes):
         raise OverloadedError
 
 

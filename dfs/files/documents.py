@@ -88,12 +88,10 @@ class Documents(Generic[T]):
 
     async def read(self, name: str) -> T | None:
         """The document, or None. Do not modify it: use `change`."""
-        known = self.known(name)
-        if known is not None:
-            memory_budget.keep(
-                self._folder[0], self._known[name].size_bytes
-            )  # it may outlast the cache
-            return known
+        if self.row(name) is not None:
+            known = self._known[name]
+            memory_budget.keep(self._folder[0], known.size_bytes)  # it may outlast the cache
+            return known.value
         found = await self._find(name)
         return None if found is None else (await self._parse(name, found))
 

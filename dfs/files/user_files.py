@@ -35,7 +35,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace.paths import HIDDEN as HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, sticky_forbids
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 
@@ -156,9 +156,15 @@ class Files:
     async def attributes(self, inode: int) -> Attributes:
         return await self.client.attributes(inode)
 
-    async def child(self, directory: int, name: bytes) -> Attributes | None:
-        """The inode with that name, or None. Symlinks are not followed. Raises EACCES, ENOTDIR."""
-        await self.acting(directory, EXECUTE)
+    async def child(
+        self, directory: int, name: bytes, above: Attributes | None = None
+    ) -> Attributes | None:
+        """The inode with that name, or None. Symlinks are not followed. Raises EACCES, ENOTDIR.
+
+        `above` are the directory's attributes, if the previous step has just returned them.
+        """
+        if above is None or not may(above, self.caller, EXECUTE):
+            await self.acting(directory, EXECUTE)
         try:
             return await self.client.lookup(directory, name)
         except Failure as failure:

@@ -14,6 +14,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from http.client import responses
+from itertools import repeat
 from typing import Protocol
 from urllib.parse import unquote, unquote_plus
 
@@ -99,7 +100,7 @@ class Request:
 
     def __post_init__(self) -> None:
         raw_path, _, raw_query = self.target.partition("?")
-        self.path = unquote(raw_path, errors="surrogateescape")
+        self.path = unquote(raw_path, errors="surrogateescape") if "%" in raw_path else raw_path
         self.query = {}
         for pair in filter(None, raw_query.split("&")):
             name, _, value = pair.partition("=")
@@ -178,7 +179,8 @@ class Connection:
             await self._linger()
             self._body = None
             return b""
-        if self._body is not None and not await self._body.finish():
+        body = self._body
+        if body is not None and body.length_bytes != 0 and not await body.finish():
             return b""
         self._body = None
         if not self.pending:
@@ -292,7 +294,8 @@ class Connection:
 
         Some programs process what they read before they read on.
         """
-        rest = remaining([*buffers], self.stream.send_nowait(buffers))
+        sent = self.stream.send_nowait(buffers)
+        rest = remaining([*buffers], sent) if sent < sum(map(len, buffers)) else []
         while rest:
             with self._env.clock.move_on_after(self._idle_s) as scope:
                 await self.stream.wait_writable()
@@ -477,10 +480,9 @@ def plain_head(received: bytes) -> tuple[str, str, dict[str, str], int] | None:
     found = _PLAIN.match(received)
     if found is None:
         return None
-    lines, headers = found[3].decode().split("\r\n")[:-1], {}
-    for line in lines:
-        name, _, value = line.partition(": ")
-        headers[name.lower()] = value
+    lines = found[3].decode().splitlines()
+    names, _, values = zip(*map(str.partition, lines, repeat(": ")), strict=True)
+    headers = dict(zip(map(str.lower, names), values, strict=True))
     length = headers.get("content-length", "0")
     is_plain = "host" in headers and "transfer-encoding" not in headers and "upgrade" not in headers
     is_plain = is_plain and length.isdecimal() and len(length) <= LENGTH_DIGITS
@@ -492,8 +494,7 @@ def plain_head(received: bytes) -> tuple[str, str, dict[str, str], int] | None:
 def _in_server(target: str) -> str:
     """The path and query of a target. Some clients send the whole URL, as to a proxy."""
     found = _URL.match(target)
-    rest = target if found is None else target[found.end() :]
-    return rest if rest.startswith("/") or found is None else f"/{rest}"
+    return target if found is None else "/" + target[found.end() :].removeprefix("/")
 
 
 def _text(value: bytes) -> str:

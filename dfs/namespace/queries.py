@@ -144,7 +144,12 @@ def contents(tables: Readable, inode: int) -> bytes | None:
 
     Raises ENOENT, and CORRUPT if the bytes do not match their checksum.
     """
-    record = inode_record(tables, inode)
+    return contents_of(tables, inode_record(tables, inode))
+
+
+def contents_of(tables: Readable, record: Inode) -> bytes | None:
+    """The same, for a file whose record has been read."""
+    inode = record.number
     stored = tables.get(names.CONTENTS, key(inode)) if record.contents else None
     if stored is None:
         return None if record.extents else b""

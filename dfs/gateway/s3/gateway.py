@@ -104,17 +104,9 @@ class Gateway:
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
         identity, signer = await self.identify(request)
         request.who, request.operation = identity.name or "-", operation
-        payload = Payload(self._env, request, signer) if request.method in ("PUT", "POST") else None
-        call = Call(
-            self.parts,
-            request,
-            identity,
-            operation,
-            bucket,
-            key,
-            payload or self._no_payload,
-            self.parts.objects.files(identity),
-        )
+        has_body, files = request.method in ("PUT", "POST"), self.parts.objects.files(identity)
+        payload = Payload(self._env, request, signer) if has_body else self._no_payload
+        call = Call(self.parts, request, identity, operation, bucket, key, payload, files)
         if bucket and operation != "CreateBucket":
             await call.open_bucket()
         if operation.startswith(_OF_WHAT_IS_THERE) and operation != "PutObject":
@@ -158,9 +150,8 @@ class Gateway:
         """Answer a browser that asks whether a page may do something."""
         method = request.headers.get("access-control-request-method", "")
         if not request.headers.get("origin") or not method:
-            raise S3Error(
-                "InvalidRequest", "Insufficient information. Origin request header needed"
-            )
+            text = "Insufficient information. Origin request header needed"
+            raise S3Error("InvalidRequest", text)
         bucket = await self.parts.buckets.find(name)
         wanted = request.headers.get("access-control-request-headers", "")
         headers = cors.allowed(bucket, request, method, wanted)
@@ -197,7 +188,6 @@ def _take_from_url(request: Request) -> None:
 
 
 def _refusal(request: Request, error: S3Error) -> Response:
-    headers = {"Content-Type": "application/xml"} | error.headers
     if error.status == 304:
         return Response(304, error.headers)
     document = {
@@ -206,4 +196,5 @@ def _refusal(request: Request, error: S3Error) -> Response:
         "Resource": request.path,
         "RequestId": request.id,
     }
+    headers = {"Content-Type": "application/xml"} | error.headers
     return Response(error.status, headers, xml.write("Error", document, namespace=False))

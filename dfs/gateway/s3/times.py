@@ -21,12 +21,12 @@ def iso_time(time_ns: int) -> str:
 
 def http_time(time_ns: int) -> str:
     """A time in the form for headers."""
-    return _formatted(_shown_s(time_ns))
+    return _formatted(time_ns // 10**9)
 
 
 @lru_cache(maxsize=1024)
 def _formatted(seconds: int) -> str:
-    return formatdate(seconds, usegmt=True)
+    return formatdate(_shown_s(seconds * 10**9), usegmt=True)
 
 
 def seconds_of(text: str) -> int | None:

@@ -15,8 +15,10 @@ from dfs.errors import os_failure
 from dfs.gateway.s3.checksums import of
 from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.objects import Objects
+from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from tests.gateway.s3.simulated import BUCKET, VERSIONED, Program, run
+from tests.simulation.cluster import Knobs
 
 
 async def write_over(program: Program, name: bytes, data: bytes) -> None:
@@ -112,16 +114,17 @@ def test_what_is_read_has_the_checksum_that_is_told(
 ) -> None:
     async def scenario(one: Program, two: Program) -> None:
         await one.good("PUT", "/k", bytes(size), x_amz_sdk_checksum_algorithm="sha256")
-        look, changes = Files.contents, [b"new"]
+        look, changes = Objects.cached, [b"new"]
 
-        async def look_later(files: Files, inode: int) -> bytes | None:
+        async def look_later(objects: Objects, files: Files, found: Found) -> bytes | None:
             if changes:
                 await write_over(two, b"k", changes.pop())
-            return await look(files, inode)
+                await files.read_all(found.attributes.inode)  # the new bytes are cached now
+            return await look(objects, files, found)
 
-        monkeypatch.setattr(Files, "contents", look_later)
+        monkeypatch.setattr(Objects, "cached", look_later)
         _, body, told = await one.ask("GET", "/k", x_amz_checksum_mode="ENABLED")
         assert body == b"new" + bytes(size - 3)
         assert told.get("x-amz-checksum-sha256") in (None, of("sha256", body))
 
-    run(tmp_path, scenario)
+    run(tmp_path, scenario, Knobs(small_files=True))

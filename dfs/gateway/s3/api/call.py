@@ -128,7 +128,7 @@ class Call:
     @property
     def version_id(self) -> str:
         """The requested version; "" for the current one."""
-        return self.query("versionId") if self.version is None else self.version
+        return self.request.query.get("versionId", "") if self.version is None else self.version
 
     @property
     def address(self) -> str:
@@ -183,11 +183,12 @@ class Call:
                 headers = {"x-amz-delete-marker": "false"}
                 raise S3Error(code, f"there is no object {self.key!r}", headers)
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
-        context = {**of_tags(found.record.tags, "existing"), **(more or {})}
+        if found.record.tags:
+            more = {**of_tags(found.record.tags, "existing"), **(more or {})}
         owners = self.bucket.owner, self.owner_of(found)
         # Access control lists grant no rights for tags.
         acl = () if action.endswith("Tagging") else found.record.acl or ()
-        if not self._may(action, permission, acl, owners, found.key, context):
+        if not self._may(action, permission, acl, owners, found.key, more):
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
         return found
 
@@ -198,9 +199,9 @@ class Call:
     def owner_among(self, writer: int, record: Record) -> int:
         """The owner of an object that `writer` writes: the writer, or the bucket's owner."""
         bucket = self.bucket
-        is_given = Grant(f"uid:{bucket.owner}", "FULL_CONTROL") in (record.acl or ())
         is_theirs = bucket.ownership == "BucketOwnerEnforced"
-        is_theirs = is_theirs or (bucket.ownership == "BucketOwnerPreferred" and is_given)
+        if bucket.ownership == "BucketOwnerPreferred":
+            is_theirs = Grant(f"uid:{bucket.owner}", "FULL_CONTROL") in (record.acl or ())
         return bucket.owner if is_theirs else writer
 
     def _may(
@@ -235,7 +236,7 @@ class Call:
 
         As on a mount, nothing is forbidden to root, not even by a Deny.
         """
-        if self.identity.is_anonymous or self.identity.uid != 0:
+        if self.identity.credentials.uid != 0 or self.identity.is_anonymous:
             return False
         warnings = self.parts.warnings
         if not warnings.has_met_root and self._verdict(action, key, more) is False:

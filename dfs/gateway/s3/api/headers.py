@@ -69,8 +69,10 @@ def shown(call: Call, found: Found) -> dict[str, str]:
         "Accept-Ranges": "bytes",
         "Content-Type": record.headers.get("content-type", DEFAULT_TYPE),
     }
-    headers |= {name.title(): value for name, value in record.headers.items()}
-    headers |= {META + name: value for name, value in record.meta.items()}
+    for name, value in record.headers.items():
+        headers[name.title()] = value
+    for name, value in record.meta.items():
+        headers[META + name] = value
     if record.tags:
         headers["x-amz-tagging-count"] = str(len(record.tags))
     if call.bucket.keeps_versions:

@@ -23,7 +23,7 @@ from dfs.gateway.s3.store import encryption, lifecycle, locks, non_utf8_keys
 from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import Rules
-from dfs.gateway.s3.store.record import Found, Record, decode, stamp_of
+from dfs.gateway.s3.store.record import Found, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
@@ -84,13 +84,11 @@ async def get_object(call: Call) -> Response:
             small = None if sealer else await call.parts.objects.cached(call.files, found)
             if small is not None and len(small) == found.size_bytes:
                 response.body = small if stop - start == len(small) else small[start:stop]
-                if await _is_still(call, found):
-                    return response
             elif found.record.sealed is None and not found.record.is_object:
-                return await _of_present_version(call, found)
+                response = await _of_present_version(call, found)
             else:
                 response.pieces = await _plain(call, found, sealer, start, stop)
-                return response
+            return response
         except Failure as failure:
             if failure.errno not in (errno.ENOENT, errno.ESTALE):
                 raise  # otherwise the object was just replaced
@@ -113,13 +111,6 @@ async def _of_present_version(call: Call, found: Found) -> Response:
     return response
 
 
-async def _is_still(call: Call, found: Found) -> bool:
-    """Whether no mount has written to the file since. Otherwise the checksums would be wrong."""
-    if found.record.is_object:
-        return True
-    return stamp_of(await call.files.attributes(found.attributes.inode)) == found.stamp
-
-
 async def _plain(call: Call, found: Found, sealer: Sealer | None, start: int, stop: int) -> Pieces:
     """The object's decrypted bytes."""
     content = await call.parts.objects.content(call.files, found, start, stop)
@@ -137,14 +128,14 @@ def described(call: Call, found: Found) -> tuple[Response, int, int]:
     """The answer without its body, and the range of bytes that belongs into it."""
     headers.check_read(call, found)
     fields = headers.shown(call, found) | lifecycle.shown_expiry(call.bucket.settings, found)
-    for name, value in call.request.query.items():
+    query, size = call.request.query, found.size_bytes
+    for name, value in query.items():
         if name in _RESPONSES:
             if call.identity.is_anonymous:
                 text = "only signed requests may say how the answer is described"
                 raise S3Error("InvalidRequest", text)
             fields[name.removeprefix("response-").title()] = value
-    size = found.size_bytes
-    part = call.query("partNumber")
+    part = query.get("partNumber", "")
     chosen = _part(found, part, fields) if part else None
     if chosen is None and call.header("range") and headers.is_still(call, found):
         chosen = headers.range_of(call.header("range"), size)

@@ -159,8 +159,7 @@ def operation_of(request: Request, bucket: str, key: str) -> Named:
             raise S3Error("MethodNotAllowed", "the service itself can only be asked for buckets")
         return "ListBuckets", listings.list_buckets
     table = _OBJECT if key else _BUCKET
-    named = next((name for name in request.query if name in _SUBRESOURCES), "")
-    named = named or _unheard_of(request)
+    named = next(filter(_SUBRESOURCES.__contains__, request.query), "") or _unheard_of(request)
     found = table.get((request.method, named))
     if found is None and named:
         text = f"{request.method} of {named!r} is not known here"
@@ -188,8 +187,7 @@ def _unheard_of(request: Request) -> str:
 def place_of(request: Request, domains: tuple[str, ...]) -> tuple[str, str]:
     """The bucket and the key of a request, from its path or host; "" for none."""
     path = request.path.removeprefix("/")
-    named = _named_by_host(request, domains)
-    if named:
+    if named := domains and _named_by_host(request, domains):
         return named, path
     bucket, _, key = path.partition("/")
     return bucket, key

@@ -10,9 +10,10 @@ import hashlib
 import hmac
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import lru_cache
+from itertools import repeat
 from urllib.parse import quote, unquote
 
 from dfs.gateway.s3.errors import S3Error
@@ -32,11 +33,12 @@ _FIELD = re.compile(r"(Credential|SignedHeaders|Signature)=([^, \t]+)")
 _UNRESERVED = re.compile(r"[-_.~/0-9A-Za-z]*")
 _TIME = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _BLANKS = re.compile(" +")
+_IS_AMAZONS = re.compile("x-amz-").match
 
 Fold = Callable[[str], str]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)  # not frozen: that is slower to construct
 class Claim:
     """The signer that a request names, and the time of the signature. Not checked yet."""
 
@@ -79,24 +81,21 @@ def _of_query(query: Mapping[str, str]) -> Claim:
     try:
         names = tuple(query["X-Amz-SignedHeaders"].split(";"))
         expires_s = number_in(query["X-Amz-Expires"]) or 0
-        made = _claim(
-            query["X-Amz-Credential"], names, query["X-Amz-Signature"], query["X-Amz-Date"]
-        )
+        signature, at = query["X-Amz-Signature"], query["X-Amz-Date"]
+        made = _claim(query["X-Amz-Credential"], names, signature, at)
     except (KeyError, ValueError):
         text = "the URL is signed, but not all X-Amz- parameters are there"
         raise S3Error("AuthorizationHeaderMalformed", text) from None
     if query.get("X-Amz-Algorithm") != ALGORITHM or not 0 < expires_s <= EXPIRY_MAX_S:
         text = f"URLs are signed with {ALGORITHM}, for {EXPIRY_MAX_S} s at most"
         raise S3Error("AccessDenied", text)
-    return Claim(
-        made.access_key, made.scope, made.signed_headers, made.signature, made.at, expires_s
-    )
+    return replace(made, expires_s=expires_s)
 
 
 def _claim(credential: str, headers: tuple[str, ...], signature: str, at: str) -> Claim:
     access_key, _, scope = credential.partition("/")
     parts = scope.split("/")
-    if len(parts) != 4 or parts[2:] != ["s3", "aws4_request"]:
+    if parts[2:] != ["s3", "aws4_request"]:
         text = f"the credential {credential!r} is not KEY/DATE/REGION/s3/aws4_request"
         raise S3Error("AuthorizationHeaderMalformed", text)
     if not _is_time(at) or not at.startswith(parts[0]):
@@ -138,7 +137,7 @@ def check(request: Request, claim: Claim, secret: str, now_s: float) -> None:
         text = f"the request was signed {age_s:.0f} s ago by this clock: set yours"
         raise S3Error("RequestTimeTooSkewed", text)
     signed = claim.signed_headers
-    unsigned = sorted([n for n in request.headers.keys() - signed if n.startswith("x-amz-")])
+    unsigned = sorted(filter(_IS_AMAZONS, request.headers.keys() - signed))
     if claim.expires_s is not None and "x-amz-content-sha256" in unsigned:
         unsigned.remove("x-amz-content-sha256")
     if "host" not in signed or unsigned:
@@ -208,16 +207,9 @@ def canonical(request: Request, claim: Claim, fold: Fold = fold_blanks) -> str:
     path, _, query = request.target.partition("?")
     names, header = claim.signed_headers, request.headers.get
     body = UNSIGNED if claim.expires_s is not None else header("x-amz-content-sha256")
-    return "\n".join(
-        (
-            request.method,
-            canonical_path(path),
-            query and _canonical_query(query),
-            "".join([f"{name}:{fold(header(name, ''))}\n" for name in names]),
-            ";".join(names),
-            body or EMPTY_HASH,
-        )
-    )
+    fields = "".join(map("{}:{}\n".format, names, map(fold, map(header, names, repeat("")))))
+    target = canonical_path(path), query and _canonical_query(query)
+    return "\n".join((request.method, *target, fields, ";".join(names), body or EMPTY_HASH))
 
 
 def _canonical_query(raw: str) -> str:

@@ -81,7 +81,7 @@ async def for_old(call: Call, sealed: Sealed | None, source: str = "") -> Sealer
 
 def check_reader(call: Call) -> None:
     """Raise S3Error InvalidArgument if a request that only reads asks for encryption."""
-    if call.header(HEADER) or call.header(KEY_ID):
+    if any(map(call.request.headers.get, (HEADER, KEY_ID))):
         text = f"{HEADER} is for what is written; reading does not need it"
         raise S3Error("InvalidArgument", text)
 
@@ -106,14 +106,10 @@ def etag_of(sealed: Sealed | None, md5: bytes) -> str:
 def _customer_key(call: Call, source: str = "") -> bytes | None:
     """The key that the client has sent; None for none. Raises S3Error."""
     prefix = f"x-amz-{source}server-side-encryption-customer-"
-    get = call.request.headers.get
-    algorithm, key, md5 = (
-        get(f"{prefix}algorithm"),
-        get(f"{prefix}key", ""),
-        get(f"{prefix}key-md5", ""),
-    )
-    if not algorithm and not key and not md5:
+    names = prefix + "algorithm", prefix + "key", prefix + "key-md5"
+    if not any(map(call.request.headers.get, names)):
         return None
+    algorithm, key, md5 = map(call.header, names)
     if algorithm != "AES256":
         raise S3Error("InvalidEncryptionAlgorithmError", f"{prefix}algorithm is AES256")
     try:

@@ -17,6 +17,7 @@ from typing import Protocol
 import msgspec
 
 from dfs.client import Client, OpenFile
+from dfs.client.tree import require
 from dfs.errors import Failure, os_failure
 from dfs.files.content import ChangedError, Content, Span, Version, whole
 from dfs.files.inheritance import take_after
@@ -37,7 +38,7 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
 from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.permissions import WRITE, may
+from dfs.namespace.permissions import READ, WRITE, may
 from dfs.runtime import Buffer, Env
 
 MODE = 0o644
@@ -97,13 +98,13 @@ class Objects:
             return None
         if len(max(names, key=len)) > NAME_MAX_BYTES:
             return None
-        at = bucket.directory
+        at, above = bucket.directory, None
         for name in names[:-1]:
-            above = await files.child(at, name)
+            above = await files.child(at, name, above)
             if above is None or not stat.S_ISDIR(above.mode):
                 return None
             at = above.inode
-        found = await files.child(at, names[-1])
+        found = await files.child(at, names[-1], above)
         if found is None or stat.S_ISDIR(found.mode) != is_directory:
             return None
         record = records.decode(await files.record(found.inode))
@@ -131,10 +132,11 @@ class Objects:
         return await Version.of(files, file, span, takes_ciphertext=True)
 
     async def cached(self, files: Files, found: Found) -> bytes | None:
-        """All bytes of a small object if they are cached, else None. Raises EACCES, ENOENT."""
+        """All bytes of a small object if they are cached, and still as found. Raises EACCES."""
         if found.record.is_object:
             return found.record.body
-        return await files.contents(found.attributes.inode)
+        require(file := found.attributes, files.caller, READ, b"")
+        return files.client.known_contents(file.inode, file.data_version)
 
     # -- putting
 

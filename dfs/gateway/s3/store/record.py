@@ -127,7 +127,7 @@ def with_bytes_of(own: bytes, source: bytes) -> bytes:
     return record.encode()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Found:
     """An object with its place, attributes and record."""
 
@@ -144,7 +144,8 @@ class Found:
     @property
     def is_as_written(self) -> bool:
         """Whether the bytes are still those that S3 has written."""
-        return self.record.is_object or self.stamp == (self.record.inode, self.record.version)
+        record = self.record
+        return record.is_object or stamp_of(self.attributes) == (record.inode, record.version)
 
     @property
     def etag(self) -> str:
@@ -161,7 +162,7 @@ class Found:
     @property
     def sealed(self) -> Sealed | None:
         """How the object is encrypted; None if it is not. Only valid unless `is_doubtful`."""
-        return None if self.is_doubtful else self.record.sealed
+        return None if self.record.sealed is None or self.is_doubtful else self.record.sealed
 
     @property
     def is_doubtful(self) -> bool:
