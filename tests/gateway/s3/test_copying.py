@@ -77,7 +77,6 @@ def test_what_is_replaced_can_always_be_copied(
             return replace_before
 
         monkeypatch.setattr(Files, "open", later(Files.open))
-        monkeypatch.setattr(Files, "contents", later(Files.contents))
         told = await one.good("PUT", place, x_amz_copy_source=f"{BUCKET}/k")
         assert not changes
         assert md5(b"new").hexdigest().encode() in told
