@@ -440,6 +440,7 @@ master.state.records NUMBER_END,ID_END,TIME_MIN_NS,TIME_MAX_NS=dfs.namespace.rec
     decode_blob,range_of=dfs.namespace.records: Session=SessionRecord
 master.state.repair mend_records=repair_records
 master.state.snapshots GOING=DELETING Record.told=to_message going=deleting
+master.state.trash passes_over=dfs.retired:
 """
 
 

@@ -26,7 +26,10 @@ from dfs.files.user_files import Files
 from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import CloseInode
-from dfs.messages.operations import Create
+from dfs.messages.operations import Create, Unlink
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import decode_entry, key_number
+from dfs.namespace.tables import DENTRIES
 
 ANNOUNCED_BLOCKS = 64
 AWAY_EPOCHS = 1 << 32
@@ -170,6 +173,16 @@ def has_scheduled(self: Any) -> bool:
     """`SnapshotService`: whether there are scheduled snapshots, or some are being deleted."""
     deleting = import_module("master.state.snapshots").deleting(self._tables)
     return any(deleting) or bool(self._retention.scheduled())
+
+
+def passes_over(tables: Any, at: bytes, now_ns: int) -> bool:
+    """Whether removing an unlisted name would neither read nor write a record of the trash."""
+    trash, entry = import_module("master.state.trash"), tables.get(DENTRIES, at)
+    inode = entry and find_inode(tables, decode_entry(entry)[0])
+    is_new = (
+        not inode or 2 * trash.TIMES_AS_LONG * (now_ns - inode.btime_ns) < trash.LEAST_REMOVED_NS
+    )
+    return is_new and trash.are_first_losses(tables, [Unlink(key_number(at), at[8:], ROOT)])
 
 
 def shortened(self: Any) -> Any:
