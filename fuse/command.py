@@ -10,23 +10,26 @@ as its own children.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import signal
 import sys
+import traceback
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import IO, TYPE_CHECKING, NoReturn
 
 import click
 
 from dfs.daemon import hangups
+from dfs.errors import Failure
 from fuse.unmounting import EXIT_FAILED, dfs_at, fail
 from fuse.unmounting import sync as sync
 from fuse.unmounting import umount as umount
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dfs.config import Client
     from dfs.daemon.mountinfo import Mounted
     from dfs.daemon.reloading import Reloading
@@ -130,7 +133,6 @@ def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
     from dfs.cli.target import default_config
     from dfs.config import Client, check_address, load
     from dfs.daemon.reloading import Reloading
-    from dfs.errors import Failure
 
     try:
         if instead.get("metrics_listen"):
@@ -161,9 +163,6 @@ def _options(
     local_locks: bool,
 ) -> Options:
     """The options given by `-o`, together with those that have a flag of their own."""
-    from dataclasses import replace
-
-    from dfs.errors import Failure
     from fuse.options import parse
 
     try:
@@ -203,7 +202,6 @@ def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
 
 def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     """Change the kernel's options of an existing mount, as far as they are named."""
-    from dfs.errors import Failure
     from fuse import mountpoints
     from fuse.options import parse
 
@@ -263,8 +261,6 @@ def _serve(
     reloading: Reloading[Client], place: MountOptions, log_to: IO[str], on_ready: Callable[[], None]
 ) -> int:
     """Run as the mount's process. Returns the exit code."""
-    import contextlib
-
     import trio
 
     from dfs.daemon.process import log_as, run_process
@@ -359,8 +355,6 @@ def _be_the_process(
         _leave_the_session(reloading.config, place)
         code = _supervised(place, serve_supervised, on_ready) if keep else serve(on_ready)
     except BaseException:
-        import traceback
-
         traceback.print_exc(file=log_file)
         raise
     finally:
@@ -371,7 +365,6 @@ def _be_the_process(
 
 
 def _leave_the_session(config: Client, place: MountOptions) -> None:
-    from dfs.errors import Failure
     from fuse import systemd
 
     try:

@@ -7,17 +7,25 @@ from __future__ import annotations
 
 import sys
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
+from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT, ID
-from dfs.cli.target import CommandSession, Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.messages.cluster import ClusterStatus
-    from dfs.rpc.codec import Message
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.config import Master, load
+from dfs.errors import Failure
+from dfs.messages.cluster import (
+    CATCHING_UP,
+    AddMaster,
+    ClusterStatus,
+    CreateSnapshot,
+    GetClusterStatus,
+    RemoveMaster,
+    TransferLeadership,
+)
+from dfs.rpc.codec import Message
 
 ASK_AGAIN_S = 5.0  # interval of requests while a new master catches up
 
@@ -42,10 +50,8 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 
     SIGHUP makes it reload its configuration and reopen its log file.
     """
-    from dfs.config import Master, load
     from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
     from dfs.daemon.reloading import Reloading
-    from dfs.errors import Failure
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.sd_notify import Ready
     from master import server
@@ -71,39 +77,23 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 
 @master.command("list")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
-@cluster_options
-def list_masters(target: Target, as_json: bool) -> int:
+@in_session
+async def list_masters(session: CommandSession, as_json: bool) -> None:
     """Show the members of the group, as the leader sees them."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.messages.cluster import GetClusterStatus
-
-        status: ClusterStatus = await session.client.cluster_call(GetClusterStatus())
-        _show(status, as_json)
-        return Exit.OK
-
-    return target.run(work)
-
-
-def _show(status: ClusterStatus, as_json: bool) -> None:
-    from dfs.cli import output
-
-    if as_json:
-        output.emit_json(status.masters)
-        return
+    status: ClusterStatus = await session.client.cluster_call(GetClusterStatus())
     rows = [("id", "address", "role", "reachable", "version")]
     for member in status.masters:
         reachable = "yes" if member.reachable else "no"
         version = member.version or "-"
         rows.append((str(member.id), member.address, member.state, reachable, version))
-    output.lines(output.table(rows))
+    output.result(status.masters, output.table(rows), as_json)
 
 
 @master.command()
 @click.argument("id", type=ID)
 @click.argument("address")
-@cluster_options
-def add(target: Target, id: int, address: str) -> int:
+@in_session
+async def add(session: CommandSession, id: int, address: str) -> None:
     """Add the running master ID at ADDRESS (host:port) to the group.
 
     Start it first, on an empty data directory, under an id that was never used before. It fetches
@@ -113,14 +103,6 @@ def add(target: Target, id: int, address: str) -> int:
     If master ID is a member already, ADDRESS becomes the one at which it is registered. It keeps
     its data.
     """
-    return target.run(partial(_add, id, address))
-
-
-async def _add(id: int, address: str, session: CommandSession) -> int:
-    from dfs.cli import output
-    from dfs.errors import Failure
-    from dfs.messages.cluster import CATCHING_UP, AddMaster
-
     clock, announced = session.env.clock, False
     until = clock.monotonic() + session.settings.limits.retry_for_s
     while True:
@@ -135,7 +117,7 @@ async def _add(id: int, address: str, session: CommandSession) -> int:
             announced = announced or catches_up
         else:
             click.echo(f"master {id} at {address} is a member")
-            return Exit.OK
+            return
 
 
 @master.command()
@@ -143,8 +125,6 @@ async def _add(id: int, address: str, session: CommandSession) -> int:
 @cluster_options
 def remove(target: Target, id: int) -> int:
     """Take master ID out of the group; its id is never used again."""
-    from dfs.messages.cluster import RemoveMaster
-
     return _ask(target, RemoveMaster(id), f"master {id} removed")
 
 
@@ -153,8 +133,6 @@ def remove(target: Target, id: int) -> int:
 @cluster_options
 def transfer(target: Target, id: int) -> int:
     """Hand leadership to master ID, or to the most up-to-date other one."""
-    from dfs.messages.cluster import TransferLeadership
-
     return _ask(target, TransferLeadership(id), "leadership handed over")
 
 
@@ -162,8 +140,6 @@ def transfer(target: Target, id: int) -> int:
 @cluster_options
 def compact(target: Target) -> int:
     """Have the leader write its state to disk and shorten its log."""
-    from dfs.messages.cluster import CreateSnapshot
-
     return _ask(target, CreateSnapshot(), "log shortened")
 
 
@@ -171,8 +147,6 @@ def compact(target: Target) -> int:
 @cluster_options
 def snapshot(target: Target) -> int:
     """The earlier name of `dfs master compact`. For snapshots of files see `dfs snapshot`."""
-    from dfs.messages.cluster import CreateSnapshot
-
     return _ask(target, CreateSnapshot(), "snapshot written")
 
 
@@ -189,25 +163,20 @@ def recover(config_path: str, yes: bool) -> int:
     """
     import trio
 
-    from dfs.config import Master, load
     from dfs.runtime.real import RealEnv
     from master.backup import refounding, survivor
 
     config, env = load(Master, config_path), RealEnv("recover")
     trio.run(survivor.check_alone, env, config)
     if not yes:
-        if not sys.stdin.isatty():
-            raise click.UsageError("recover may lose what only the others had: add --yes.")
-        click.confirm(survivor.QUESTION.format(id=config.id), abort=True, err=True)
+        refusal = "recover may lose what only the others had: add --yes."
+        output.confirm(survivor.QUESTION.format(id=config.id), refusal)
     founded = trio.run(refounding.recover, env, config)
     click.echo(survivor.report(config_path, founded), err=True)
     return Exit.OK
 
 
 def _ask(target: Target, message: Message, announced: str) -> int:
-    async def work(session: CommandSession) -> int:
-        await session.client.cluster_call(message)
-        click.echo(announced)
-        return Exit.OK
-
-    return target.run(work)
+    target.run(lambda session: session.client.cluster_call(message))
+    click.echo(announced)
+    return Exit.OK

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 
@@ -92,9 +91,8 @@ def down_command(root_path: str | None, force: bool, purge: bool, yes: bool) -> 
 
     root = _root(root_path)
     if purge and not yes:
-        if not sys.stdin.isatty():
-            raise click.UsageError("--purge removes all data of the cluster: add --yes.")
-        click.confirm(f"Remove {root.path} with all data in it?", abort=True, err=True)
+        refusal = "--purge removes all data of the cluster: add --yes."
+        output.confirm(f"Remove {root.path} with all data in it?", refusal)
     _run(lambda env: down.down(env, root, output.remark, force=force))
     if purge:
         down.purge(root)
@@ -111,10 +109,7 @@ def status_command(root_path: str | None, as_json: bool) -> int:
 
     root = _root(root_path)
     rows = _run(lambda env: report.report(env, root))
-    if as_json:
-        output.emit_json(report.as_dict(rows))
-    else:
-        output.lines([f"root {root.path}", "", *_table(rows)])
+    output.result(report.as_dict(rows), [f"root {root.path}", "", *_table(rows)], as_json)
     return Exit.OK
 
 

@@ -15,6 +15,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+import click
+
 from dfs.admin.formatting import counted as counted
 from dfs.admin.formatting import duration as duration
 from dfs.admin.formatting import human_bytes as human_bytes
@@ -75,6 +77,14 @@ def emit_json(value: object) -> None:
     line(json.dumps(value, indent=2, ensure_ascii=True, default=_fields))
 
 
+def result(value: object, texts: Sequence[str], as_json: bool) -> None:
+    """Print a result: the value for programs, or the lines for people."""
+    if as_json:
+        emit_json(value)
+    else:
+        lines(texts)
+
+
 def _fields(message: Any) -> object:
     import msgspec
 
@@ -92,6 +102,13 @@ def remark(text: str) -> None:
     """Print a line to standard error that is no error: progress or a warning."""
     sys.stderr.write(f"{printable(text)}\n")
     sys.stderr.flush()
+
+
+def confirm(question: str, without_terminal: str) -> None:
+    """Ask the user, and abort after a no. Without a terminal, the other text is a usage error."""
+    if not sys.stdin.isatty():
+        raise click.UsageError(without_terminal)
+    click.confirm(question, abort=True, err=True)
 
 
 def shown(name: bytes) -> str:

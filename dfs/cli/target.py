@@ -3,7 +3,8 @@
 The cluster is given by `--config FILE`, or by DFS_CONFIG. Otherwise it is the cluster of `dfs local
 up` in its default directory. File commands can use a web gateway instead (`dfs.library.location`).
 A command's work is an async function of a `CommandSession`; `Target.run` reads the configuration,
-opens a session and returns the exit code that the work returns.
+opens a session and returns the exit code that the work returns. A command that has nothing to check
+before it connects is that function itself, with the decorator `in_session`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
 import click
 
 from dfs import config
+from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.output import remark
 from dfs.errors import Code, Failure
@@ -87,7 +89,7 @@ class Target:
             not self.config_path and location.gateway_url()
         )
 
-    def run_on_files(self, work: Callable[[FileSession], Awaitable[int]]) -> int:
+    def run_on_files(self, work: Callable[[FileSession], Awaitable[R]]) -> R:
         """Like `run`, but through the environment's gateway if no cluster is configured."""
         if not self.is_gateway:
             return self.run(work)
@@ -96,8 +98,8 @@ class Target:
         found = location.locate(self.config_path)
         return trio.run(_on_gateway, found, self.timeout_s, work)
 
-    def run(self, work: Callable[[CommandSession], Awaitable[int]]) -> int:
-        """Connect to the cluster, do the work, and disconnect. Returns the work's exit code."""
+    def run(self, work: Callable[[CommandSession], Awaitable[R]]) -> R:
+        """Connect to the cluster, do the work, and disconnect. Returns the work's result."""
         if location.is_small_installation():
             raise Failure(Code.CONFIG, f"this command {location.NEEDS_FULL}")
         import trio
@@ -106,7 +108,7 @@ class Target:
 
         _quiet_logs()
         try:
-            return trio.run(_in_session, RealEnv("cli"), self.settings(), work)
+            return trio.run(_on_cluster, RealEnv("cli"), self.settings(), work)
         except Failure as failure:
             if failure.code is Code.CONFIG and failure.message.endswith(os.strerror(errno.EACCES)):
                 raise Failure(Code.CONFIG, f"{failure.message}; {WITHOUT_KEY}") from None
@@ -121,9 +123,9 @@ def _quiet_logs() -> None:
     logging.basicConfig(level=level, format="%(name)s: %(message)s")
 
 
-async def _in_session(
-    env: Env, settings: config.Client, work: Callable[[CommandSession], Awaitable[int]]
-) -> int:
+async def _on_cluster(
+    env: Env, settings: config.Client, work: Callable[[CommandSession], Awaitable[R]]
+) -> R:
     from dfs.client import open_client
     from dfs.client.tree import Tree
 
@@ -133,14 +135,14 @@ async def _in_session(
         tree = Tree(client, caller)
         if client.shared.sessions.other_cluster:
             remark(f"warning: {client.shared.sessions.other_cluster}")
-        code = await work(CommandSession(env, client, tree, caller, current_umask(), settings))
+        result = await work(CommandSession(env, client, tree, caller, current_umask(), settings))
         await client.commit()
-        return code
+        return result
 
 
 async def _on_gateway(
-    found: location.Location, timeout_s: float, work: Callable[[FileSession], Awaitable[int]]
-) -> int:
+    found: location.Location, timeout_s: float, work: Callable[[FileSession], Awaitable[R]]
+) -> R:
     from dfs.cli.portable_env import PortableEnv
     from dfs.library.web import open_web
 
@@ -160,6 +162,18 @@ def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P,
     for option in (_timeout_option, _config_option):
         named = option(named)
     return named
+
+
+def in_session(
+    work: Callable[Concatenate[CommandSession, P], Awaitable[int | None]],
+) -> Callable[P, int]:
+    """Decorator: like `cluster_options`, but with an open session. The result None is success."""
+
+    @functools.wraps(work)
+    def command(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
+        return target.run(lambda session: work(session, *args, **kwargs)) or Exit.OK
+
+    return cluster_options(command)
 
 
 _CONFIG, _TIMEOUT = "dfs.config", "dfs.timeout"  # keys of click's Context.meta

@@ -8,20 +8,21 @@ from one surviving master. docs/operate/metadata.md says when to use which.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import click
+import trio
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.target import Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.config import Master
-    from dfs.messages.recovery import RecoveryStatus
-    from dfs.runtime import Env
+from dfs.config import Master
+from dfs.config import load as load_config
+from dfs.messages.recovery import RecoveryStatus
+from dfs.runtime import Env
+from dfs.runtime.real import RealEnv
+from master.backup import actions, refounding
 
 R = TypeVar("R")
 STDOUT = "-"
@@ -52,20 +53,18 @@ def dump(
     The leader, or the master named, makes a dump and verifies it; then it is copied here and
     verified again. Without a leader the master that is furthest is asked.
     """
-    from master.backup import actions as meta_work
-
     if file != STDOUT and os.path.exists(file) and not os.path.isfile(file):
         raise click.UsageError(f"{file} is no regular file, where a dump could be verified.")
     name = name or snapshot
     if offline and (master or name):
         raise click.UsageError("--offline needs no running master.")
     if offline:
-        config = _master_config(offline)
-        report = _run(lambda env: meta_work.dump_offline(env, config, file))
+        config = load_config(Master, offline)
+        report = _run(lambda env: actions.dump_offline(env, config, file))
     else:
         settings, timeout_s = target.settings(), target.timeout_s
-        fetch = meta_work.Fetch(settings, timeout_s, master or "", name or "", _print_progress)
-        report = _run(lambda env: meta_work.dump_online(env, fetch, file))
+        fetch = actions.Fetch(settings, timeout_s, master or "", name or "", _print_progress)
+        report = _run(lambda env: actions.dump_online(env, fetch, file))
     _print_progress(report)
     return Exit.OK
 
@@ -76,21 +75,16 @@ def dump(
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def check(file: str | None, offline: str | None, as_json: bool) -> int:
     """Read the dump FILE, or a master's state, from beginning to end and verify all of it."""
-    from master.backup import actions as meta_work
-
     if (file is None) == (offline is None):
         raise click.UsageError("Give a FILE, or --offline MASTER.TOML.")
     if offline is not None:
-        config = _master_config(offline)
+        config = load_config(Master, offline)
         file = config.data_dir
-        facts = _run(lambda env: meta_work.check_offline(env, config))
+        facts = _run(lambda env: actions.check_offline(env, config))
     else:
         file = str(file)
-        facts = _run(lambda env: meta_work.check(env, file))
-    if as_json:
-        output.emit_json(facts)
-    else:
-        output.lines(meta_work.described(file, facts))
+        facts = _run(lambda env: actions.check(env, file))
+    output.result(facts, actions.described(file, facts), as_json)
     return Exit.OK
 
 
@@ -106,9 +100,7 @@ def load(file: str, config_path: str, yes: bool) -> int:
     to more. What was changed after the dump was made is lost. Nothing is changed when the dump
     turns out to be damaged. Afterwards see `dfs meta recovered`.
     """
-    from master.backup import refounding
-
-    config = _master_config(config_path)
+    config = load_config(Master, config_path)
     _confirm(
         yes,
         f"Master {config.id} in {config.data_dir} becomes a new group of masters of cluster "
@@ -137,15 +129,10 @@ def dumps(target: Target, as_json: bool) -> int:
 
     Exit code 4 when some master could not be asked, or has one that cannot be used.
     """
-    from master.backup import actions as meta_work
-
     settings = target.settings()
-    found = _run(lambda env: meta_work.snapshots(env, settings, min(3.0, target.timeout_s)))
-    if as_json:
-        output.emit_json(found)
-    else:
-        output.lines(meta_work.listed(found))
-    return Exit.PARTIAL if any(map(meta_work.has_problem, found)) else Exit.OK
+    found = _run(lambda env: actions.snapshots(env, settings, min(3.0, target.timeout_s)))
+    output.result(found, actions.listed(found), as_json)
+    return Exit.PARTIAL if any(map(actions.has_problem, found)) else Exit.OK
 
 
 _EARLIER = "The earlier name of `dfs meta dumps`. For snapshots of files see `dfs snapshot`."
@@ -165,21 +152,16 @@ def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     From then on the cluster can be changed again, and replicas of chunks that the metadata does not
     know are deleted after their grace period: so every chunkserver should have reported.
     """
-    from master.backup import actions as meta_work
-
     settings, timeout_s = target.settings(), target.timeout_s
 
     def ask(finish: bool) -> RecoveryStatus:
-        return _run(lambda env: meta_work.recovery(env, settings, timeout_s, finish=finish))
+        return _run(lambda env: actions.recovery(env, settings, timeout_s, finish=finish))
 
     status = ask(False)
-    if as_json:
-        output.emit_json(status)
-    else:
-        output.lines(meta_work.recovery_report(status))
+    output.result(status, actions.recovery_report(status), as_json)
     if show or not status.under_way:
         return Exit.OK
-    if meta_work.unreported(status) and yes:
+    if actions.unreported(status) and yes:
         _print_progress("some chunkservers have not reported; ended all the same, as --yes says")
     _confirm(yes, "End the recovery?")
     ask(True)
@@ -187,26 +169,13 @@ def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     return Exit.OK
 
 
-def _master_config(path: str) -> Master:
-    from dfs.config import Master, load
-
-    return load(Master, path)
-
-
 def _run(work: Callable[[Env], Awaitable[R]]) -> R:
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     return trio.run(work, RealEnv("meta"))
 
 
 def _confirm(yes: bool, question: str) -> None:
-    if yes:
-        return
-    if not sys.stdin.isatty():
-        raise click.UsageError("there is no terminal to confirm on: add --yes.")
-    click.confirm(question, abort=True, err=True)
+    if not yes:
+        output.confirm(question, "there is no terminal to confirm on: add --yes.")
 
 
 def _print_progress(text: str) -> None:

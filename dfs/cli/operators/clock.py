@@ -5,9 +5,10 @@ from __future__ import annotations
 import click
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.operators.overview import ask, look
+from dfs.cli.target import CommandSession, in_session
 from dfs.errors import Code, Failure
+from dfs.messages.cluster import ResetTime
 
 AGREE_S = 60.0  # this machine's clock is a second opinion on the masters' clocks
 
@@ -18,33 +19,23 @@ def command() -> None:
 
 
 @command.command("reset")
-@cluster_options
+@in_session
 @click.option("--force", is_flag=True, help="Even if this machine's clock differs from theirs.")
-def reset_command(target: Target, force: bool) -> int:
+async def reset_command(session: CommandSession, force: bool) -> None:
     """Set the cluster's time back to the masters' clocks. Correct these first.
 
     The cluster's time stands still while the clocks are behind it, and `dfs status` says so. Files
     that were changed meanwhile keep their times.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.overview import ask, look
-        from dfs.messages.cluster import ResetTime
-
-        time = (await look(session)).status.time
-        if time is None:
-            raise Failure(Code.CONFIG, "the leader runs a release before 0.4.0: upgrade it first")
-        if time.ahead_s < 1:
-            output.line("the cluster's time is not ahead of the masters' clocks")
-            return Exit.OK
-        off_s = (time.clock_ns - session.env.clock.wall_ns()) / 1e9
-        if abs(off_s) >= AGREE_S and not force:
-            text = (
-                f"the masters' clocks differ from this machine's by {output.duration(abs(off_s))}"
-            )
-            raise Failure(Code.CONFIG, f"{text}: correct them first, or say --force")
-        await ask(session, ResetTime())
-        output.line(f"the cluster's time is set back by {output.duration(time.ahead_s)}")
-        return Exit.OK
-
-    return target.run(work)
+    time = (await look(session)).status.time
+    if time is None:
+        raise Failure(Code.CONFIG, "the leader runs a release before 0.4.0: upgrade it first")
+    if time.ahead_s < 1:
+        output.line("the cluster's time is not ahead of the masters' clocks")
+        return
+    off_s = (time.clock_ns - session.env.clock.wall_ns()) / 1e9
+    if abs(off_s) >= AGREE_S and not force:
+        text = f"the masters' clocks differ from this machine's by {output.duration(abs(off_s))}"
+        raise Failure(Code.CONFIG, f"{text}: correct them first, or say --force")
+    await ask(session, ResetTime())
+    output.line(f"the cluster's time is set back by {output.duration(time.ahead_s)}")

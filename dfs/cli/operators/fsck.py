@@ -14,19 +14,17 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.operators.fsck_client import Checked, Checks, Watch, while_kept
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import printable
 from dfs.messages.checking import CheckProgress, Finding, Severity
-
-if TYPE_CHECKING:
-    from dfs.cli.operators.fsck_client import Checked, Checks, Watch
 
 ROUNDS_MAX = 4  # of check and repair: a repair may reveal further problems
 LISTED_FOR_PEOPLE = 100  # findings of a kind; `--json` has all
@@ -87,8 +85,6 @@ async def check(
     session: CommandSession, path: str, *, repair: bool, yes: bool, deep: bool, json: bool
 ) -> int:
     """Check, show the findings, and repair in several rounds. Returns the exit code."""
-    from dfs.cli.operators.fsck_client import Checks
-
     inode = await _inode_of(session, path)
     checks, done = Checks(session.env, session.client), Repair()
     with shown_progress() as watch:
@@ -126,8 +122,6 @@ async def _repair(
     quiet: bool,
 ) -> Checked:
     """Repair and check again until nothing new can be repaired. Returns the last check."""
-    from dfs.cli.operators.fsck_client import while_kept
-
     # A finding that was repaired once is not tried again.
     ordered: Counter[tuple[str, str]] = Counter()
     for _ in range(ROUNDS_MAX):

@@ -8,22 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 import click
 import msgspec
+import trio
 
 from dfs import config
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.target import Target, cluster_options
+from dfs.client.masters.direct_queries import ask_all, best_view, endpoint_of, no_master_answers
 from dfs.errors import Code, Failure, first_failure, printable
-
-if TYPE_CHECKING:
-    from dfs.messages.cluster import ClusterStatus
-    from dfs.rpc import Endpoint
-    from dfs.rpc.key_report import Keys
-    from dfs.runtime import Env
+from dfs.messages.cluster import ClusterStatus
+from dfs.rpc import Endpoint, connect
+from dfs.rpc.key_report import GetKeys, Keys
+from dfs.runtime import Env
+from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 5.0
 SERVERS = ("master", "chunkserver")
@@ -53,16 +53,9 @@ def command() -> None:
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def list_command(target: Target, as_json: bool) -> int:
     """Show by fingerprint which key each process proves, and which each server accepts."""
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     timeout_s = min(ASK_TIMEOUT_S, target.timeout_s)
     replies = trio.run(ask_everybody, RealEnv("cli"), target.settings(), timeout_s)
-    if as_json:
-        output.emit_json([_as_dict(each) for each in replies])
-    else:
-        output.lines(report(replies))
+    output.result([_as_dict(each) for each in replies], report(replies), as_json)
     for each in replies:
         if each.problem:
             output.complain(f"{each.role} {each.id} at {each.address}: {each.problem}")
@@ -74,10 +67,6 @@ def list_command(target: Target, as_json: bool) -> int:
 
 async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> list[ServerKeys]:
     """Ask all known masters and chunkservers at the same time. Raises Failure."""
-    import trio
-
-    from dfs.client.masters.direct_queries import ask_all, best_view, endpoint_of, no_master_answers
-
     answers = await ask_all(env, settings, timeout_s)
     view = best_view(answers)
     if view is None:
@@ -103,11 +92,6 @@ def _servers(view: ClusterStatus) -> list[tuple[str, int, str]]:
 
 
 async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> ServerKeys:
-    import trio
-
-    from dfs.rpc import connect
-    from dfs.rpc.key_report import GetKeys
-
     try:
         async with trio.open_nursery() as nursery:
             connection = await connect(endpoint, asked.address, nursery)

@@ -5,8 +5,12 @@ from __future__ import annotations
 import click
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.operators.lease_tables import lease_report, leases_as_dict, sessions
+from dfs.cli.operators.lock_tables import lock_report, locks_as_dict
+from dfs.cli.operators.overview import ask
+from dfs.cli.target import CommandSession, in_session
+from dfs.messages.locks import GetLocks
+from dfs.messages.sessions import GetLeases
 
 
 @click.group("lease")
@@ -15,7 +19,7 @@ def command() -> None:
 
 
 @command.command("list")
-@cluster_options
+@in_session
 @click.option(
     "-n",
     "--limit",
@@ -25,29 +29,17 @@ def command() -> None:
     help="Files and directories in each list.",
 )
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
-def list_command(target: Target, limit: int, as_json: bool) -> int:
+async def list_command(session: CommandSession, limit: int, as_json: bool) -> None:
     """Show which files and directories clients take from each other most, and which most share.
 
     Where a path would take long to find there is only the inode: `find MOUNT -inum INODE` finds it.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.lease_tables import lease_report, leases_as_dict
-        from dfs.cli.operators.overview import ask
-        from dfs.messages.sessions import GetLeases
-
-        overview = await ask(session, GetLeases(limit))
-        if as_json:
-            output.emit_json(leases_as_dict(overview))
-        else:
-            output.lines(lease_report(overview))
-        return Exit.OK
-
-    return target.run(work)
+    overview = await ask(session, GetLeases(limit))
+    output.result(leases_as_dict(overview), lease_report(overview), as_json)
 
 
 @command.command("locks")
-@cluster_options
+@in_session
 @click.option(
     "-n",
     "--limit",
@@ -57,21 +49,8 @@ def list_command(target: Target, limit: int, as_json: bool) -> int:
     help="Files at most; those that somebody waits for come first.",
 )
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
-def locks_command(target: Target, limit: int, as_json: bool) -> int:
+async def locks_command(session: CommandSession, limit: int, as_json: bool) -> None:
     """Show which files programs have locked, who holds the locks and who waits for them."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.lease_tables import sessions
-        from dfs.cli.operators.lock_tables import lock_report, locks_as_dict
-        from dfs.cli.operators.overview import ask
-        from dfs.messages.locks import GetLocks
-
-        overview = await ask(session, GetLocks(limit))
-        clients = {each.session: each.client for each in await sessions(session)}
-        if as_json:
-            output.emit_json(locks_as_dict(overview, clients))
-        else:
-            output.lines(lock_report(overview, clients))
-        return Exit.OK
-
-    return target.run(work)
+    overview = await ask(session, GetLocks(limit))
+    clients = {each.session: each.client for each in await sessions(session)}
+    output.result(locks_as_dict(overview, clients), lock_report(overview, clients), as_json)

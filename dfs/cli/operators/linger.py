@@ -14,21 +14,20 @@ import logging
 import os
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
+import trio
 
 from dfs import config
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.client import Client, open_client
 from dfs.errors import Code, Failure
-
-if TYPE_CHECKING:
-    from dfs.client import Client
-    from dfs.messages.cluster import ClusterStatus
-    from dfs.messages.sessions import SessionStatus
-    from dfs.runtime import Env
+from dfs.messages.cluster import ClusterStatus, GetClusterStatus
+from dfs.messages.sessions import GetSessions, SessionState, SessionStatus
+from dfs.runtime import Env
+from dfs.runtime.real import RealEnv
 
 SERVER_FILES = ("/etc/dfs/chunkserver.toml", "/etc/dfs/master.toml")
 TIMEOUT_S = 90.0
@@ -59,10 +58,6 @@ def command(files: tuple[str, ...], timeout: float) -> int:
     FILE is the configuration of a master or chunkserver; the first one that exists counts. The
     default is those in /etc/dfs.
     """
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     settings = settings_of(files or SERVER_FILES)
     logging.basicConfig(level=logging.CRITICAL)
     left = trio.run(linger, RealEnv("cli"), settings, os.uname().nodename, timeout)
@@ -91,8 +86,6 @@ def settings_of(files: Sequence[str]) -> config.Client:
 
 async def linger(env: Env, settings: config.Client, host: str, timeout_s: float) -> list[str]:
     """Return when the servers of `host` may stop. Returns the mounts that time ran out for."""
-    from dfs.client import open_client
-
     left: list[str] = []
     try:
         async with open_client(env, settings, host + SHUTTING_DOWN) as client:
@@ -108,8 +101,6 @@ async def linger(env: Env, settings: config.Client, host: str, timeout_s: float)
 
 async def _wait(client: Client, host: str, left: list[str]) -> None:
     """Keep `left` up to date, until it is empty."""
-    from dfs.messages.cluster import GetClusterStatus
-
     clock, is_needed = client.shared.env.clock, False
     gathered_at = clock.monotonic() + GATHER_S
     while True:
@@ -131,8 +122,6 @@ async def _wait(client: Client, host: str, left: list[str]) -> None:
 
 
 async def _live_sessions(client: Client) -> list[SessionStatus]:
-    from dfs.messages.sessions import GetSessions, SessionState
-
     found: list[SessionStatus] = []
     while True:
         page = await client.cluster_call(GetSessions(found[-1].session if found else 0))

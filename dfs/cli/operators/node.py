@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import click
 
+from dfs.admin.chunkservers import Chunkserver, as_dict, find, server_table
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
+from dfs.cli.operators.drain import Drained, drain
+from dfs.cli.operators.overview import Overview, change, look
 from dfs.cli.output import counted, duration
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.config import units
-
-if TYPE_CHECKING:
-    from dfs.admin.chunkservers import Chunkserver
-    from dfs.cli.operators.overview import Overview
+from dfs.errors import Code, Failure
+from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 
 AWAY_END_S = 1e9  # end of the times that masters accept
 
@@ -42,55 +42,36 @@ def command() -> None:
 
 
 @command.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every chunkserver: its state, what it holds, its space.
 
     States: in service; draining, then drained; maintenance; DEAD; awaited, by a leader that is new.
     A `?` under chunks: it is dead and the leader does not know.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.admin.chunkservers import as_dict, server_table
-        from dfs.cli.operators.overview import look
-
-        servers = (await look(session)).servers
-        if as_json:
-            output.emit_json([as_dict(server) for server in servers])
-        else:
-            output.lines(server_table(servers))
-        return Exit.OK
-
-    return target.run(work)
+    servers = (await look(session)).servers
+    output.result([as_dict(server) for server in servers], server_table(servers), as_json)
 
 
 @command.command("drain")
-@cluster_options
+@in_session
 @_id
 @click.option("--wait", is_flag=True, help="Return when it is empty, showing progress.")
-def drain_command(target: Target, id: int, wait: bool) -> int:
+async def drain_command(session: CommandSession, id: int, wait: bool) -> int:
     """Move all chunks of chunkserver ID elsewhere; it gets no new ones.
 
     Every chunk keeps all its copies meanwhile. Ends by `dfs node back ID`, or when the empty server
     is stopped and removed. With --wait, Ctrl-C ends the waiting and not the drain.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.admin.chunkservers import find
-        from dfs.cli.operators.drain import Drained, drain
-        from dfs.cli.operators.overview import look
-
-        view = await look(session)
-        server = find(view.servers, id)
-        _warn_of_too_few(view, server)
-        return await drain(session, Drained(id), server.replicas, wait=wait)
-
-    return target.run(work)
+    view = await look(session)
+    server = find(view.servers, id)
+    _warn_of_too_few(view, server)
+    return await drain(session, Drained(id), server.replicas, wait=wait)
 
 
 @command.command("maintenance")
-@cluster_options
+@in_session
 @_id
 @click.option(
     "--for",
@@ -101,43 +82,27 @@ def drain_command(target: Target, id: int, wait: bool) -> int:
     metavar="TIME",
     help="Until it counts as any other: 90s, 30m, 2h, 1d; 0 for no end.",
 )
-def maintenance_command(target: Target, id: int, seconds: float) -> int:
+async def maintenance_command(session: CommandSession, id: int, seconds: float) -> None:
     """Allow chunkserver ID to be down for a while: no repair is started for it.
 
     It gets no new chunks from now on. When the time is over, or after `dfs node back ID`, it is in
     service again or, if it is not back, dead like any other.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.overview import change
-        from dfs.messages.cluster import ServerMode, SetServerMode
-
-        await _known(session, id, _warn_of_lacking_copies)
-        await change(session, SetServerMode(id, ServerMode.MAINTENANCE, "", seconds))
-        how_long = f"for {duration(seconds)}" if seconds else "until it is taken back"
-        output.line(f"chunkserver {id} is in maintenance {how_long}; `dfs node back {id}` ends it")
-        return Exit.OK
-
-    return target.run(work)
+    await _known(session, id, _warn_of_lacking_copies)
+    await change(session, SetServerMode(id, ServerMode.MAINTENANCE, "", seconds))
+    how_long = f"for {duration(seconds)}" if seconds else "until it is taken back"
+    output.line(f"chunkserver {id} is in maintenance {how_long}; `dfs node back {id}` ends it")
 
 
 @command.command("back")
-@cluster_options
+@in_session
 @_id
-def back_command(target: Target, id: int) -> int:
+async def back_command(session: CommandSession, id: int) -> None:
     """Put chunkserver ID in service again, after a drain or maintenance."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.overview import change
-        from dfs.messages.cluster import ServerMode, SetServerMode
-
-        server = await _known(session, id)
-        await change(session, SetServerMode(id, ServerMode.IN_SERVICE))
-        dead = "" if server.alive else ", but it is not alive: start it"
-        output.line(f"chunkserver {id} is in service{dead}")
-        return Exit.OK
-
-    return target.run(work)
+    server = await _known(session, id)
+    await change(session, SetServerMode(id, ServerMode.IN_SERVICE))
+    dead = "" if server.alive else ", but it is not alive: start it"
+    output.line(f"chunkserver {id} is in service{dead}")
 
 
 @command.command("remove")
@@ -153,9 +118,6 @@ def remove_command(target: Target, id: int, yes: bool) -> int:
         _confirm(target, id)
 
     async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.overview import change
-        from dfs.messages.cluster import RemoveServer
-
         await _known(session, id, must_be_removable)
         await change(session, RemoveServer(id))
         output.line(f"chunkserver {id} is removed from the registry")
@@ -168,23 +130,14 @@ def _confirm(target: Target, id: int) -> None:
     """Check the server, then ask the user. This is outside the event loop, so that Ctrl-C works."""
     if not sys.stdin.isatty():
         raise click.UsageError("this removes a chunkserver from the registry: add --yes.")
-    names = []
-
-    async def look(session: CommandSession) -> int:
-        names.append((await _known(session, id, must_be_removable)).name)
-        return Exit.OK
-
-    target.run(look)
-    click.confirm(f"Remove {names[0]} from the registry?", abort=True, err=True)
+    server = target.run(lambda session: _known(session, id, must_be_removable))
+    click.confirm(f"Remove {server.name} from the registry?", abort=True, err=True)
 
 
 async def _known(
     session: CommandSession, id: int, check: Callable[[Overview, Chunkserver], None] | None = None
 ) -> Chunkserver:
     """Return the server with that id after a check. Raises Failure(CONFIG)."""
-    from dfs.admin.chunkservers import find
-    from dfs.cli.operators.overview import look
-
     view = await look(session)
     server = find(view.servers, id)
     if check is not None:
@@ -194,8 +147,6 @@ async def _known(
 
 def must_be_removable(_view: Overview, server: Chunkserver) -> None:
     """Raise Failure, usually CONFIG, if the leader would refuse to remove the server."""
-    from dfs.errors import Code, Failure
-
     if server.awaited:
         text = f"the leader is new and waits for {server.name} to register; try again in a moment"
         raise Failure(Code.UNAVAILABLE, text)

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
+from dfs.cli.operators import quota_trees
 from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
-from dfs.cli.target import CommandSession, Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.messages.quotas import QuotaStatus
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.messages.operations import QuotaState
+from dfs.messages.quotas import QuotaStatus
 
 
 @click.group("quota")
@@ -44,48 +44,29 @@ def set_command(target: Target, path: str, size_bytes: int | None, files: int | 
         raise click.UsageError("Say --bytes, --files or both.")
 
     async def work(session: CommandSession) -> int:
-        from dfs.cli.operators import quota_trees
-
-        await quota_trees.set_quota(
-            session, await in_cluster(session, path, "setting"), size_bytes, files
-        )
+        directory = await in_cluster(session, path, "setting")
+        await quota_trees.set_quota(session, directory, size_bytes, files)
         return Exit.OK
 
     return target.run(work)
 
 
 @command.command("remove")
-@cluster_options
+@in_session
 @click.argument("path")
-def remove_command(target: Target, path: str) -> int:
+async def remove_command(session: CommandSession, path: str) -> None:
     """Take a directory's quota away; those above it go on."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators import quota_trees
-
-        await quota_trees.remove_quota(session, await in_cluster(session, path, "setting"))
-        return Exit.OK
-
-    return target.run(work)
+    await quota_trees.remove_quota(session, await in_cluster(session, path, "setting"))
 
 
 @command.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show all quotas and what is used of them."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators import quota_trees
-
-        found = await quota_trees.all_quotas(session)
-        if as_json:
-            output.emit_json([_as_dict(quota) for quota in found])
-        else:
-            output.lines(_table(found) if found else ["no directory has a quota"])
-        return Exit.OK
-
-    return target.run(work)
+    found = await quota_trees.all_quotas(session)
+    lines = _table(found) if found else ["no directory has a quota"]
+    output.result([_as_dict(quota) for quota in found], lines, as_json)
 
 
 def _table(found: list[QuotaStatus]) -> list[str]:
@@ -102,8 +83,6 @@ def _shares(used: int, most: int, shown: Any) -> tuple[str, str, str]:
 
 
 def _remark(quota: QuotaStatus) -> str:
-    from dfs.messages.operations import QuotaState
-
     if quota.state == QuotaState.SETTING:
         return "not all below it counts yet: say `dfs quota set` again, unless it still runs"
     if quota.state == QuotaState.REMOVING:
@@ -112,8 +91,6 @@ def _remark(quota: QuotaStatus) -> str:
 
 
 def _as_dict(quota: QuotaStatus) -> dict[str, Any]:
-    from dfs.messages.operations import QuotaState
-
     return {
         "path": os.fsdecode(quota.path),
         "inode": quota.inode,

@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.operators.user import registry_of
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.gateway.accounts.accounts import Account
-    from dfs.gateway.s3.auth.keys import Key
-    from dfs.http.proxies import Network
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.errors import Code, Failure
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.registry import refusal
+from dfs.gateway.s3.auth.accounts import follow
+from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store.buckets import Buckets
+from dfs.gateway.s3.store.notifications import Notices, Webhook
+from dfs.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:9000"
 
@@ -71,7 +75,6 @@ def run_command(
     SIGHUP has it read its configuration and its certificate again.
     """
     from dfs.gateway.s3 import process
-    from dfs.http.proxies import Proxies
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(
@@ -97,7 +100,7 @@ def key_group() -> None:
 
 
 @key_group.command("create")
-@cluster_options
+@in_session
 @click.option("--uid", type=click.IntRange(0, 2**32 - 2), help="The key's user; yours.")
 @click.option("--gid", type=click.IntRange(0, 2**32 - 2), help="Its group; yours, or the uid.")
 @click.option("--name", help="How the user is shown to others, if there is no account.")
@@ -105,8 +108,8 @@ def key_group() -> None:
 @click.option("--access-key", default="", help="Instead of a random one.")
 @click.option("--secret-key", default="", help="Instead of a random one.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
-def create_command(
-    target: Target,
+async def create_command(
+    session: CommandSession,
     uid: int | None,
     gid: int | None,
     name: str | None,
@@ -114,45 +117,33 @@ def create_command(
     access_key: str,
     secret_key: str,
     as_json: bool,
-) -> int:
+) -> None:
     """Make a key and print it. The secret is not shown again.
 
     A key of root's may do everything: no access control list and no policy holds for it, not even
     a Deny.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.auth.keys import Key, Keys, User, is_key_name
-
-        _must_be_root(session)
-        if access_key and not is_key_name(access_key):
-            raise click.UsageError("An access key has 16 to 128 letters and digits.")
-        owner = session.caller.uid if uid is None else uid
-        group = gid if gid is not None else session.caller.gid if uid is None else owner
-        key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
-        if account := await _enabled_account(session, owner):
-            key.gid = account.gid if gid is None else gid
-            made = await _create_for(session, account, key, access_key, name, email)
-        else:
-            await _must_be_no_accounts(session, name)
-            user = User(name or f"uid-{owner}", email) if name or email else None
-            made = await Keys(session.env, session.client).create(key, user, access_key)
-        if made is None:
-            output.complain(f"there is a key {access_key} already")
-            return Exit.FAILURE
-        if as_json:
-            output.emit_json({"access_key": made, "secret_key": key.secret, "uid": owner})
-        else:
-            output.lines([f"access key  {made}", f"secret key  {key.secret}"])
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    if access_key and not is_key_name(access_key):
+        raise click.UsageError("An access key has 16 to 128 letters and digits.")
+    owner = session.caller.uid if uid is None else uid
+    group = gid if gid is not None else session.caller.gid if uid is None else owner
+    key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
+    if account := await _enabled_account(session, owner):
+        key.gid = account.gid if gid is None else gid
+        made = await _create_for(session, account, key, access_key, name, email)
+    else:
+        await _must_be_no_accounts(session, name)
+        user = User(name or f"uid-{owner}", email) if name or email else None
+        made = await Keys(session.env, session.client).create(key, user, access_key)
+    if made is None:
+        raise click.ClickException(f"there is a key {access_key} already")
+    secrets = {"access_key": made, "secret_key": key.secret, "uid": owner}
+    output.result(secrets, [f"access key  {made}", f"secret key  {key.secret}"], as_json)
 
 
 async def _enabled_account(session: CommandSession, uid: int) -> Account | None:
     """Return the uid's account, if there is one. One that is disabled is refused."""
-    from dfs.gateway.accounts.registry import refusal
-
     account = await registry_of(session).accounts.find(uid)
     if account is not None and not account.enabled:
         raise refusal(f"{account.name} is disabled: first `dfs user set {account.name} --enable`")
@@ -161,8 +152,6 @@ async def _enabled_account(session: CommandSession, uid: int) -> Account | None:
 
 async def _must_be_no_accounts(session: CommandSession, name: str | None) -> None:
     """Policies that name an account must not reach another uid."""
-    from dfs.gateway.accounts.registry import refusal
-
     if name and (account := await registry_of(session).accounts.by_name(name)):
         raise refusal(f"{name} is the account of uid {account.uid}: choose another --name")
 
@@ -176,9 +165,6 @@ async def _create_for(
     email: str,
 ) -> str | None:
     """Like `Keys.create`. The name stays the account's, and an address goes to the account."""
-    from dfs.gateway.s3.auth.accounts import follow
-    from dfs.gateway.s3.auth.keys import Keys
-
     keys, accounts = Keys(session.env, session.client), registry_of(session).accounts
     made = await keys.create(key, None, access_key)
     if made and email:
@@ -190,63 +176,44 @@ async def _create_for(
 
 
 @key_group.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show all keys, without their secrets."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.auth.keys import Keys
-
-        _must_be_root(session)
-        keys = Keys(session.env, session.client)
-        found = [(name, await keys.documents.read(name)) for name in await keys.documents.names()]
-        listed = [
-            {
-                "access_key": name,
-                "user": await keys.name_of(key.uid),
-                "uid": key.uid,
-                "gid": key.gid,
-                "enabled": key.enabled,
-                "created": output.timestamp(key.created_ns),
-            }
-            for name, key in found
-            if key is not None
-        ]
-        if as_json:
-            output.emit_json(listed)
-        else:
-            rows = [["access key", "user", "uid", "gid", "enabled", "created"]]
-            rows += [[str(value) for value in one.values()] for one in listed]
-            output.lines(output.table(rows))
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    keys = Keys(session.env, session.client)
+    found = [(name, await keys.documents.read(name)) for name in await keys.documents.names()]
+    listed = [
+        {
+            "access_key": name,
+            "user": await keys.name_of(key.uid),
+            "uid": key.uid,
+            "gid": key.gid,
+            "enabled": key.enabled,
+            "created": output.timestamp(key.created_ns),
+        }
+        for name, key in found
+        if key is not None
+    ]
+    _show(listed, ["access key", "user", "uid", "gid", "enabled", "created"], as_json)
 
 
 def _switch(name: str, text: str, *, enabled: bool) -> None:
     @key_group.command(name, help=text)
-    @cluster_options
+    @in_session
     @click.argument("access_key")
-    def switch(target: Target, access_key: str) -> int:
-        async def work(session: CommandSession) -> int:
-            from msgspec.structs import replace
-
-            from dfs.gateway.s3.auth.accounts import follow
-            from dfs.gateway.s3.auth.keys import Keys
-
-            _must_be_root(session)
-            keys = Keys(session.env, session.client)
-            key = await keys.documents.read(access_key)
-            account = await _enabled_account(session, key.uid) if key and enabled else None
-            changed = await keys.documents.change(
-                access_key, lambda old: replace(old, enabled=enabled, suspended=False)
-            )
-            if account is not None:
-                await follow(keys, registry_of(session).accounts, account.uid)
-            return _known(changed is not None, access_key)
-
-        return target.run(work)
+    async def switch(session: CommandSession, access_key: str) -> None:
+        _must_be_root(session)
+        keys = Keys(session.env, session.client)
+        key = await keys.documents.read(access_key)
+        account = await _enabled_account(session, key.uid) if key and enabled else None
+        changed = await keys.documents.change(
+            access_key, lambda old: replace(old, enabled=enabled, suspended=False)
+        )
+        if account is not None:
+            await follow(keys, registry_of(session).accounts, account.uid)
+        if changed is None:
+            raise click.ClickException(f"there is no key {access_key}")
 
 
 _switch("disable", "Disable a key until it is enabled again.", enabled=False)
@@ -254,25 +221,18 @@ _switch("enable", "Enable a disabled key.", enabled=True)
 
 
 @key_group.command("delete")
-@cluster_options
+@in_session
 @click.argument("access_key")
-def delete_command(target: Target, access_key: str) -> int:
+async def delete_command(session: CommandSession, access_key: str) -> None:
     """Delete a key. Its user's buckets and files stay."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.auth.keys import Keys
-
-        _must_be_root(session)
-        keys = Keys(session.env, session.client)
-        return _known(await keys.documents.remove(access_key), access_key)
-
-    return target.run(work)
+    _must_be_root(session)
+    if not await Keys(session.env, session.client).documents.remove(access_key):
+        raise click.ClickException(f"there is no key {access_key}")
 
 
-def _known(is_there: bool, access_key: str) -> int:
-    if not is_there:
-        output.complain(f"there is no key {access_key}")
-    return Exit.OK if is_there else Exit.FAILURE
+def _show(listed: Sequence[Mapping[str, object]], head: list[str], as_json: bool) -> None:
+    rows = [[str(value) for value in one.values()] for one in listed]
+    output.result(listed, output.table([head, *rows]), as_json)
 
 
 def _must_be_root(session: CommandSession) -> None:
@@ -293,76 +253,49 @@ def webhook_group() -> None:
 
 
 @webhook_group.command("add")
-@cluster_options
+@in_session
 @click.argument("name")
 @click.argument("url")
 @click.option("--secret", default="", help="Signs what is sent; instead of a random one.")
-def add_webhook_command(target: Target, name: str, url: str, secret: str) -> int:
+async def add_webhook_command(session: CommandSession, name: str, url: str, secret: str) -> None:
     """Have events sent to URL, http or https. The secret is not shown again."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.store.notifications import Notices, Webhook
-
-        _must_be_root(session)
-        if not url.startswith(("http://", "https://")):
-            raise click.UsageError("URL begins with http:// or https://.")
-        if not name.isascii() or not name.replace("-", "").isalnum():
-            raise click.UsageError("NAME has letters, digits and -.")
-        signs_with = secret or session.env.random.token(24).hex()
-        webhooks = Notices(session.env, session.client).webhooks
-        if not await webhooks.add(name, Webhook(url, signs_with)):
-            output.complain(f"there is a webhook {name} already")
-            return Exit.FAILURE
-        output.lines([f"arn     arn:dfs:webhook:::{name}", f"secret  {signs_with}"])
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    if not url.startswith(("http://", "https://")):
+        raise click.UsageError("URL begins with http:// or https://.")
+    if not name.isascii() or not name.replace("-", "").isalnum():
+        raise click.UsageError("NAME has letters, digits and -.")
+    signs_with = secret or session.env.random.token(24).hex()
+    webhooks = Notices(session.env, session.client).webhooks
+    if not await webhooks.add(name, Webhook(url, signs_with)):
+        raise click.ClickException(f"there is a webhook {name} already")
+    output.lines([f"arn     arn:dfs:webhook:::{name}", f"secret  {signs_with}"])
 
 
 @webhook_group.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def webhooks_command(target: Target, as_json: bool) -> int:
+async def webhooks_command(session: CommandSession, as_json: bool) -> None:
     """Show all webhooks, and how many events wait to be sent."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.store.notifications import Notices
-
-        _must_be_root(session)
-        notices = Notices(session.env, session.client)
-        waiting = [await notices.events.read(id_) for id_ in await notices.events.names()]
-        listed = []
-        for name in await notices.webhooks.names():
-            webhook = await notices.webhooks.read(name)
-            count = sum(1 for event in waiting if event is not None and name in event.targets)
-            if webhook is not None:
-                listed.append({"name": name, "url": webhook.url, "waiting": count})
-        if as_json:
-            output.emit_json(listed)
-        else:
-            rows = [["webhook", "url", "waiting"]]
-            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in listed]))
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    notices = Notices(session.env, session.client)
+    waiting = [await notices.events.read(id_) for id_ in await notices.events.names()]
+    listed = []
+    for name in await notices.webhooks.names():
+        webhook = await notices.webhooks.read(name)
+        count = sum(1 for event in waiting if event is not None and name in event.targets)
+        if webhook is not None:
+            listed.append({"name": name, "url": webhook.url, "waiting": count})
+    _show(listed, ["webhook", "url", "waiting"], as_json)
 
 
 @webhook_group.command("remove")
-@cluster_options
+@in_session
 @click.argument("name")
-def remove_webhook_command(target: Target, name: str) -> int:
+async def remove_webhook_command(session: CommandSession, name: str) -> None:
     """Remove a webhook. What was still to be sent there is dropped."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.store.notifications import Notices
-
-        _must_be_root(session)
-        if not await Notices(session.env, session.client).webhooks.remove(name):
-            output.complain(f"there is no webhook {name}")
-            return Exit.FAILURE
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    if not await Notices(session.env, session.client).webhooks.remove(name):
+        raise click.ClickException(f"there is no webhook {name}")
 
 
 # -- buckets
@@ -374,84 +307,52 @@ def bucket_group() -> None:
 
 
 @bucket_group.command("add")
-@cluster_options
+@in_session
 @click.argument("directory")
 @click.option("--name", help="What S3 calls it; the directory's own name.")
-def add_command(target: Target, directory: str, name: str | None) -> int:
+async def add_command(session: CommandSession, directory: str, name: str | None) -> None:
     """Make a bucket of a directory that is there, with all files in it.
 
     Who may do what there is what the permissions of files say, as on a mount.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.errors import Code, Failure
-        from dfs.gateway.s3.errors import S3Error
-        from dfs.gateway.s3.store.buckets import Buckets
-
-        _must_be_root(session)
-        path = await in_cluster(session, directory, "setting")
-        found = await session.tree.find(path)
-        if not stat.S_ISDIR(found.mode):
-            raise Failure(Code.CONFIG, f"{directory} is no directory")
-        called = name or PurePosixPath(os.fsdecode(path)).name.lower()
-        try:
-            await Buckets(session.env, session.client).adopt(called, found.inode, found.uid)
-        except S3Error as error:
-            output.complain(f"{called}: {error.message}")
-            return Exit.FAILURE
-        output.line(f"{directory} is the bucket {called}")
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    path = await in_cluster(session, directory, "setting")
+    found = await session.tree.find(path)
+    if not stat.S_ISDIR(found.mode):
+        raise Failure(Code.CONFIG, f"{directory} is no directory")
+    called = name or PurePosixPath(os.fsdecode(path)).name.lower()
+    try:
+        await Buckets(session.env, session.client).adopt(called, found.inode, found.uid)
+    except S3Error as error:
+        raise click.ClickException(f"{called}: {error.message}") from None
+    output.line(f"{directory} is the bucket {called}")
 
 
 @bucket_group.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def buckets_command(target: Target, as_json: bool) -> int:
+async def buckets_command(session: CommandSession, as_json: bool) -> None:
     """Show all buckets."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.auth.keys import Identity
-        from dfs.gateway.s3.store.buckets import Buckets
-
-        _must_be_root(session)
-        found = await Buckets(session.env, session.client).owned_by(
-            Identity(session.caller, "root")
-        )
-        listed = [
-            {
-                "name": bucket.name,
-                "uid": bucket.owner,
-                "inode": bucket.directory,
-                "versioning": bucket.versioning or "off",
-                "created": output.timestamp(bucket.created_ns),
-            }
-            for bucket in found
-        ]
-        if as_json:
-            output.emit_json(listed)
-        else:
-            rows = [["bucket", "uid", "inode", "versions", "created"]]
-            output.lines(output.table(rows + [[str(v) for v in one.values()] for one in listed]))
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    found = await Buckets(session.env, session.client).owned_by(Identity(session.caller, "root"))
+    listed = [
+        {
+            "name": bucket.name,
+            "uid": bucket.owner,
+            "inode": bucket.directory,
+            "versioning": bucket.versioning or "off",
+            "created": output.timestamp(bucket.created_ns),
+        }
+        for bucket in found
+    ]
+    _show(listed, ["bucket", "uid", "inode", "versions", "created"], as_json)
 
 
 @bucket_group.command("remove")
-@cluster_options
+@in_session
 @click.argument("name")
-def remove_command(target: Target, name: str) -> int:
+async def remove_command(session: CommandSession, name: str) -> None:
     """Remove a bucket from S3. Its directory stays as it is."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.gateway.s3.store.buckets import Buckets
-
-        _must_be_root(session)
-        if not await Buckets(session.env, session.client).documents.remove(name):
-            output.complain(f"there is no bucket {name}")
-            return Exit.FAILURE
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session)
+    if not await Buckets(session.env, session.client).documents.remove(name):
+        raise click.ClickException(f"there is no bucket {name}")

@@ -6,31 +6,35 @@ some of them could not be asked, and 3 when none could.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
 import msgspec
+import trio
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
+from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
 from dfs.cli.target import Target, cluster_options
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
+    ClearQuarantine,
+    ControlScrub,
     DiskScrub,
+    GetScrubStatus,
+    ListQuarantine,
     QuarantineCleared,
     QuarantinedFile,
+    QuarantinePage,
     ScrubAction,
     ScrubPass,
     ScrubStatus,
 )
-
-if TYPE_CHECKING:
-    from dfs.cli.operators.chunkserver_queries import ServerReply
-    from dfs.rpc import Connection
-    from dfs.rpc.codec import Message
+from dfs.rpc import Connection
+from dfs.rpc.codec import Message
+from dfs.runtime.real import RealEnv
 
 T = TypeVar("T")
 
@@ -57,8 +61,6 @@ def command() -> None:
 @_json_option
 def status(target: Target, server: int | None, as_json: bool) -> int:
     """Show how far the scrub of each disk is, and what it found."""
-    from dfs.messages.scrubbing import GetScrubStatus
-
     return _show(_ask_all(target, server, GetScrubStatus()), as_json)
 
 
@@ -103,10 +105,9 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
     if not clear:
         return _list(target, server, as_json)
     if not yes:
-        if not sys.stdin.isatty():
-            raise click.UsageError("--clear deletes; where nobody can be asked, give --yes too.")
         which = "all chunkservers" if server is None else f"chunkserver {server}"
-        click.confirm(f"Delete what {which} set aside?", abort=True, err=True)
+        refusal = "--clear deletes; where nobody can be asked, give --yes too."
+        output.confirm(f"Delete what {which} set aside?", refusal)
     return _clear(target, server, as_json)
 
 
@@ -116,11 +117,6 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
 def _run(
     target: Target, server: int | None, ask: Callable[[Connection], Awaitable[T]]
 ) -> list[ServerReply[T]]:
-    import trio
-
-    from dfs.cli.operators.chunkserver_queries import ask_servers
-    from dfs.runtime.real import RealEnv
-
     settings = target.settings()
     timeout_s = min(ASK_TIMEOUT_S, target.timeout_s)
     return trio.run(ask_servers, RealEnv("cli"), settings, timeout_s, server, ask)
@@ -137,14 +133,10 @@ def _ask_all(
 
 
 def _control(target: Target, server: int | None, action: ScrubAction, as_json: bool) -> int:
-    from dfs.messages.scrubbing import ControlScrub
-
     return _show(_ask_all(target, server, ControlScrub(action)), as_json)
 
 
 def _list(target: Target, server: int | None, as_json: bool) -> int:
-    from dfs.messages.scrubbing import GetScrubStatus, ListQuarantine, QuarantinePage
-
     async def ask(connection: Connection) -> list[tuple[str, QuarantinedFile]]:
         found: list[tuple[str, QuarantinedFile]] = []
         answer = await connection.call(GetScrubStatus(), timeout_s=ASK_TIMEOUT_S)
@@ -168,8 +160,6 @@ def _list(target: Target, server: int | None, as_json: bool) -> int:
 
 
 def _clear(target: Target, server: int | None, as_json: bool) -> int:
-    from dfs.messages.scrubbing import ClearQuarantine
-
     async def ask(connection: Connection) -> QuarantineCleared:
         message = ClearQuarantine("")
         answer: QuarantineCleared = (

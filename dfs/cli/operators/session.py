@@ -9,7 +9,16 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.operators.lease_tables import (
+    drop,
+    find,
+    session_as_dict,
+    session_table,
+    sessions,
+    what_is_lost,
+)
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.errors import printable
 
 
 def number_of(_ctx: click.Context, _parameter: click.Parameter, value: str) -> int:
@@ -32,26 +41,16 @@ def command() -> None:
 
 
 @command.command("list")
-@cluster_options
+@in_session
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every session: whose it is, what it holds and has open.
 
     States: alive; silent, since when; awaited, by a leader that is new; ending, after a drop. Of
     inodes that it owns it may have changes that it has not handed over yet.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.lease_tables import session_as_dict, session_table, sessions
-
-        found = await sessions(session)
-        if as_json:
-            output.emit_json([session_as_dict(each) for each in found])
-        else:
-            output.lines(session_table(found))
-        return Exit.OK
-
-    return target.run(work)
+    found = await sessions(session)
+    output.result([session_as_dict(each) for each in found], session_table(found), as_json)
 
 
 @command.command("drop")
@@ -69,9 +68,6 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
         _confirm(target, id)
 
     async def work(session: CommandSession) -> int:
-        from dfs.cli.operators.lease_tables import drop, find, sessions
-        from dfs.errors import printable
-
         name = find(await sessions(session), id).client
         await drop(session, id)
         output.line(f"session {id:#x} of {printable(name)} is ended")
@@ -82,16 +78,7 @@ def drop_command(target: Target, id: int, yes: bool) -> int:
 
 def _confirm(target: Target, id: int) -> None:
     """Show what is lost and ask the user. This is outside the event loop, so that Ctrl-C works."""
-    from dfs.cli.operators.lease_tables import find, sessions, what_is_lost
-
     if not sys.stdin.isatty():
         raise click.UsageError("this ends a client's session: add --yes.")
-    losses = []
-
-    async def look(session: CommandSession) -> int:
-        losses.append(what_is_lost(find(await sessions(session), id)))
-        return Exit.OK
-
-    target.run(look)
-    output.remark(losses[0])
+    output.remark(what_is_lost(find(target.run(sessions), id)))
     click.confirm("End it?", abort=True, err=True)

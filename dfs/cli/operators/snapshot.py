@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,12 +13,11 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.client import diff, snapshots
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-
-if TYPE_CHECKING:
-    from dfs.messages.snapshots import Schedule, Snapshot, Snapshots
+from dfs.messages.snapshots import Schedule, Snapshot
 
 EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
 SIGNS = {"added": "+", "removed": "-", "changed": "M"}
@@ -44,55 +43,43 @@ def _new_name(_context: click.Context, _parameter: click.Parameter, value: str |
 
 
 @command.command("create")
-@cluster_options
+@in_session
 @click.argument("name", required=False, callback=_new_name)
 @json_option
-def create_command(target: Target, name: bytes, as_json: bool) -> int:
+async def create_command(session: CommandSession, name: bytes, as_json: bool) -> None:
     """Take a snapshot, and print its name. Without NAME it is named after the time in UTC.
 
     It has all that programs had written before, on any mount, synced or not. Writers pause for a
     moment. A client that does not answer loses its session, and is named.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.client import snapshots
-
-        made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
-        assert made.snapshot is not None
-        for client in made.silent:
-            output.remark(f"warning: {client} did not answer; its last changes may be missing")
-        for inode in made.unended:
-            output.remark(f"warning: inode {inode} may lack the last appends of a dead client")
-        if as_json:
-            lacking = {"silent": made.silent, "unended": made.unended}
-            output.emit_json({**_as_dict(made.snapshot), **lacking})
-        else:
-            output.line(output.shown(made.snapshot.name))
-        return Exit.OK
-
-    return target.run(work)
+    made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
+    assert made.snapshot is not None
+    for client in made.silent:
+        output.remark(f"warning: {client} did not answer; its last changes may be missing")
+    for inode in made.unended:
+        output.remark(f"warning: inode {inode} may lack the last appends of a dead client")
+    if as_json:
+        lacking = {"silent": made.silent, "unended": made.unended}
+        output.emit_json({**_as_dict(made.snapshot), **lacking})
+    else:
+        output.line(output.shown(made.snapshot.name))
 
 
 @command.command("list")
-@cluster_options
+@in_session
 @json_option
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, as_json: bool) -> None:
     """List the snapshots, the oldest first."""
-
-    async def work(session: CommandSession) -> int:
-        found = await _listed(session)
-        if as_json:
-            output.emit_json([_as_dict(one) for one in reversed(found.snapshots)])
-        elif found.snapshots:
-            rows = [_as_row(one) for one in reversed(found.snapshots)]
-            output.lines(output.table([["name", "taken", "by"], *rows]))
-        else:
-            output.remark("there are no snapshots")
-        if found.going and not as_json:
-            output.remark(f"the space of {output.counted(found.going, 'snapshot')} is being freed")
-        return Exit.OK
-
-    return target.run(work)
+    found = await snapshots.listed(session.client)
+    if as_json:
+        output.emit_json([_as_dict(one) for one in reversed(found.snapshots)])
+    elif found.snapshots:
+        rows = [_as_row(one) for one in reversed(found.snapshots)]
+        output.lines(output.table([["name", "taken", "by"], *rows]))
+    else:
+        output.remark("there are no snapshots")
+    if found.going and not as_json:
+        output.remark(f"the space of {output.counted(found.going, 'snapshot')} is being freed")
 
 
 def _as_row(one: Snapshot) -> list[str]:
@@ -110,24 +97,18 @@ def _as_dict(one: Snapshot) -> dict[str, Any]:
 
 
 @command.command("remove")
-@cluster_options
+@in_session
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-def remove_command(target: Target, names: tuple[str, ...]) -> int:
+async def remove_command(session: CommandSession, names: tuple[str, ...]) -> int:
     """Remove snapshots for good. What only they have is freed in the background."""
-
-    async def work(session: CommandSession) -> int:
-        from dfs.client import snapshots
-
-        outcome, found = Outcome(), await _listed(session)
-        for name in dict.fromkeys(names):
-            try:
-                await snapshots.remove(session.client, snapshots.named(found, os.fsencode(name)))
-                outcome.succeed()
-            except Failure as error:
-                outcome.fail(error)
-        return outcome.exit_code()
-
-    return target.run(work)
+    outcome, found = Outcome(), await snapshots.listed(session.client)
+    for name in dict.fromkeys(names):
+        try:
+            await snapshots.remove(session.client, snapshots.named(found, os.fsencode(name)))
+            outcome.succeed()
+        except Failure as error:
+            outcome.fail(error)
+    return outcome.exit_code()
 
 
 @command.command("schedule")
@@ -155,16 +136,16 @@ def schedule_command(
     async def work(session: CommandSession) -> int:
         if every is not None:
             await _set_schedule(session, round(every), keep or 0)
-        _show_schedules((await _listed(session)).schedules, as_json=as_json)
+        _show_schedules((await snapshots.listed(session.client)).schedules, as_json=as_json)
         return Exit.OK
 
     return target.run(work)
 
 
 async def _set_schedule(session: CommandSession, every_s: int, keep: int) -> None:
-    from dfs.client import snapshots
-
-    if not keep and all(one.every_s != every_s for one in (await _listed(session)).schedules):
+    if not keep and all(
+        one.every_s != every_s for one in (await snapshots.listed(session.client)).schedules
+    ):
         text = f"there is no schedule {_interval(every_s)}; `dfs snapshot schedule` shows all"
         raise Failure(Code.CONFIG, text)
     await snapshots.schedule(session.client, every_s, keep)
@@ -187,57 +168,40 @@ def _interval(every_s: int) -> str:
 
 
 @command.command("access")
-@cluster_options
+@in_session
 @click.argument("who", type=click.Choice(["root", "all"]), required=False)
 @json_option
-def access_command(target: Target, who: str | None, as_json: bool) -> int:
+async def access_command(session: CommandSession, who: str | None, as_json: bool) -> None:
     """Set or show who gets into snapshots.
 
     With `all`, users read there what they were allowed to read when the snapshot was taken.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.client import snapshots
-
-        if who is not None:
-            _must_be_root(session, "changes the access to snapshots")
-            await snapshots.set_access(session.client, root_only=who == "root")
-        now = "root" if (await _listed(session)).root_only else "all"
-        if as_json:
-            output.emit_json({"access": now})
-        else:
-            output.line(now)
-        return Exit.OK
-
-    return target.run(work)
+    if who is not None:
+        _must_be_root(session, "changes the access to snapshots")
+        await snapshots.set_access(session.client, root_only=who == "root")
+    now = "root" if (await snapshots.listed(session.client)).root_only else "all"
+    output.result({"access": now}, [now], as_json)
 
 
 @command.command("diff")
-@cluster_options
+@in_session
 @click.argument("start", metavar="A")
 @click.argument("end", metavar="[B]", required=False)
 @json_option
-def diff_command(target: Target, start: str, end: str | None, as_json: bool) -> int:
+async def diff_command(session: CommandSession, start: str, end: str | None, as_json: bool) -> None:
     """List the paths that differ from snapshot A to snapshot B, or to the present.
 
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
     """
-
-    async def work(session: CommandSession) -> int:
-        from dfs.client import diff, snapshots
-
-        _must_be_root(session, "compares snapshots")
-        known = await _listed(session)
-        names = [os.fsencode(name) for name in (start, end) if name is not None]
-        numbers = [snapshots.named(known, name).number for name in names]
-        found = await diff.between(session.client.cluster_call, *numbers)
-        if as_json:
-            output.emit_json([_difference_as_dict(*one) for one in found])
-        else:
-            output.lines([_difference_as_line(*one) for one in found])
-        return Exit.OK
-
-    return target.run(work)
+    _must_be_root(session, "compares snapshots")
+    known = await snapshots.listed(session.client)
+    names = [os.fsencode(name) for name in (start, end) if name is not None]
+    numbers = [snapshots.named(known, name).number for name in names]
+    found = await diff.between(session.client.cluster_call, *numbers)
+    if as_json:
+        output.emit_json([_difference_as_dict(*one) for one in found])
+    else:
+        output.lines([_difference_as_line(*one) for one in found])
 
 
 def _difference_as_dict(path: bytes, how: str, mode: int) -> dict[str, str]:
@@ -246,12 +210,6 @@ def _difference_as_dict(path: bytes, how: str, mode: int) -> dict[str, str]:
 
 def _difference_as_line(path: bytes, how: str, mode: int) -> str:
     return f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
-
-
-async def _listed(session: CommandSession) -> Snapshots:
-    from dfs.client import snapshots
-
-    return await snapshots.listed(session.client)
 
 
 def _must_be_root(session: CommandSession, does: str) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import click
+import trio
 
 from dfs.admin import chunkservers
 from dfs.admin.health import Health, State, judge
@@ -17,6 +18,7 @@ from dfs.cli.operators import status_screen
 from dfs.cli.target import Target, cluster_options
 from dfs.client.masters.direct_queries import Answer, ask_patiently, leader_among
 from dfs.rpc.wrong_cluster import difference
+from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 3.0
 
@@ -56,10 +58,6 @@ def command(
     Every master is asked by itself, so this works without a leader too. Exit code 0 when a leader
     answers, 3 when none does; with --check 1 when the state is not safe.
     """
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     _refuse_mixtures(watching, notify, remember, check or digest)
     if watching:
         from dfs.cli.operators import watch

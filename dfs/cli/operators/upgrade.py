@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+
+_LOSS = "What was written since the upgrade will be lost, and files deleted since may lack data"
 
 
 @click.command("upgrade")
@@ -32,8 +33,8 @@ def command(directories: tuple[str, ...], undo: bool, finish: bool, yes: bool) -
         _check_owner(path)
     found = work.claimed(RealEnv("upgrade"), [os.path.abspath(path) for path in directories])
     if undo:
-        if work.check_can_undo(found):
-            _confirm(yes)
+        if work.check_can_undo(found) and not yes:
+            output.confirm(f"{_LOSS}. Go on?", f"{_LOSS}. To go on, add --yes.")
         work.undo(found, output.remark)
     elif finish:
         work.finish(found, output.remark)
@@ -47,12 +48,3 @@ def _check_owner(path: str) -> None:
     if os.path.exists(path) and (owner := os.stat(path).st_uid) != os.geteuid():
         text = f"{path} belongs to the user with id {owner}: run this command as that user"
         raise click.UsageError(f"{text}, for instance by `sudo -u '#{owner}' dfs upgrade ...`.")
-
-
-def _confirm(yes: bool) -> None:
-    if yes:
-        return
-    text = "What was written since the upgrade will be lost, and files deleted since may lack data"
-    if not sys.stdin.isatty():
-        raise click.UsageError(f"{text}. To go on, add --yes.")
-    click.confirm(f"{text}. Go on?", abort=True, err=True)

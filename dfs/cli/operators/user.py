@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from collections.abc import Awaitable, Callable
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import click
+from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.gateway.accounts import passwords
+from dfs.gateway.accounts.accounts import Account, Role
+from dfs.gateway.accounts.invitations import Invitations
+from dfs.gateway.accounts.passwords import Passwords
+from dfs.gateway.accounts.registry import Registry, home_names, refusal
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.accounts.team_folders import make_team_folder
+from dfs.gateway.s3.auth.accounts import follow, release
+from dfs.gateway.s3.auth.keys import Keys
 
-if TYPE_CHECKING:
-    from dfs.gateway.accounts.accounts import Account, Role
-    from dfs.gateway.accounts.registry import Registry
-
+P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
 
 ROLES = click.Choice(("admin", "user", "guest"))
@@ -46,20 +54,26 @@ def run_managed(target: Target, work: Callable[[CommandSession, Registry], Await
     return target.run(managed)
 
 
+def managing(
+    work: Callable[Concatenate[CommandSession, Registry, P], Awaitable[None]],
+) -> Callable[P, int]:
+    """Decorator: like `in_session`, for an administrator's work."""
+
+    @functools.wraps(work)
+    def command(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
+        return run_managed(target, lambda *opened: work(*opened, *args, **kwargs))
+
+    return cluster_options(command)
+
+
 def registry_of(session: CommandSession) -> Registry:
     """Return the accounts as the session's configuration has them."""
-    from dfs.gateway.accounts.registry import Registry
-    from dfs.gateway.accounts.system_users import Machine
-
     machine = Machine(session.env, rules=session.settings.people == "system")
     return Registry(session.env, session.client, machine)
 
 
 async def _update_s3(session: CommandSession, registry: Registry, uid: int) -> None:
     """Have the uid's access keys follow its account."""
-    from dfs.gateway.s3.auth.accounts import follow
-    from dfs.gateway.s3.auth.keys import Keys
-
     keys = Keys(session.env, session.client)
     old = await keys.name_of(uid)
     await follow(keys, registry.accounts, uid)
@@ -69,9 +83,6 @@ async def _update_s3(session: CommandSession, registry: Registry, uid: int) -> N
 
 async def _must_be_free_in_s3(session: CommandSession, uid: int, name: str, email: str) -> None:
     """Policies and grants find users by name and address, so these must mean nobody else."""
-    from dfs.gateway.accounts.registry import refusal
-    from dfs.gateway.s3.auth.keys import Keys
-
     keys = Keys(session.env, session.client)
     holders = await keys.uids_of(name) if name else []
     if name.startswith("uid-") and name[4:].isascii() and name[4:].isdecimal():
@@ -102,8 +113,6 @@ def _details(function: F) -> F:
 
 
 def _read_password() -> str:
-    from dfs.gateway.accounts import passwords
-
     if sys.stdin.isatty():
         typed = str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
     else:
@@ -124,9 +133,6 @@ async def _values(
     session: CommandSession, registry: Registry, groups: str | None, password: str, **options: Any
 ) -> dict[str, Any]:
     """Check the options, and return the fields of an account that they set."""
-    from dfs.gateway.accounts.passwords import Passwords
-    from dfs.gateway.accounts.registry import home_names, refusal
-
     values = {name: value for name, value in options.items() if value is not None}
     if session.settings.people == "system" and (groups is not None or "name" in values):
         raise refusal('with people = "system" names and groups are the machine\'s: use usermod')
@@ -162,8 +168,6 @@ async def _as_dict(registry: Registry, account: Account) -> dict[str, Any]:
 async def _invite(
     session: CommandSession, registry: Registry, uid: int, url: str
 ) -> dict[str, str]:
-    from dfs.gateway.accounts.invitations import Invitations
-
     secret, ends_ns = await Invitations(session.env, registry.accounts).make(uid)
     link = f"{url.rstrip('/')}/invite/{secret}"
     return {"invitation": link, "expires": output.timestamp(ends_ns)}
@@ -204,10 +208,6 @@ def create_command(
     password = _read_password() if password_stdin else ""
 
     async def work(session: CommandSession, registry: Registry) -> None:
-        from msgspec.structs import replace
-
-        from dfs.gateway.s3.auth.keys import Keys
-
         await registry.check_name(name)
         values = await _values(session, registry, password=password, **details)
         draft, keys = await registry.draft(name, role, uid), Keys(session.env, session.client)
@@ -229,21 +229,14 @@ def create_command(
 
 
 @command.command("list")
-@cluster_options
+@managing
 @_json_option
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(_session: CommandSession, registry: Registry, as_json: bool) -> None:
     """Show all accounts."""
-
-    async def work(_session: CommandSession, registry: Registry) -> None:
-        accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
-        listed = [await _as_dict(registry, account) for account in accounts]
-        if as_json:
-            output.emit_json(listed)
-        else:
-            head = ["name", "uid", "role", "groups", "home", "login"]
-            output.lines(output.table([head, *map(_row, listed)]))
-
-    return run_managed(target, work)
+    accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
+    listed = [await _as_dict(registry, account) for account in accounts]
+    head = ["name", "uid", "role", "groups", "home", "login"]
+    output.result(listed, output.table([head, *map(_row, listed)]), as_json)
 
 
 def _row(one: dict[str, Any]) -> list[str]:
@@ -280,8 +273,6 @@ def set_command(
         details |= {"factor": "", "factor_offered": "", "recovery": ()}
 
     async def work(session: CommandSession, registry: Registry) -> None:
-        from msgspec.structs import replace
-
         old = await registry.named(who)
         if details["name"] not in (None, who):
             await registry.check_name(details["name"])
@@ -302,98 +293,87 @@ def set_command(
 
 
 @command.command("disable")
-@cluster_options
+@managing
 @click.argument("name")
 @_json_option
-def disable_command(target: Target, name: str, as_json: bool) -> int:
+async def disable_command(
+    session: CommandSession, registry: Registry, name: str, as_json: bool
+) -> None:
     """Log a user out, and disable the password, tokens and S3 keys."""
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        account = await registry.named(name)
-        await _disable(session, registry, account.uid)
-        if as_json:
-            output.emit_json(await _as_dict(registry, account) | {"enabled": False})
-
-    return run_managed(target, work)
+    account = await registry.named(name)
+    await _disable(session, registry, account.uid)
+    if as_json:
+        output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
 
 @command.command("delete")
-@cluster_options
+@managing
 @click.argument("name")
 @_json_option
-def delete_command(target: Target, name: str, as_json: bool) -> int:
+async def delete_command(
+    session: CommandSession, registry: Registry, name: str, as_json: bool
+) -> None:
     """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        from dfs.gateway.s3.auth.accounts import release
-        from dfs.gateway.s3.auth.keys import Keys
-
-        account = await registry.named(name)
-        await _disable(session, registry, account.uid)
-        await release(Keys(session.env, session.client), account.uid)
-        await registry.remove(account.uid)
-        if as_json:
-            output.emit_json(await _as_dict(registry, account) | {"enabled": False})
-
-    return run_managed(target, work)
+    account = await registry.named(name)
+    await _disable(session, registry, account.uid)
+    await release(Keys(session.env, session.client), account.uid)
+    await registry.remove(account.uid)
+    if as_json:
+        output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
 
 @command.command("invite")
-@cluster_options
+@managing
 @click.argument("name")
 @_url_option
 @_json_option
-def invite_command(target: Target, name: str, url: str, as_json: bool) -> int:
+async def invite_command(
+    session: CommandSession, registry: Registry, name: str, url: str, as_json: bool
+) -> None:
     """Print a link with which a user chooses a password, or resets a forgotten one."""
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        from dfs.gateway.accounts.registry import refusal
-
-        account = await registry.named(name)
-        if not account.enabled:
-            raise refusal(f"{name} is disabled: first `dfs user set {name} --enable`")
-        invitation = await _invite(session, registry, account.uid, url)
-        if as_json:
-            output.emit_json({"name": name} | invitation)
-        else:
-            _print_invitation(name, invitation)
-
-    return run_managed(target, work)
+    account = await registry.named(name)
+    if not account.enabled:
+        raise refusal(f"{name} is disabled: first `dfs user set {name} --enable`")
+    invitation = await _invite(session, registry, account.uid, url)
+    if as_json:
+        output.emit_json({"name": name} | invitation)
+    else:
+        _print_invitation(name, invitation)
 
 
 @command.command("folder")
-@cluster_options
+@managing
 @click.argument("path")
 @click.option("--group", required=True, help="Its name or gid.")
 @click.option("-r", "--recursive", is_flag=True, help="Also open what is in it already.")
 @_json_option
-def folder_command(target: Target, path: str, group: str, recursive: bool, as_json: bool) -> int:
+async def folder_command(
+    session: CommandSession,
+    registry: Registry,
+    path: str,
+    group: str,
+    recursive: bool,
+    as_json: bool,
+) -> None:
     """Make a team folder, in which all members of a group may change everything.
 
     It gets the group, mode 2770 and a default ACL. A folder that
     exists keeps its owner, and what others may do.
     """
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        from dfs.gateway.accounts.registry import home_names, refusal
-        from dfs.gateway.accounts.team_folders import make_team_folder
-
-        gid = await registry.accounts.groups.gid_of(group)
-        if gid is None:
-            raise refusal(f"there is no group {group!r}: `dfs user set NAME --groups` makes one")
-        folder = await _folder(session, path)
-        if not home_names(folder):
-            raise refusal("/ cannot be a team folder: give a path such as /teams/design")
-        count = 0
-        with shown_progress(quiet=as_json) as progress:
-            async for name, found in make_team_folder(registry, folder, gid, recursive=recursive):
-                count += 1
-                progress.begin(name, found.size_bytes)
-                progress.advance(found.size_bytes)
-        if as_json:
-            output.emit_json({"path": folder, "gid": gid, "changed": count})
-
-    return run_managed(target, work)
+    gid = await registry.accounts.groups.gid_of(group)
+    if gid is None:
+        raise refusal(f"there is no group {group!r}: `dfs user set NAME --groups` makes one")
+    folder = await _folder(session, path)
+    if not home_names(folder):
+        raise refusal("/ cannot be a team folder: give a path such as /teams/design")
+    count = 0
+    with shown_progress(quiet=as_json) as progress:
+        async for name, found in make_team_folder(registry, folder, gid, recursive=recursive):
+            count += 1
+            progress.begin(name, found.size_bytes)
+            progress.advance(found.size_bytes)
+    if as_json:
+        output.emit_json({"path": folder, "gid": gid, "changed": count})
 
 
 @command.command("export")
@@ -419,10 +399,7 @@ def export_command(target: Target, what: str, mount: str, as_json: bool) -> int:
             rows = [_passwd(account, mount) for account in accounts]
         else:
             rows = _groups(accounts, await registry.accounts.groups.own())
-        if as_json:
-            output.emit_json(rows)
-        else:
-            output.lines([":".join(map(str, row.values())) for row in rows])
+        output.result(rows, [":".join(map(str, row.values())) for row in rows], as_json)
 
     return run_managed(target, work)
 

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
-from dfs.cli.operators.user import run_managed
+from dfs.cli.operators.user import managing
 from dfs.cli.target import CommandSession, Target, cluster_options
-
-if TYPE_CHECKING:
-    from dfs.gateway.accounts.registry import Registry
-    from dfs.gateway.accounts.shares import Share
-    from dfs.http.proxies import Network
+from dfs.gateway.accounts.registry import Registry, refusal
+from dfs.gateway.accounts.shares import LEVEL, Share
+from dfs.gateway.common.ancestors import AncestryFinder
+from dfs.gateway.web.share_rights import ShareRights
+from dfs.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:8080"
 _ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
@@ -72,7 +73,6 @@ def run_command(
     from dfs.gateway.common.process import Listening
     from dfs.gateway.web import process
     from dfs.gateway.web.authentication import is_loopback
-    from dfs.http.proxies import Proxies
 
     certificate = certificate_of(tls_cert, tls_key)
     if not (certificate or proxies or is_loopback(listen)):
@@ -88,36 +88,20 @@ def share_group() -> None:
 
 
 @share_group.command("list")
-@cluster_options
+@managing
 @_json_option
-def list_command(target: Target, as_json: bool) -> int:
+async def list_command(session: CommandSession, registry: Registry, as_json: bool) -> None:
     """Show who shares what with whom."""
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        listed = [
-            await _as_dict(session, registry, share) async for share in registry.shares.each()
-        ]
-        listed.sort(key=lambda one: (one["maker"], one["path"] or ""))
-        if as_json:
-            output.emit_json(listed)
-        else:
-            head = ["id", "maker", "with", "may", "until", "path"]
-            output.lines(output.table([head, *map(_row, listed)]))
-
-    return run_managed(target, work)
+    listed = [await _as_dict(session, registry, share) async for share in registry.shares.each()]
+    listed.sort(key=lambda one: (one["maker"], one["path"] or ""))
+    head = ["id", "maker", "with", "may", "until", "path"]
+    output.result(listed, output.table([head, *map(_row, listed)]), as_json)
 
 
 async def _as_dict(session: CommandSession, registry: Registry, share: Share) -> dict[str, Any]:
-    from contextlib import aclosing
-
-    from dfs.gateway.common.ancestors import AncestryFinder
-    from dfs.gateway.web.share_rights import ShareRights
-
     accounts, finder = registry.accounts, AncestryFinder(session.client)
-    top = await ShareRights(session.env, session.client, finder, accounts, registry.shares).top_of(
-        share
-    )
-    async with aclosing(finder.to(top)) as found:
+    rights = ShareRights(session.env, session.client, finder, accounts, registry.shares)
+    async with aclosing(finder.to(await rights.top_of(share))) as found:
         ancestry = await anext(found, None)
     return {
         "share_id": share.id,
@@ -140,49 +124,34 @@ def _row(one: dict[str, Any]) -> list[str]:
 
 
 @share_group.command("end")
-@cluster_options
+@managing
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
-def end_command(target: Target, ids: tuple[str, ...]) -> int:
+async def end_command(_session: CommandSession, registry: Registry, ids: tuple[str, ...]) -> None:
     """End shares, on all gateways at once. If one of them does not exist, none is ended."""
-
-    async def work(_session: CommandSession, registry: Registry) -> None:
-        from dfs.gateway.accounts.registry import refusal
-
-        found = []
-        for id in ids:
-            if (share := await registry.shares.find(id)) is None:
-                raise refusal(f"there is no share {id!r}: `dfs web share list` shows all")
-            found.append(share)
-        for share in found:
-            await registry.shares.remove(share)
-
-    return run_managed(target, work)
+    found = []
+    for id in ids:
+        if (share := await registry.shares.find(id)) is None:
+            raise refusal(f"there is no share {id!r}: `dfs web share list` shows all")
+        found.append(share)
+    for share in found:
+        await registry.shares.remove(share)
 
 
 @command.command("links")
-@cluster_options
+@managing
 @click.argument("wanted", type=click.Choice(("allow", "forbid")), required=False)
 @_json_option
-def links_command(target: Target, wanted: str | None, as_json: bool) -> int:
+async def links_command(
+    session: CommandSession, registry: Registry, wanted: str | None, as_json: bool
+) -> None:
     """Allow or forbid public links, or show which it is.
 
     While they are forbidden none can be made, and those that exist open nothing.
     """
-
-    async def work(session: CommandSession, registry: Registry) -> None:
-        from dfs.gateway.accounts.registry import refusal
-        from dfs.gateway.accounts.shares import LEVEL
-
-        if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
-            raise refusal(
-                "links can be forbidden once all nodes run 0.4.0 (docs/operate/upgrading.md)"
-            )
-        if wanted:
-            await registry.shares.set_links(allowed=wanted == "allow")
-        is_allowed = await registry.shares.allows_links()
-        if as_json:
-            output.emit_json({"allowed": is_allowed})
-        else:
-            output.line(f"public links are {'allowed' if is_allowed else 'forbidden'}")
-
-    return run_managed(target, work)
+    if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
+        raise refusal("links can be forbidden once all nodes run 0.4.0 (docs/operate/upgrading.md)")
+    if wanted:
+        await registry.shares.set_links(allowed=wanted == "allow")
+    is_allowed = await registry.shares.allows_links()
+    text = f"public links are {'allowed' if is_allowed else 'forbidden'}"
+    output.result({"allowed": is_allowed}, [text], as_json)
