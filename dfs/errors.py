@@ -92,6 +92,24 @@ class ChangedError(Failure):
         super().__init__(Code.ERRNO, text, errno=errnos.ESTALE)
 
 
+class ignoring:
+    """Like `contextlib.suppress`, for some failures: by `Code`, or by the file system's errno."""
+
+    def __init__(self, *kinds: Code | int) -> None:
+        self._kinds = kinds
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: object, _trace: object) -> bool:
+        return isinstance(error, Failure) and any(
+            error.code is kind
+            if isinstance(kind, Code)
+            else error.code is Code.ERRNO and error.errno == kind
+            for kind in self._kinds
+        )
+
+
 def os_failure(errno: int, about: str = "") -> Failure:
     """Return an error of the file system: `os_failure(ENOENT, "name b'x' in inode 7")`."""
     text = os.strerror(errno)

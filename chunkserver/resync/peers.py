@@ -6,7 +6,7 @@ from typing import Any
 
 from chunkserver.chain import blame
 from chunkserver.resync.compare import Table
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.chunks import FenceReplica, ReadTable
 from dfs.rpc import Pool
 from dfs.rpc.codec import Message
@@ -41,11 +41,8 @@ class Peers:
         This begins a resync, often because the server was restarted. A connection to its former
         process may hang, so the server is soon asked once more, on a new connection.
         """
-        try:
+        with ignoring(Code.CHAIN_BROKEN):  # any other failure is the server's answer
             return Table.of(address, *await self.ask(address, message, timeout_s=SILENT_S))
-        except Failure as failure:
-            if failure.code is not Code.CHAIN_BROKEN:  # the server has answered
-                raise
         return await self.table(address, message)
 
     async def table(self, address: str, message: FenceReplica | ReadTable) -> Table:

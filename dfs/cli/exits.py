@@ -43,6 +43,13 @@ _OF_CODE = {
 }
 
 
+def exit_for_answers(missing: int, asked: int) -> Exit:
+    """Return the exit code of a command that has asked several servers."""
+    if not missing:
+        return Exit.OK
+    return Exit.UNREACHABLE if missing == asked else Exit.PARTIAL
+
+
 def exit_for(failure: Failure) -> Exit:
     """Return the exit code for a command that ended with this failure."""
     return _OF_CODE.get(failure.code, Exit.FAILURE)

@@ -17,13 +17,13 @@ import errno
 import posixpath
 import re
 import stat
-from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs.client.tree import PAGE_ENTRIES, join
-from dfs.errors import Code, Failure
+from dfs.client.paging import entries_of
+from dfs.client.tree import join
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 _CURSOR = re.compile(r"([1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})")
-_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
+_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)  # meanwhile; the feed will report it
 
 
 class Cursor(NamedTuple):
@@ -69,16 +69,6 @@ class Change:
 
 Name = tuple[int, bytes]  # a directory and a name in it
 _TOP: Name = (0, b"")
-
-
-@contextmanager
-def _unless_gone() -> Iterator[None]:
-    """Pass over what has gone meanwhile. The feed will report it."""
-    try:
-        yield
-    except Failure as failure:
-        if failure.code is not Code.ERRNO or failure.errno not in _GONE:
-            raise
 
 
 class _Known:
@@ -230,7 +220,7 @@ class Follower:
     async def _find_top(self) -> None:
         self._route = []
         top = None
-        with _unless_gone():
+        with ignoring(*_GONE):
             found = await self._client.attributes(self._client.root_inode)
             for name in filter(None, self._top.split(b"/")):
                 self._route.append((found.inode, name))
@@ -256,15 +246,9 @@ class Follower:
         return has_listed
 
     async def _list(self, directory: int) -> None:
-        cookie, complete = 0, False
-        with _unless_gone():
-            while not complete:
-                page = await self._client.read_directory(directory, cookie, PAGE_ENTRIES)
-                complete = page.complete
-                for entry in page.entries:
-                    cookie = entry.cookie
-                    if entry.name not in (b".", b".."):
-                        self._set((directory, entry.name), entry.attributes)
+        with ignoring(*_GONE):
+            async for entry in entries_of(self._client, directory):
+                self._set((directory, entry.name), entry.attributes)
 
     # -- reporting
 

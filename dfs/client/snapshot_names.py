@@ -9,9 +9,12 @@ If the root has a real entry of that name, the snapshots are at `/.snapshots.dfs
 from __future__ import annotations
 
 import errno
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Protocol
 
-from dfs.errors import Code, Failure, os_failure
+from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
+from dfs.client.paging import entries_of
+from dfs.errors import ignoring, os_failure
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.namespace import snapshot_inodes
@@ -20,7 +23,6 @@ from dfs.namespace.queries import DOTDOT_COOKIE
 if TYPE_CHECKING:
     from dfs.client.client import Client
 
-PAGE_ENTRIES = 1024
 SECOND_NAME = b".snapshots.dfs"
 
 
@@ -46,25 +48,19 @@ async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
 
     There is none in a snapshot, in a removed directory, and before the cluster knows snapshots.
     """
-    try:
+    with ignoring(errno.ENOENT):
         if directory >= snapshot_inodes.INODE_END or not (await inodes.attributes(directory)).nlink:
             return None
         return await inodes.attributes(snapshot_inodes.listing_of(directory))
-    except Failure as failure:
-        if failure.code is not Code.ERRNO or failure.errno != errno.ENOENT:
-            raise
-        return None
+    return None
 
 
 async def _is_taken(inodes: Inodes, name: bytes) -> bool:
     """Whether the root has a real entry of that name."""
-    try:
+    with ignoring(errno.ENOENT):
         await inodes.lookup(ROOT_INODE, name)
-    except Failure as failure:
-        if failure.code is not Code.ERRNO or failure.errno != errno.ENOENT:
-            raise
-        return False
-    return True
+        return True
+    return False
 
 
 async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
@@ -91,10 +87,10 @@ async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
 async def _name_of(client: Client, parent: int, directory: int) -> bytes | None:
     """Return a directory's name. It is mostly held here, since a program has come that way."""
     leases = client.shared.leases
-    name = leases.held.name_of(parent, directory) if leases.valid() else None
-    cookie, complete = DOTDOT_COOKIE, False
-    while name is None and not complete:
-        page = await client.read_directory(parent, cookie, PAGE_ENTRIES)
-        name = next((e.name for e in page.entries if e.attributes.inode == directory), None)
-        cookie, complete = page.entries[-1].cookie if page.entries else cookie, page.complete
-    return name
+    if leases.valid() and (name := leases.held.name_of(parent, directory)) is not None:
+        return name
+    async with aclosing(entries_of(client, parent, DOTDOT_COOKIE)) as entries:
+        async for entry in entries:
+            if entry.attributes.inode == directory:
+                return entry.name
+    return None

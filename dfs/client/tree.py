@@ -15,6 +15,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
+from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
@@ -28,7 +30,6 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 LINKS_MAX = 40  # as the kernel: one more is ELOOP
-PAGE_ENTRIES = 1024
 
 
 @dataclass(frozen=True)
@@ -100,14 +101,8 @@ class Tree:
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
         """The entries of a directory but `.` and `..`, in its own order."""
         require(directory, self.caller, READ, path)
-        cookie, complete = 0, False
-        while not complete:
-            page = await self._client.read_directory(directory.inode, cookie, PAGE_ENTRIES)
-            for entry in page.entries:
-                cookie = entry.cookie
-                if entry.name not in (b".", b".."):
-                    yield entry
-            complete = page.complete
+        async for entry in entries_of(self._client, directory.inode):
+            yield entry
 
     async def is_within(self, at: int, inode: int) -> bool:
         """Whether the directory `at` is that inode or lies below it."""

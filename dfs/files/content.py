@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dfs.client import OpenFile
 from dfs.daemon import memory_budget
 from dfs.errors import ChangedError as ChangedError
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.files import encrypted
 from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES
@@ -137,11 +137,8 @@ class Version:
                 return
         elif await self._read_short(start, stop):
             return
-        try:
+        with ignoring(Code.ERRNO):  # such as a lack of free space: then the file itself is read
             await self._freeze(span)
-        except Failure as failure:  # such as a lack of free space: then the file itself is read
-            if failure.code is not Code.ERRNO:
-                raise
 
     async def _read_short(self, start: int, stop: int) -> bool:
         data = await self.file.read(start, stop - start) if stop > start else b""

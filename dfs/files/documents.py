@@ -20,7 +20,7 @@ import msgspec
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
 from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.messages.common import ROOT, Attributes
@@ -104,13 +104,10 @@ class Documents(Generic[T]):
 
     async def add(self, name: str, value: T) -> bool:
         """Write a new document. Returns False if there is one of that name."""
-        try:
+        with ignoring(errno.EEXIST):
             await self._write(name, value, None)
-        except Failure as failure:
-            if is_errno(failure, errno.EEXIST):
-                return False
-            raise
-        return True
+            return True
+        return False
 
     async def change(self, name: str, change: Callable[[T], T]) -> T | None:
         """Replace the document by the result of `change`. Returns None if there is no document."""
@@ -119,13 +116,10 @@ class Documents(Generic[T]):
             if found is None:
                 return None
             value = change(await self._parse(name, found))
-            try:
+            # Another gateway was faster; it may have removed the document.
+            with ignoring(errno.ESTALE, errno.ENOENT):
                 await self._write(name, value, stamp_of(found))
-            except Failure as failure:
-                if is_errno(failure, errno.ESTALE, errno.ENOENT):
-                    continue  # another gateway was faster; it may have removed the document
-                raise
-            return value
+                return value
         raise self._too_busy()
 
     async def remove(self, name: str) -> bool:
@@ -219,16 +213,8 @@ class Documents(Generic[T]):
         return await self._path(path, make=make)
 
     async def _path(self, names: tuple[str, ...], *, make: bool) -> int | None:
-        at = self._files.client.root_inode
-        for name in (HIDDEN, *(name.encode() for name in names)):
-            if make:
-                at = (await self._files.have_directory(at, name, 0o700)).inode
-                continue
-            found = await self._files.child(at, name)
-            if found is None:
-                return None
-            at = found.inode
-        return at
+        path = HIDDEN, *(name.encode() for name in names)
+        return await self._files.descend(self._files.client.root_inode, path, make=make)
 
     async def _find(self, name: str) -> Attributes | None:
         """The document's file, in the directory where it was last time, or else by its path."""

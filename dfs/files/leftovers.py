@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager, suppress
 
 from dfs.client import Client
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN, TOKEN_BYTES, Files, is_errno
 from dfs.messages.common import ROOT
@@ -124,11 +124,8 @@ class Leftovers:
 
     async def sweep(self, folder: int) -> None:
         """Remove what ended sessions have left in a folder, as far as that can be changed."""
-        try:
+        with ignoring(errno.EPERM, errno.EROFS, errno.ENOENT):
             await sweep(self._files, folder)
-        except Failure as failure:
-            if not is_errno(failure, errno.EPERM, errno.EROFS, errno.ENOENT):
-                raise
 
     async def _note(self, folder: int) -> int:
         hour = self._env.clock.wall_ns() // HOUR_NS

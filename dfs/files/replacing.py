@@ -17,9 +17,9 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
 from dfs.client import OpenFile
-from dfs.errors import Failure, os_failure
+from dfs.errors import ignoring, os_failure
 from dfs.files.inheritance import take_after
-from dfs.files.user_files import CHANGE, Files, attribute_of, is_errno, stamp_of
+from dfs.files.user_files import CHANGE, Files, attribute_of, stamp_of
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeLink, RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace import acls
@@ -154,29 +154,23 @@ class NewFile:
         if place.old is None:
             return True
         self._inherited = []
-        try:
+        with ignoring(errno.ENOENT):
             await take_after(self._acting(place), self.attributes, place.old, taken=self._inherited)
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT):
-                raise
-            await self.must_go_on(place.name)
-            return False
-        return True
+            return True
+        await self.must_go_on(place.name)
+        return False
 
     async def rename(self, place: FinalName, *, blindly: bool = False) -> bool:
         """Make one attempt. Returns False if the name no longer leads to the old file."""
         name, old, at = place.name, place.old, self.directory
         expects = None if old is None or blindly else stamp_of(old)
-        try:
+        with ignoring(errno.ESTALE, errno.EEXIST, errno.ENOENT):
             await self._acting(place).rename(
                 at, self.temporary, at, name, expects=expects, exclusive=old is None
             )
-        except Failure as failure:
-            if not is_errno(failure, errno.ESTALE, errno.EEXIST, errno.ENOENT):
-                raise
-            await self.must_go_on(name)
-            return False
-        return True
+            return True
+        await self.must_go_on(name)
+        return False
 
     def _acting(self, place: FinalName) -> Files:
         return self.files if place.caller is None else self.files.as_user(place.caller)

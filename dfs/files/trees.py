@@ -17,7 +17,7 @@ import trio
 
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.user_files import CHANGE, HIDDEN, Files, is_errno, stamp_of
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, Unlink
@@ -156,11 +156,8 @@ async def remove(
     await progress.check()
     began_ns = files.client.now_ns()
     for item in reversed(items[1:]):
-        try:
+        with ignoring(errno.ENOENT):
             await _remove(files, item, Keep.WITH_DIRECTORY, began_ns, unchanged=unchanged)
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT):
-                raise
         progress.done += 1
         try:
             await progress.check()

@@ -10,7 +10,7 @@ import copy
 import errno
 import math
 import stat
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 import trio
@@ -18,7 +18,7 @@ import trio
 from dfs.client import Client, OpenFile
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
-from dfs.errors import Code, Failure, Refusal, os_failure
+from dfs.errors import Code, Failure, Refusal, ignoring, os_failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -224,29 +224,32 @@ class Files:
         """The directory of that name. It is made if it is missing. Raises ENOTDIR."""
         found = await self.child(parent, name)
         if found is None:
-            try:
+            with ignoring(errno.EEXIST):
                 return await self.make_directory(parent, name, mode)
-            except Failure as failure:
-                if not is_errno(failure, errno.EEXIST):
-                    raise
             found = await self.child(parent, name)
         if found is None or not stat.S_ISDIR(found.mode):
             raise os_failure(errno.ENOTDIR)
         return found
+
+    async def descend(self, at: int, names: Iterable[bytes], *, make: bool = False) -> int | None:
+        """The directory to which these names lead, or None. `make` creates private ones."""
+        for name in names:
+            found = await (self.have_directory(at, name, 0o700) if make else self.child(at, name))
+            if found is None:
+                return None
+            at = found.inode
+        return at
 
     async def remove_directory(
         self, parent: int, name: bytes, expects: Attributes | None = None
     ) -> bool:
         """Remove a directory. Returns False if it is not empty, or not the expected one."""
         stamp = None if expects is None else (expects.inode, expects.ctime_ns)
-        try:
+        with ignoring(*_STAYS):
             caller = await self.acting(parent, CHANGE)
             await self.perform(RemoveDirectory(parent, name, caller, stamp))
-        except Failure as failure:
-            if is_errno(failure, *_STAYS):
-                return False
-            raise
-        return True
+            return True
+        return False
 
     async def create(
         self, directory: int, mode: int = 0o644, name: bytes = b""
@@ -263,14 +266,11 @@ class Files:
 
     async def touch(self, directory: int, name: bytes) -> bool:
         """Create an empty file. Returns False if the name exists."""
-        try:
+        with ignoring(errno.EEXIST):
             caller = await self.acting(directory, CHANGE)
             await self.perform(Create(directory, name, 0o600, True, caller))
-        except Failure as failure:
-            if is_errno(failure, errno.EEXIST):
-                return False
-            raise
-        return True
+            return True
+        return False
 
     async def finish(self, file: OpenFile, *, sync: bool = True) -> Attributes:
         """Close a written file. With `sync` its data is durable now, or by the next commit."""
@@ -347,16 +347,13 @@ class Files:
 
     async def unlink(self, directory: int, name: bytes, expects: Stamp | None = None) -> bool:
         """Remove a file. Returns whether it existed. Raises ESTALE."""
-        try:
+        with ignoring(errno.ENOENT):
             caller = await self.acting(directory, CHANGE)
             # A client of S3 may have listed the name at another gateway.
             listed = 0 if name.startswith(HIDDEN) else ALL_LISTED
             await self.perform(Unlink(directory, name, caller, expects, listed=listed))
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT):
-                return False
-            raise
-        return True
+            return True
+        return False
 
     async def link(self, inode: int, directory: int, name: bytes) -> None:
         """Add a name for the file. Raises EEXIST, EXDEV."""

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from dfs import config
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.local import mounts, processes, state
 from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
 from dfs.runtime import Env
@@ -148,13 +148,10 @@ async def _reported_when_slow(
 
 def _mount_point(root: Root, member: Member) -> str | None:
     """Return the member's mount point, or None if it is not known any more."""
-    try:
+    with ignoring(Code.CONFIG):
         known = state.load(root)
-    except Failure as failure:
-        if failure.code is not Code.CONFIG:
-            raise
-        return None
-    return known.mounts.get(member.id) if known else None
+        return known.mounts.get(member.id) if known else None
+    return None
 
 
 async def _end_all(env: Env, root: Root, members: Sequence[Member], report: Report) -> None:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 import msgpack
 
 from dfs.config import Raft
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.upgrade.rows import NEW_TABLES, OLD_TABLES, Rows
 
@@ -165,13 +165,10 @@ def _is_old(env: Env, path: str) -> bool:
 
 
 def _opens(open_store: Callable[[Env, str], KeyValue], env: Env, path: str) -> bool:
-    try:
+    with ignoring(Code.CONFIG):
         open_store(env, path).close()
-    except Failure as failure:
-        if failure.code is Code.CONFIG:
-            return False  # it has other tables
-        raise
-    return True
+        return True
+    return False  # it has other tables
 
 
 def _open_old(env: Env, path: str) -> KeyValue:

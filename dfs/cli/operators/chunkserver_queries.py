@@ -13,10 +13,14 @@ from typing import Generic, TypeVar
 import trio
 
 from dfs import config
-from dfs.client.masters.direct_queries import ask_all, best_view, endpoint_of, no_master_answers
-from dfs.errors import Code, Failure, first_failure
+from dfs.client.masters.direct_queries import (
+    cluster_view,
+    converse,
+    endpoint_of,
+)
+from dfs.errors import Code, Failure
 from dfs.messages.cluster import ServerStatus
-from dfs.rpc import Connection, Endpoint, connect
+from dfs.rpc import Connection
 from dfs.runtime import Env
 
 T = TypeVar("T")
@@ -40,48 +44,23 @@ async def ask_servers(
     ask: Callable[[Connection], Awaitable[T]],
 ) -> list[ServerReply[T]]:
     """Call `ask` for each chunkserver, or for one of them. Results are by id. Raises Failure."""
-    servers = await _servers(env, settings, timeout_s, server)
+    known = sorted((await cluster_view(env, settings, timeout_s)).servers, key=lambda s: s.id)
+    servers = [s for s in known if server is None or s.id == server]
+    if server is not None and not servers:
+        raise Failure(Code.CONFIG, f"the cluster knows no chunkserver {server}")
     endpoint = endpoint_of(env, settings)
     replies: dict[int, ServerReply[T]] = {}
 
     async def one(asked: ServerStatus) -> None:
-        replies[asked.id] = await _ask(endpoint, asked, timeout_s, ask)
+        answer, problem = None, "no answer in time"
+        try:
+            with env.clock.move_on_after(timeout_s):
+                answer, problem = await converse(endpoint, asked.address, ask, is_master=False), ""
+        except Failure as failure:
+            problem = failure.message
+        replies[asked.id] = ServerReply(asked.id, asked.address, answer, problem)
 
     async with trio.open_nursery() as nursery:
         for each in servers:
             nursery.start_soon(one, each)
     return [replies[each.id] for each in servers]
-
-
-async def _servers(
-    env: Env, settings: config.Client, timeout_s: float, server: int | None
-) -> list[ServerStatus]:
-    answers = await ask_all(env, settings, timeout_s)
-    view = best_view(answers)
-    if view is None:
-        raise no_master_answers(answers)
-    servers = sorted(view.servers, key=lambda s: s.id)
-    found = [s for s in servers if server is None or s.id == server]
-    if server is not None and not found:
-        raise Failure(Code.CONFIG, f"the cluster knows no chunkserver {server}")
-    return found
-
-
-async def _ask(
-    endpoint: Endpoint,
-    server: ServerStatus,
-    timeout_s: float,
-    ask: Callable[[Connection], Awaitable[T]],
-) -> ServerReply[T]:
-    problem = "no answer in time"
-    try:
-        async with trio.open_nursery() as nursery:
-            with endpoint.env.clock.move_on_after(timeout_s):
-                connection = await connect(endpoint, server.address, nursery)
-                answer = await ask(connection)
-                nursery.cancel_scope.cancel()
-                return ServerReply(server.id, server.address, answer)
-            nursery.cancel_scope.cancel()
-    except* Failure as group:
-        problem = first_failure(group).message
-    return ServerReply(server.id, server.address, None, problem)

@@ -15,12 +15,16 @@ import trio
 
 from dfs import config
 from dfs.cli import output
-from dfs.cli.exits import Exit
+from dfs.cli.exits import exit_for_answers
 from dfs.cli.target import Target, cluster_options
-from dfs.client.masters.direct_queries import ask_all, best_view, endpoint_of, no_master_answers
-from dfs.errors import Code, Failure, first_failure, printable
+from dfs.client.masters.direct_queries import (
+    cluster_view,
+    converse,
+    endpoint_of,
+)
+from dfs.errors import Code, Failure, printable
 from dfs.messages.cluster import ClusterStatus
-from dfs.rpc import Endpoint, connect
+from dfs.rpc import Connection, Endpoint
 from dfs.rpc.key_report import GetKeys, Keys
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
@@ -59,25 +63,18 @@ def list_command(target: Target, as_json: bool) -> int:
     for each in replies:
         if each.problem:
             output.complain(f"{each.role} {each.id} at {each.address}: {each.problem}")
-    missing = sum(each.keys is None for each in replies)
-    if not missing:
-        return Exit.OK
-    return Exit.UNREACHABLE if missing == len(replies) else Exit.PARTIAL
+    return exit_for_answers(sum(each.keys is None for each in replies), len(replies))
 
 
 async def ask_everybody(env: Env, settings: config.Client, timeout_s: float) -> list[ServerKeys]:
     """Ask all known masters and chunkservers at the same time. Raises Failure."""
-    answers = await ask_all(env, settings, timeout_s)
-    view = best_view(answers)
-    if view is None:
-        raise no_master_answers(answers)
+    servers = _servers(await cluster_view(env, settings, timeout_s))
     endpoint = endpoint_of(env, settings)
     replies: dict[tuple[str, int], ServerKeys] = {}
 
     async def ask(role: str, id: int, address: str) -> None:
         replies[role, id] = await _ask(endpoint, timeout_s, ServerKeys(role, id, address, None))
 
-    servers = _servers(view)
     async with trio.open_nursery() as nursery:
         for server in servers:
             nursery.start_soon(ask, *server)
@@ -92,17 +89,16 @@ def _servers(view: ClusterStatus) -> list[tuple[str, int, str]]:
 
 
 async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> ServerKeys:
+    async def talk(connection: Connection) -> ServerKeys:
+        keys = (await connection.call(GetKeys(), timeout_s=timeout_s)).message
+        return replace(asked, keys=keys, problem=keys.problem)
+
     try:
-        async with trio.open_nursery() as nursery:
-            connection = await connect(endpoint, asked.address, nursery)
-            answer = await connection.call(GetKeys(), timeout_s=timeout_s)
-            nursery.cancel_scope.cancel()
-            return replace(asked, keys=answer.message, problem=answer.message.problem)
-    except* Failure as group:
-        failure = first_failure(group)
-    is_old = failure.code is Code.BAD_MESSAGE
-    problem = "it is of a release that knows one key only" if is_old else failure.message
-    return replace(asked, problem=problem)
+        return await converse(endpoint, asked.address, talk, is_master=False)
+    except Failure as failure:
+        is_old = failure.code is Code.BAD_MESSAGE
+        problem = "it is of a release that knows one key only" if is_old else failure.message
+        return replace(asked, problem=problem)
 
 
 def _as_dict(reply: ServerKeys) -> dict[str, object]:

@@ -7,7 +7,8 @@ size are not safe.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -16,6 +17,7 @@ from dfs.cli import output
 from dfs.cli.operators.overview import ask, change
 from dfs.cli.output import counted, duration
 from dfs.cli.target import CommandSession
+from dfs.client.paging import Pages
 from dfs.errors import Code, Failure, printable
 from dfs.messages.sessions import (
     DropSession,
@@ -34,12 +36,16 @@ SHOWN_FROM_S = 1.0  # shortest wait for a client that is shown
 
 async def sessions(session: CommandSession) -> list[SessionStatus]:
     """Return all sessions, by number."""
-    found: list[SessionStatus] = []
-    while True:
-        page: Page = await ask(session, GetSessions(found[-1].session if found else 0))
-        found += page.sessions
-        if page.ends or not page.sessions:
-            return found
+    return await all_sessions(partial(ask, session))
+
+
+async def all_sessions(call: Callable[[GetSessions], Awaitable[Page]]) -> list[SessionStatus]:
+    """Like `sessions`, with any way to ask the leader."""
+
+    def following(_: GetSessions, page: Page) -> GetSessions | None:
+        return None if page.ends or not page.sessions else GetSessions(page.sessions[-1].session)
+
+    return [one async for page in Pages(call, GetSessions(0), following) for one in page.sessions]
 
 
 def find(found: Sequence[SessionStatus], number: int) -> SessionStatus:

@@ -22,10 +22,11 @@ from dfs import config
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators.lease_tables import all_sessions
 from dfs.client import Client, open_client
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
-from dfs.messages.sessions import GetSessions, SessionState, SessionStatus
+from dfs.messages.sessions import SessionState, SessionStatus
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 
@@ -122,12 +123,8 @@ async def _wait(client: Client, host: str, left: list[str]) -> None:
 
 
 async def _live_sessions(client: Client) -> list[SessionStatus]:
-    found: list[SessionStatus] = []
-    while True:
-        page = await client.cluster_call(GetSessions(found[-1].session if found else 0))
-        found += page.sessions
-        if page.ends or not page.sessions:
-            return [s for s in found if s.state in (SessionState.ALIVE, SessionState.AWAITED)]
+    found = await all_sessions(client.cluster_call)
+    return [s for s in found if s.state in (SessionState.ALIVE, SessionState.AWAITED)]
 
 
 def _has_spare(status: ClusterStatus) -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 from dfs.admin import chunkservers
 from dfs.admin.chunkservers import Chunkserver
 from dfs.cli.target import CommandSession
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.cluster import (
     ClusterStatus,
     GetClusterStatus,
@@ -52,13 +52,10 @@ async def look(session: CommandSession) -> Overview:
 
 
 async def _repair(session: CommandSession) -> RepairStatus | None:
-    try:
+    with ignoring(Code.BAD_MESSAGE):
         repair: RepairStatus = await session.client.cluster_call(GetRepairStatus())
-    except Failure as failure:
-        if failure.code is not Code.BAD_MESSAGE:
-            raise
-        return None
-    return repair
+        return repair
+    return None
 
 
 async def change(

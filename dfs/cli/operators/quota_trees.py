@@ -11,6 +11,7 @@ import errno
 import stat
 from typing import TYPE_CHECKING
 
+from dfs.client.paging import Pages
 from dfs.client.tree import PAGE_ENTRIES, naming
 from dfs.errors import Failure, os_failure, quoted
 from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
@@ -49,12 +50,12 @@ async def remove_quota(session: CommandSession, path: bytes) -> None:
 
 async def all_quotas(session: CommandSession) -> list[QuotaStatus]:
     """Return the quotas of all directories, by path."""
-    found: list[QuotaStatus] = []
-    ends = False
-    while not ends:
-        page: Quotas = await session.client.cluster_call(GetQuotas(found[-1].inode if found else 0))
-        found += page.quotas
-        ends = page.ends
+    pages: Pages[GetQuotas, Quotas] = Pages(
+        session.client.cluster_call,
+        GetQuotas(0),
+        lambda _, page: None if page.ends else GetQuotas(page.quotas[-1].inode),
+    )
+    found = [quota async for page in pages for quota in page.quotas]
     return sorted(found, key=lambda quota: quota.path)
 
 

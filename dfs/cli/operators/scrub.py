@@ -7,6 +7,7 @@ some of them could not be asked, and 3 when none could.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import click
@@ -14,10 +15,11 @@ import msgspec
 import trio
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
+from dfs.cli.exits import exit_for_answers
 from dfs.cli.numbers import ID
 from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
 from dfs.cli.target import Target, cluster_options
+from dfs.client.paging import Pages
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
     ClearQuarantine,
@@ -61,7 +63,7 @@ def command() -> None:
 @_json_option
 def status(target: Target, server: int | None, as_json: bool) -> int:
     """Show how far the scrub of each disk is, and what it found."""
-    return _show(_ask_all(target, server, GetScrubStatus()), as_json)
+    return _progress(target, server, GetScrubStatus(), as_json)
 
 
 @command.command()
@@ -70,7 +72,7 @@ def status(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def start(target: Target, server: int | None, as_json: bool) -> int:
     """Begin a pass now, where none is in progress; ends a pause."""
-    return _control(target, server, ScrubAction.START, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.START), as_json)
 
 
 @command.command()
@@ -79,7 +81,7 @@ def start(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def pause(target: Target, server: int | None, as_json: bool) -> int:
     """Hold the scrub where it is, over restarts too, until `resume` or `start`."""
-    return _control(target, server, ScrubAction.PAUSE, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.PAUSE), as_json)
 
 
 @command.command()
@@ -88,7 +90,7 @@ def pause(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def resume(target: Target, server: int | None, as_json: bool) -> int:
     """Let a paused scrub go on."""
-    return _control(target, server, ScrubAction.RESUME, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.RESUME), as_json)
 
 
 @command.command()
@@ -103,7 +105,8 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
     With --clear, delete it.
     """
     if not clear:
-        return _list(target, server, as_json)
+        replies = _run(target, server, _quarantined)
+        return _show(replies, _files_as_list, quarantine_report(replies), as_json)
     if not yes:
         which = "all chunkservers" if server is None else f"chunkserver {server}"
         refusal = "--clear deletes; where nobody can be asked, give --yes too."
@@ -122,81 +125,53 @@ def _run(
     return trio.run(ask_servers, RealEnv("cli"), settings, timeout_s, server, ask)
 
 
-def _ask_all(
-    target: Target, server: int | None, message: Message
-) -> list[ServerReply[ScrubStatus]]:
-    async def ask(connection: Connection) -> ScrubStatus:
-        answer: ScrubStatus = (await connection.call(message, timeout_s=ASK_TIMEOUT_S)).message
-        return answer
-
-    return _run(target, server, ask)
+async def _call(connection: Connection, message: Message) -> Any:
+    return (await connection.call(message, timeout_s=ASK_TIMEOUT_S)).message
 
 
-def _control(target: Target, server: int | None, action: ScrubAction, as_json: bool) -> int:
-    return _show(_ask_all(target, server, ControlScrub(action)), as_json)
+def _progress(target: Target, server: int | None, message: Message, as_json: bool) -> int:
+    """Send a message that servers answer with the state of their scrubs, and show these."""
+    replies: list[ServerReply[ScrubStatus]] = _run(target, server, partial(_call, message=message))
+    return _show(replies, lambda answer: answer.disks, status_report(replies), as_json)
 
 
-def _list(target: Target, server: int | None, as_json: bool) -> int:
-    async def ask(connection: Connection) -> list[tuple[str, QuarantinedFile]]:
-        found: list[tuple[str, QuarantinedFile]] = []
-        answer = await connection.call(GetScrubStatus(), timeout_s=ASK_TIMEOUT_S)
-        for disk in answer.message.disks:
-            after, complete = "", False
-            while not complete:
-                message = ListQuarantine(disk.path, after, PAGE)
-                answer = await connection.call(message, timeout_s=ASK_TIMEOUT_S)
-                page: QuarantinePage = answer.message
-                found += [(disk.path, file) for file in page.files]
-                complete = page.complete or not page.files
-                after = page.files[-1].name if page.files else ""
-        return found
+async def _quarantined(connection: Connection) -> list[tuple[str, QuarantinedFile]]:
+    """Return a server's files in quarantine, each with its disk."""
 
-    replies = _run(target, server, ask)
-    if as_json:
-        output.emit_json([_as_dict(each, _files_as_list) for each in replies])
-    else:
-        output.lines(quarantine_report(replies))
-    return _exit_code(replies)
+    def following(asked: ListQuarantine, page: QuarantinePage) -> ListQuarantine | None:
+        is_last = page.complete or not page.files
+        return None if is_last else msgspec.structs.replace(asked, after=page.files[-1].name)
+
+    call, found = partial(_call, connection), []
+    for disk in (await call(GetScrubStatus())).disks:
+        async for page in Pages(call, ListQuarantine(disk.path, "", PAGE), following):
+            found += [(disk.path, file) for file in page.files]
+    return found
 
 
 def _clear(target: Target, server: int | None, as_json: bool) -> int:
-    async def ask(connection: Connection) -> QuarantineCleared:
-        message = ClearQuarantine("")
-        answer: QuarantineCleared = (
-            await connection.call(message, timeout_s=ASK_TIMEOUT_S)
-        ).message
-        return answer
-
-    replies = _run(target, server, ask)
-    if as_json:
-        output.emit_json([_as_dict(each, msgspec.structs.asdict) for each in replies])
-    else:
-        for each in replies:
-            if each.answer is not None:
-                size = output.human_bytes(each.answer.bytes)
-                output.line(f"chunkserver {each.server}: {each.answer.files} files, {size} deleted")
-    return _exit_code(replies)
+    clear = partial(_call, message=ClearQuarantine(""))
+    replies: list[ServerReply[QuarantineCleared]] = _run(target, server, clear)
+    lines = [
+        f"chunkserver {each.server}: {done.files} files, {output.human_bytes(done.bytes)} deleted"
+        for each in replies
+        if (done := each.answer) is not None
+    ]
+    return _show(replies, msgspec.structs.asdict, lines, as_json)
 
 
 # -- output
 
 
-def _show(replies: Sequence[ServerReply[ScrubStatus]], as_json: bool) -> int:
-    if as_json:
-        output.emit_json([_as_dict(each, _status_as_dict) for each in replies])
-    else:
-        output.lines(status_report(replies))
-    return _exit_code(replies)
-
-
-def _exit_code(replies: Sequence[ServerReply[Any]]) -> int:
+def _show(
+    replies: Sequence[ServerReply[T]], shown: Callable[[T], Any], lines: list[str], as_json: bool
+) -> int:
+    """Print the answers, and name the servers that gave none. Returns the exit code."""
+    output.result([_as_dict(each, shown) for each in replies], lines, as_json)
     for each in replies:
         if each.answer is None:
             output.complain(f"chunkserver {each.server} at {each.address}: {each.problem}")
-    missing = sum(each.answer is None for each in replies)
-    if not missing:
-        return Exit.OK
-    return Exit.UNREACHABLE if missing == len(replies) else Exit.PARTIAL
+    return exit_for_answers(sum(each.answer is None for each in replies), len(replies))
 
 
 def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
@@ -207,10 +182,6 @@ def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]
         "problem": reply.problem,
         "answer": answer,
     }
-
-
-def _status_as_dict(answer: ScrubStatus) -> Any:
-    return answer.disks
 
 
 def _files_as_list(found: list[tuple[str, QuarantinedFile]]) -> Any:

@@ -94,7 +94,7 @@ async def ask_all(
 
     async def ask(address: str) -> None:
         try:
-            status, repairs, problem = await _converse(endpoint, address, talk)
+            status, repairs, problem = await converse(endpoint, address, talk)
             answers[address] = Answer(address, status, "", repairs, problem)
         except Failure as failure:
             answers[address] = Answer(address, None, failure.message, code=failure.code)
@@ -189,6 +189,15 @@ async def leader_or_newest(env: Env, settings: config.Client, timeout_s: float) 
     return best.address
 
 
+async def cluster_view(env: Env, settings: config.Client, timeout_s: float) -> ClusterStatus:
+    """Ask the masters for their `best_view`. Raises Failure(UNAVAILABLE) without one."""
+    answers = await ask_all(env, settings, timeout_s)
+    view = best_view(answers)
+    if view is None:
+        raise no_master_answers(answers)
+    return view
+
+
 def no_master_answers(answers: Iterable[Answer]) -> Failure:
     """The error that says why."""
     problems = "; ".join(f"{answer.address}: {answer.problem}" for answer in answers)
@@ -202,16 +211,22 @@ async def conversing(
     talk: Callable[[Connection], Awaitable[R]],
 ) -> R:
     """Run `talk` with a connection to that master. Raises the first Failure."""
-    return await _converse(endpoint_of(env, settings), address, talk)
+    return await converse(endpoint_of(env, settings), address, talk)
 
 
-async def _converse(
-    endpoint: Endpoint, address: str, talk: Callable[[Connection], Awaitable[R]]
+async def converse(
+    endpoint: Endpoint,
+    address: str,
+    talk: Callable[[Connection], Awaitable[R]],
+    *,
+    is_master: bool = True,
 ) -> R:
+    """Run `talk` with a connection of its own. Raises the first Failure."""
     try:
         async with trio.open_nursery() as nursery:
             connection = await connect(endpoint, address, nursery)
-            check_master(connection.peer, address)
+            if is_master:
+                check_master(connection.peer, address)
             said = await talk(connection)
             connection.close()
             nursery.cancel_scope.cancel()

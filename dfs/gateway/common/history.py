@@ -13,12 +13,14 @@ import errno
 import stat
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
 from dfs.client import Client, OpenFile, versions
+from dfs.client.paging import Pages
 from dfs.client.tree import require
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
@@ -81,10 +83,9 @@ class History:
 
     async def lost(self) -> AsyncGenerator[InTrash, None]:
         """Yield all that the folder has lost, by name."""
-        after, complete, folder = b"", False, self.folder.inode
-        while not complete:
-            page = await self._listed(folder, None, after)
-            complete, after = page.complete, page.after
+        folder = self.folder.inode
+        ask = partial(self._listed, folder, None)
+        async for page in Pages(ask, b"", lambda _, page: None if page.complete else page.after):
             for lost in page.lost:
                 yield InTrash(lost.name, folder, lost)
 
@@ -168,11 +169,8 @@ class History:
         asked = ShowLost(version.holder, version.lost.name, version.lost.id, self.caller)
         for _ in range(OPENINGS):
             await self._client.cluster_call(asked)
-            try:
+            with ignoring(errno.ENOENT):
                 return await self._client.open_file(version.lost.inode, self.caller, write=False)
-            except Failure as failure:
-                if not is_errno(failure, errno.ENOENT):
-                    raise
             await self._env.clock.sleep(AGAIN_S)
         raise os_failure(errno.EBUSY)
 
@@ -211,9 +209,6 @@ class History:
         return InSnapshot(name, snapshot, at) if is_reached else None
 
     async def _entry(self, directory: int, name: bytes) -> Attributes | None:
-        try:
+        with ignoring(errno.ENOENT, errno.ESTALE):
             return None if name.startswith(HIDDEN) else await self._client.lookup(directory, name)
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT, errno.ESTALE):
-                raise
-            return None
+        return None

@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from dfs.client import OpenFile
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files import trees
 from dfs.files.copying import Copier
 from dfs.files.trees import Item, Progress
@@ -307,13 +307,10 @@ class Work:
         old, caller = place.old, self._writer(place).caller
         if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):
             return False
-        try:
+        with ignoring(errno.EACCES, errno.EOPNOTSUPP):
             await self._copy_version(history, version, place)
-        except Failure as failure:
-            if not is_errno(failure, errno.EACCES, errno.EOPNOTSUPP):
-                raise
-            return False
-        return True
+            return True
+        return False
 
     async def _bring_back(
         self, history: History, version: InTrash, callers: Sequence[Credentials], place: JobTarget

@@ -13,8 +13,7 @@ from collections.abc import Awaitable
 from msgspec.structs import replace
 
 from dfs.client import Client
-from dfs.errors import Failure, os_failure
-from dfs.files.user_files import is_errno
+from dfs.errors import ignoring, os_failure
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.accounts.shares import Share, Shares
@@ -104,9 +103,6 @@ class ShareRights:
 
 async def reached(finding: Awaitable[Node]) -> Node | None:
     """Return what a finder finds; None if it is out of reach."""
-    try:
+    with ignoring(errno.ENOENT):
         return await finding
-    except Failure as failure:
-        if is_errno(failure, errno.ENOENT):
-            return None
-        raise
+    return None

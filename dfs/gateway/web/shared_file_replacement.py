@@ -17,7 +17,7 @@ import stat
 from typing import NoReturn
 
 from dfs.client import Client
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.files.user_files import CHANGE, is_errno
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
@@ -43,14 +43,11 @@ class Replacements:
 
     async def shared_at_name(self, share: Share) -> int | None:
         """Return the inode at the share's name, if it is the shared file or its replacement."""
-        try:
+        with ignoring(errno.ENOENT, errno.ENOTDIR):
             found = await self._client.lookup(share.folder, bytes.fromhex(share.name))
             is_shared = found.inode == share.inode or await self._is_replacement(share, found)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
-                return None
-            raise
-        return found.inode if is_shared else None
+            return found.inode if is_shared else None
+        return None
 
     async def run(self) -> NoReturn:
         """Call `record` regularly, until cancelled."""

@@ -21,10 +21,10 @@ import msgspec
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
-from dfs.files.user_files import HIDDEN, Files, is_errno
+from dfs.files.user_files import HIDDEN, Files
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.messages.common import ROOT, Credentials
@@ -190,11 +190,9 @@ class Uploads:
     async def expire(self) -> None:
         """Remove abandoned uploads, old answers and leftovers."""
         for id in await self._older(OPEN, IDLE_S):
-            try:
+            # One folder that cannot be changed must not stop the rest.
+            with ignoring(errno.ENOENT, errno.EPERM):
                 await self.purge(id)
-            except Failure as failure:  # one folder that cannot be changed must not stop the rest
-                if not is_errno(failure, errno.ENOENT, errno.EPERM):
-                    raise
         for id in await self._older(COMPLETED, ANSWER_S):
             await self.completed.remove(id)
         await self.remove_leftovers(self._env.clock.wall_ns())
@@ -213,13 +211,8 @@ class Uploads:
 
     async def _below(self, *names: str) -> int:
         """Return a directory of the gateways; 0 if it is missing."""
-        at = self._client.root_inode
-        for name in (HIDDEN, *(name.encode() for name in names)):
-            found = await self._files.child(at, name)
-            if found is None:
-                return 0
-            at = found.inode
-        return at
+        path = HIDDEN, *(name.encode() for name in names)
+        return await self._files.descend(self._client.root_inode, path) or 0
 
     async def _listed(self, directory: int, prefix: bytes) -> list[Listed]:
         found = list[Listed]()

@@ -7,14 +7,13 @@ from typing import Any
 
 import trio
 
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document
 from dfs.gateway.s3.errors import S3Error, of_failure
 from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import directories, locks
-from dfs.gateway.s3.store.files import is_errno
 from dfs.gateway.s3.store.non_utf8_keys import meant
 from dfs.gateway.s3.store.objects import ATTEMPTS, Check
 from dfs.gateway.s3.store.paths import can_be, split
@@ -59,12 +58,9 @@ async def remove(
                 await _check(call, key, version_id, current, check)
             if current is not None or keeps_versions:
                 await notice.begin()
-            try:
+            done = None
+            with ignoring(errno.ENOENT):  # another client has removed it, or a directory above it
                 done = await _remove(call, key, version_id, current)
-            except Failure as failure:
-                if not is_errno(failure, errno.ENOENT):
-                    raise
-                done = None  # another client has just removed it, or a directory above it
             if done is not None:
                 await call.files.commit()
                 if current is not None or keeps_versions:

@@ -17,7 +17,7 @@ from typing import Protocol
 import msgspec
 
 from dfs.client import Client, OpenFile
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.content import ChangedError, Content, Span, Version, whole
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import PRIVATE as PRIVATE
@@ -451,14 +451,11 @@ class Objects:
         return False
 
     async def _set_immutable(self, files: Files, inode: int, wanted: int) -> None:
-        try:
+        with ignoring(errno.ENOENT):
             found = await files.attributes(inode)
             if stat.S_ISREG(found.mode) and found.flags & IMMUTABLE != wanted:
                 new = found.flags & ~IMMUTABLE | wanted
                 await files.change(SetAttributes(inode, ROOT, flags=new))
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT):
-                raise
 
     # -- copying
 

@@ -21,7 +21,7 @@ from itertools import accumulate, pairwise
 
 import msgspec
 
-from dfs.errors import Failure
+from dfs.errors import ignoring
 from dfs.files.encrypted import SAMPLE_BYTES, TEXT, is_plain
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.keys import Identity
@@ -29,7 +29,6 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.cipher import BEGIN_BYTES, Sealer
-from dfs.gateway.s3.store.files import is_errno
 from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 
@@ -101,9 +100,7 @@ async def _remembered(call: Call, found: Found, sample: bytes) -> Found:
         return found
     record.sealed = msgspec.structs.replace(record.sealed, begin=sample[:BEGIN_BYTES])
     record.mtime_ns = found.attributes.mtime_ns
-    try:
+    # Another client is changing the object, or it is locked.
+    with ignoring(errno.ESTALE, errno.EPERM, errno.ENOENT):
         await files.set_record(inode, record.encode(), raw)
-    except Failure as failure:
-        if not is_errno(failure, errno.ESTALE, errno.EPERM, errno.ENOENT):
-            raise  # otherwise another client is changing the object, or it is locked
     return replace(found, record=record)

@@ -29,7 +29,7 @@ import msgspec
 
 from dfs.client import Client, OpenFile
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, os_failure
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.content import claim_reading
 from dfs.files.user_files import listed
 from dfs.gateway.s3 import checksums
@@ -243,15 +243,9 @@ class Uploads:
         for _ in range(NAME_ATTEMPTS):
             before = await files.child(folder, name)
             old = b"" if before is None else await files.record(before.inode)
-            expects = None if before is None else stamp_of(before)
-            try:
-                await files.give_name(
-                    folder, new, folder, name, expects=expects, exclusive=before is None
-                )
-            except Failure as failure:
-                if not is_errno(failure, errno.ESTALE, errno.EEXIST):
-                    raise
-            else:
+            expects, is_new = None if before is None else stamp_of(before), before is None
+            with ignoring(errno.ESTALE, errno.EEXIST):
+                await files.give_name(folder, new, folder, name, expects=expects, exclusive=is_new)
                 return old
         raise S3Error("OperationAborted", "this part is sent again and again; try again")
 
@@ -327,12 +321,9 @@ class Uploads:
         await self._objects.describe(files, found, record)
         await self._hold_on(bucket, upload)
         new = Found(upload.key, upload.directory, name, found, record)
-        try:
+        with ignoring(errno.ENOENT):
             return await self._objects.name(files, bucket, new, rules)
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT):
-                raise
-            raise _is_over() from None
+        raise _is_over()
 
     async def _hold(self, bucket: Bucket, upload: Upload, rules: Rules) -> Upload:
         """Take the upload for this request alone. Raises S3Error if it is over."""

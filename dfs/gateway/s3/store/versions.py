@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import listed
@@ -161,12 +161,9 @@ class Versions:
         if not await self._objects.release(self._files, inode, judged):
             is_there = await self._files.child(found.directory, version.name) is not None
             return None if is_there else False
-        try:
+        with ignoring(errno.EPERM):
             return await self._files.unlink(found.directory, version.name)
-        except Failure as failure:
-            if not is_errno(failure, errno.EPERM):
-                raise
-            return None
+        return None
 
     # -- finding versions
 
@@ -311,13 +308,5 @@ class Versions:
         return await self._buckets.documents.directory(bucket.name, "versions")
 
     async def _node(self, bucket: Bucket, key: str, *, make: bool) -> int | None:
-        at = await self._top(bucket, make=make)
-        for name in split(key)[0]:
-            if at is None:
-                return None
-            if make:
-                at = (await self._files.have_directory(at, name, 0o700)).inode
-                continue
-            found = await self._files.child(at, name)
-            at = None if found is None else found.inode
-        return at
+        top, names = await self._top(bucket, make=make), split(key)[0]
+        return None if top is None else await self._files.descend(top, names, make=make)

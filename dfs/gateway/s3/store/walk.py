@@ -15,9 +15,9 @@ import stat
 from collections.abc import AsyncIterator, Callable
 from heapq import heappop, heappush
 
-from dfs.errors import Failure
+from dfs.errors import ignoring
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store.files import HIDDEN, Files, is_errno
+from dfs.gateway.s3.store.files import HIDDEN, Files
 from dfs.gateway.s3.store.record import Found
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
@@ -72,12 +72,10 @@ class Walk:
             return
         if record.is_object and key >= start:
             yield as_key
-        try:
+        # It was removed meanwhile, or this user may not read it.
+        with ignoring(errno.ENOENT, errno.EACCES):
             async for found in self._below(attributes.inode, key, start):
                 yield found
-        except Failure as failure:
-            if not is_errno(failure, errno.ENOENT, errno.EACCES):
-                raise  # otherwise it was removed meanwhile, or this user may not read it
 
     async def _entries(self, directory: int, rest: bytes) -> AsyncIterator[Listed]:
         """The names that may lead to keys from there on, in order."""

@@ -6,8 +6,7 @@ import errno
 
 from msgspec import Struct
 
-from dfs.errors import Failure
-from dfs.files.user_files import is_errno
+from dfs.errors import ignoring
 from dfs.gateway.accounts.accounts import Role
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import API, Call, Route, bytes_of
@@ -51,14 +50,11 @@ class People(Struct):
 
 async def _home(call: Call) -> Node | None:
     principal = call.principal
-    try:
+    with ignoring(errno.ENOENT, errno.EACCES, errno.ENOTDIR):
         if principal.top:
             return await call.finder.by_id(principal.top)
         return await call.finder.by_path(bytes_of(principal.account.home))
-    except Failure as failure:
-        if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
-            raise
-        return None
+    return None
 
 
 async def me(call: Call) -> Me:

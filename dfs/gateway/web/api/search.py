@@ -12,8 +12,7 @@ from datetime import UTC, datetime
 from msgspec import Struct
 
 from dfs.daemon import memory_budget
-from dfs.errors import Failure
-from dfs.files.user_files import is_errno
+from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
 from dfs.gateway.web.api.files import described
@@ -69,12 +68,9 @@ async def search(call: Call) -> Found:
 
 async def _entries(call: Call, folder: Node) -> AsyncIterator[Node]:
     """Yield what is in a folder; nothing if it may not be listed, or is gone."""
-    try:
+    with ignoring(errno.ENOENT, errno.EACCES, errno.ENOTDIR):
         async for node in folders.entries(call, folder):
             yield node
-    except Failure as failure:
-        if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
-            raise
 
 
 async def _tops(call: Call) -> list[Node]:

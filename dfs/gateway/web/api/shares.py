@@ -15,8 +15,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, os_failure
-from dfs.files.user_files import is_errno
+from dfs.errors import ignoring, os_failure
 from dfs.gateway.accounts import shares as stored
 from dfs.gateway.accounts.shares import GIVEN_MAX
 from dfs.gateway.common.rights import Node
@@ -224,12 +223,9 @@ async def _shared_with(call: Call, share: stored.Share, node: Node) -> Node:
 
 
 async def _owner_of(call: Call, inode: int) -> int | None:
-    try:
+    with ignoring(errno.ENOENT):
         return (await call.parts.client.attributes(inode)).uid
-    except Failure as failure:
-        if is_errno(failure, errno.ENOENT):
-            return None
-        raise
+    return None
 
 
 async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[Share]:

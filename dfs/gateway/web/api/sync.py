@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from dfs.client.feed import Cursor
 from dfs.daemon import memory_budget
-from dfs.errors import Code, Failure
+from dfs.errors import Code, ignoring
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication
 from dfs.gateway.web.api.files import described
@@ -99,11 +99,8 @@ async def _next(call: Call, text: str, top: int, limit: int) -> Delta:
 
 
 async def _page(call: Call, cursor: Cursor) -> Page:
-    try:
+    with ignoring(Code.STALE_VERSION):
         return await call.parts.feed.after(cursor)
-    except Failure as failure:
-        if failure.code is not Code.STALE_VERSION:
-            raise
     help = "List the folders again, and begin without a cursor."
     raise WebError(410, "cursor", "The cursor is too old.", help)
 

@@ -8,7 +8,9 @@ from contextlib import aclosing
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from dfs.client.paging import Pages
 from dfs.daemon import memory_budget
 from dfs.gateway.common.history import InTrash, Version, right_to_history
 from dfs.gateway.common.rights import Node
@@ -94,10 +96,10 @@ async def trash(call: Call) -> Trash:
     with call.parts.env.clock.move_on_after(LOOK_S):
         seen, is_whole = set[int](), True
         if top is not None:
-            is_whole = await _collect(call, _losing_below(call, top), seen, found)
-        if "under" not in call.request.query:
+            is_whole = await _collect(call, _losing(call, FindLosses(top.inode)), seen, found)
+        if "under" not in call.request.query and call.parts.client.shared.sessions.level >= LEVEL:
             uid = call.principal.account.uid
-            is_whole &= await _collect(call, _losing_to(call, uid), seen, found, uid)
+            is_whole &= await _collect(call, _losing(call, FindLossesOf(uid)), seen, found, uid)
         complete = is_whole
     newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
     memory_budget.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
@@ -144,23 +146,14 @@ async def _collect(
     return True
 
 
-async def _losing_below(call: Call, top: Node) -> AsyncGenerator[int, None]:
-    """Yield the folders at and below one that have lost names."""
-    asked: FindLosses | None = FindLosses(top.inode)
-    while asked is not None:
-        page: Losses = await call.parts.client.cluster_call(asked)
-        asked = FindLosses(top.inode, page.after) if page.after else None
-        for inode in page.directories:
-            yield inode
-
-
-async def _losing_to(call: Call, uid: int) -> AsyncGenerator[int, None]:
-    """Yield the folders in which a user has removed names."""
-    client = call.parts.client
-    asked = FindLossesOf(uid) if client.shared.sessions.level >= LEVEL else None
-    while asked is not None:
-        page: LossesOf = await client.cluster_call(asked)
-        asked = FindLossesOf(uid, page.after) if page.after else None
+async def _losing(call: Call, first: FindLosses | FindLossesOf) -> AsyncGenerator[int, None]:
+    """Yield the folders that have lost names: at and below one, or to one user."""
+    pages: Pages[FindLosses | FindLossesOf, Losses | LossesOf] = Pages(
+        call.parts.client.cluster_call,
+        first,
+        lambda asked, page: replace(asked, after=page.after) if page.after else None,
+    )
+    async for page in pages:
         for inode in page.directories:
             yield inode
 

@@ -14,8 +14,7 @@ from functools import partial
 import msgspec
 import segno
 
-from dfs.errors import Code, Failure
-from dfs.files.user_files import is_errno
+from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts import second_factor
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web import authentication, errors
@@ -63,12 +62,9 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
 
 
 async def _folder_shown(call: Call, id: str | None) -> str:
-    try:
+    with ignoring(errno.ENOENT):
         return "" if id is None else text_of((await call.node(id)).path)
-    except Failure as failure:
-        if not is_errno(failure, errno.ENOENT):
-            raise
-        return "a folder that is gone"
+    return "a folder that is gone"
 
 
 async def _posted(action: Action, call: Call) -> Response:
