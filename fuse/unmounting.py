@@ -15,12 +15,13 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, NoReturn
+from threading import Thread, Timer
+from typing import NoReturn
 
 import click
 
-if TYPE_CHECKING:
-    from dfs.daemon.mountinfo import Mounted
+from dfs.daemon.mountinfo import Mounted
+from dfs.errors import Failure
 
 EXIT_FAILED = 1
 EXIT_UMOUNT_FAILED = 32  # of umount(8)
@@ -38,8 +39,6 @@ def umount(directory: str, lazy: bool, force: bool) -> None:
 
     If servers are away, this waits until they are back. If you interrupt it, DIR stays mounted.
     """
-    from dfs.errors import Failure
-
     mounted = dfs_at(directory)
     _step_out_of(mounted.mountpoint)
     try:
@@ -83,8 +82,6 @@ def _end_at_once(mounted: Mounted) -> None:
 
 def _describe_quickly(mountpoint: str) -> dict[str, str | int] | None:
     """The mount's description of itself; None if it does not answer in time."""
-    from threading import Thread
-
     from fuse import mountpoints
 
     found: list[dict[str, str | int] | None] = []
@@ -177,8 +174,6 @@ def _sync(mountpoint: str) -> str | None:
 
     The mount does this again when it ends, but can report no errors then.
     """
-    from threading import Timer
-
     from fuse import mountpoints
 
     text = (

@@ -38,7 +38,7 @@ import logging
 import os
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TypeVar
 
 import trio
@@ -510,12 +510,9 @@ class DataDir:
     def _can_be_read(self) -> bool:
         """Whether the disk itself can be read, without the page cache."""
         try:
-            file = self._env.disk.open(f"{self.path}/identity.json")
-            try:
+            with closing(self._env.disk.open(f"{self.path}/identity.json")) as file:
                 file.forget(0, file.size())
                 sectors.read_start(file, 0, sectors.SECTOR_BYTES)
-            finally:
-                file.close()
         except OSError:
             return False
         return True

@@ -21,6 +21,7 @@ import json
 import logging
 import re
 from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import dataclass
 
 from dfs.layout import BLOCK_BYTES
@@ -73,11 +74,8 @@ class Quarantine:
         return QuarantineEntry(name, int(handle, 16), WHOLE_REPLICA, int(number), self._size(name))
 
     def _size(self, name: str) -> int:
-        file = self._env.disk.open(f"{self.path}/{name}")
-        try:
+        with closing(self._env.disk.open(f"{self.path}/{name}")) as file:
             return file.size()
-        finally:
-            file.close()
 
     # -- counts
 

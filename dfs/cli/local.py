@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import Any, TypeVar
 
 import click
+import trio
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.local import down, report
 from dfs.local.layout import MOUNT, Root, default_root
-from dfs.local.state import CHUNKSERVERS_MAX, MASTERS_MAX
-
-if TYPE_CHECKING:
-    from dfs.local.report import Row
-    from dfs.local.state import State
-    from dfs.runtime import Env
+from dfs.local.report import Row
+from dfs.local.state import CHUNKSERVERS_MAX, MASTERS_MAX, State
+from dfs.local.up import UpOptions, up
+from dfs.runtime import Env
+from dfs.runtime.real import RealEnv
 
 R = TypeVar("R")
 
@@ -53,25 +54,13 @@ def command() -> None:
     help="The first of the 151 ports that the cluster may use; else free ones.",
 )
 @click.option("--timeout", "timeout_s", type=Seconds(min=1), default=60.0, hidden=True)
-def up_command(
-    root_path: str | None,
-    mount: str | None,
-    s3: bool,
-    web: bool,
-    masters: int | None,
-    chunkservers: int | None,
-    base_port: int | None,
-    timeout_s: float,
-) -> int:
+def up_command(root_path: str | None, mount: str | None, **given: Any) -> int:
     """Start what does not run, mount what is not mounted.
 
     Run it again after anything was stopped or killed: it brings back exactly that.
     """
-    from dfs.local.up import UpOptions, up
-
     root = _root(root_path)
-    directory = os.path.realpath(mount) if mount else None
-    options = UpOptions(masters, chunkservers, base_port, directory, s3, timeout_s, web)
+    options = UpOptions(mount=os.path.realpath(mount) if mount else None, **given)
     _greet(root, _run(lambda env: up(env, root, options, output.remark)))
     return Exit.OK
 
@@ -87,8 +76,6 @@ def up_command(
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before removing.")
 def down_command(root_path: str | None, force: bool, purge: bool, yes: bool) -> int:
     """Unmount and stop everything; the data stays unless --purge."""
-    from dfs.local import down
-
     root = _root(root_path)
     if purge and not yes:
         refusal = "--purge removes all data of the cluster: add --yes."
@@ -105,8 +92,6 @@ def down_command(root_path: str | None, force: bool, purge: bool, yes: bool) -> 
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def status_command(root_path: str | None, as_json: bool) -> int:
     """Show every process and mount."""
-    from dfs.local import report
-
     root = _root(root_path)
     rows = _run(lambda env: report.report(env, root))
     output.result(report.as_dict(rows), [f"root {root.path}", "", *_table(rows)], as_json)
@@ -118,10 +103,6 @@ def _root(path: str | None) -> Root:
 
 
 def _run(work: Callable[[Env], Awaitable[R]]) -> R:
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     return trio.run(work, RealEnv("local"))
 
 

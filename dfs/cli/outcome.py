@@ -33,6 +33,15 @@ class Outcome:
         finally:
             self._shown = "", ""
 
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """A context for the work on one file, which succeeds or fails."""
+        try:
+            yield
+            self.succeed()
+        except Failure as error:
+            self.fail(error)
+
     def succeed(self) -> None:
         self.done += 1
 

@@ -215,19 +215,7 @@ async def _mount(
     if mounts.mounted_at(directory) is not None:
         await mounts.unmount(env, directory, _END_S, lazy=True)
     mounts.prepare_directory(directory)
-    await _start_mount(env, root, wanted, member, launcher, timeout_s, report)
-
-
-async def _start_mount(
-    env: Env,
-    root: Root,
-    wanted: State,
-    member: Member,
-    launcher: Launcher,
-    timeout_s: float,
-    report: Report,
-) -> None:
-    directory, metrics = wanted.mounts[member.id], wanted.metrics_address(member)
+    metrics = wanted.metrics_address(member)
     report(f"mounting at {directory}")
     arguments = ["mount", directory, "--config", root.client_config, "--foreground"]
     if metrics:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import closing
 from types import MappingProxyType
 from typing import NoReturn
 
@@ -55,12 +56,9 @@ async def connect(
 
 async def meet(endpoint: Endpoint, address: str) -> Identity:
     """Return the identity of the node at that address, and disconnect. Raises like `connect`."""
-    stream = await _dial(endpoint, address)
-    try:
+    with closing(await _dial(endpoint, address)) as stream:
         inbox = Inbox(stream, endpoint.limits.receive_buffer_bytes)
         return (await _greet(endpoint, address, stream, inbox)).identity
-    finally:
-        stream.close()
 
 
 def _check_address(peer: Identity, address: str) -> None:
@@ -114,13 +112,10 @@ async def serve(
     `on_connect` is called before the first frame of a connection is read, `on_disconnect` when all
     its handlers have ended. Raises OSError if it cannot listen on the address.
     """
-    listener = await endpoint.env.network.listen(listen_address)
-    try:
+    with closing(await endpoint.env.network.listen(listen_address)) as listener:
         if not listener.is_loopback:  # made now, since it is slow and peers would wait
             await endpoint.env.run_blocking(endpoint.encryption.offer)
         await _Server(endpoint, handlers, on_connect, on_disconnect).run(listener, task_status)
-    finally:
-        listener.close()
 
 
 class _Server:

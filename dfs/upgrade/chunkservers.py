@@ -25,6 +25,7 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
@@ -50,7 +51,7 @@ class ChunkserverDirectory:
     """One data directory, which nobody else uses."""
 
     def __init__(self, env: Env, path: str) -> None:
-        self.path, self._env, self._disk = path, env, env.disk
+        self.path, self._disk = path, env.disk
         self._kept = f"{path}/{KEPT}"
 
     # -- what is there
@@ -199,15 +200,12 @@ class ChunkserverDirectory:
         """Write the slots that differ. Each lies in a sector of its own."""
         if not header:
             return
-        file = self._disk.open(path, write=True)
-        try:
+        with closing(self._disk.open(path, write=True)) as file:
             found = _start_of(file)
             for at in range(0, len(header), SLOT_BYTES):
                 if found[at : at + SLOT_BYTES] != header[at : at + SLOT_BYTES]:
                     file.pwrite([header[at : at + SLOT_BYTES]], at)
             file.datasync()
-        finally:
-            file.close()
 
 
 def _start_of(file: File) -> bytes:

@@ -14,6 +14,7 @@ import errno
 import struct
 from collections import Counter
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 
 import msgpack
@@ -91,11 +92,8 @@ class MasterDirectory:
         path = self._state if self.is_old() else self._kept
         if not self._disk.exists(path):
             return None
-        old = _open_old(self._env, path)
-        try:
+        with closing(_open_old(self._env, path)) as old:
             return _log(old, self.path)
-        finally:
-            old.close()
 
     def check(self) -> None:
         """Raise Failure if the old state cannot be converted. `log` has another reason."""

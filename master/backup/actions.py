@@ -9,7 +9,7 @@ import dataclasses
 import logging
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -25,7 +25,7 @@ from dfs.runtime import Env
 from master.backup import format as dump
 from master.backup.dumps import header_of, reading
 from master.backup.format import End, Header, Reader
-from master.backup.opening import STATE, check_cluster, check_state, lock_directory
+from master.backup.opening import check_cluster, check_state, verified_state
 from master.backup.refounding import applied_log, check_survivor
 from master.store import Store
 
@@ -94,15 +94,11 @@ class Output:
 
 async def dump_offline(env: Env, config: Master, path: str) -> str:
     """Dump a stopped master's state. Raises Failure or OSError."""
-    with _stopped(env, config) as store:
-        out = Output(env, path)
-        try:
-            header = header_of(store, config, env.clock.wall_ns())
-            for frame in dump.frames(header, store, config.limits.dump_frame_bytes):
-                out.write(frame)
-            return out.finish()
-        finally:
-            out.close()
+    with _stopped(env, config) as store, closing(Output(env, path)) as out:
+        header = header_of(store, config, env.clock.wall_ns())
+        for frame in dump.frames(header, store, config.limits.dump_frame_bytes):
+            out.write(frame)
+        return out.finish()
 
 
 async def dump_online(env: Env, fetch: Fetch, path: str) -> str:
@@ -181,11 +177,7 @@ def _stopped(env: Env, config: Master) -> Iterator[Store]:
 
     The last acknowledged changes may be only in its log. So the log is applied, in memory.
     """
-    lock_directory(env, config)
-    state = f"{config.data_dir}/{STATE}"
-    if not env.disk.exists(state):
-        raise Failure(Code.CONFIG, f"{config.data_dir} holds no master's state")
-    env.disk.verify_key_value(state)
+    state = verified_state(env, config)
     store = Store.open(env, state, config.raft)
     try:
         check_state(store, state)

@@ -27,7 +27,7 @@ from __future__ import annotations
 import datetime
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 
 import trio
@@ -231,12 +231,9 @@ class Dumps:
         await self._raft.flush_applied()
         try:
             await self._store.copy_to(self._env, copy_path)
-            copy = Store.open(self._env, copy_path, self._config.raft)
-            try:
+            with closing(Store.open(self._env, copy_path, self._config.raft)) as copy:
                 header = header_of(copy, self._config, self._env.clock.wall_ns())
                 await self._write(name, header, copy)
-            finally:
-                copy.close()
         finally:
             await self._env.run_blocking(partial(remove_store, self._env.disk, copy_path), "dump")
         path = f"{self._directory}/{name}"
@@ -325,11 +322,8 @@ def header_of(store: Store, config: Master, time_ns: int) -> Header:
 @contextmanager
 def reading(disk: Disk, path: str) -> Iterator[tuple[Reader, int]]:
     """Open a dump. Yields a reader, which has read the header, and the file's length."""
-    file = disk.open(path)
-    try:
+    with closing(disk.open(path)) as file:
         yield Reader(dump.sequential(file), path), file.size()
-    finally:
-        file.close()
 
 
 def _partial(path: str) -> str:

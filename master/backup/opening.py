@@ -59,6 +59,16 @@ def _opened(env: Env, config: Master, path: str) -> Store:
     return store
 
 
+def verified_state(env: Env, config: Master) -> str:
+    """Lock a stopped master's directory, and verify its state. Returns the path of that file."""
+    lock_directory(env, config)
+    path = f"{config.data_dir}/{STATE}"
+    if not env.disk.exists(path):
+        raise Failure(Code.CONFIG, f"{config.data_dir} holds no master's state")
+    env.disk.verify_key_value(path)
+    return path
+
+
 def check_state(store: Store, about: str) -> None:
     """Raise Failure unless the store is empty or this version can read it.
 

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 
 from dfs.config import Master
@@ -82,8 +82,7 @@ async def load(env: Env, config: Master, path: str) -> Founded:
 
 
 async def _load(env: Env, config: Master, path: str, header: Header, end: End) -> Founded:
-    work = _new_work(env, config)
-    try:
+    with closing(_new_work(env, config)) as work:
         # The dump was too long to be kept in memory. So it is read, and verified, a second time.
         with reading(env.disk, path) as (reader, _):
             _store_all(work, reader, config.limits.dump_piece_bytes)
@@ -92,8 +91,6 @@ async def _load(env: Env, config: Master, path: str, header: Header, end: End) -
             raise Failure(Code.CORRUPT, f"{path} was changed while it was loaded")
         source = f"the dump of master {header.master} at {header.applied}"
         counts = await _refound(env, config, work, header, source)
-    finally:
-        work.close()
     _take_place(env, config)
     return Founded(header.applied, 0, counts.inodes, counts.chunks)
 
@@ -111,15 +108,14 @@ async def recover(env: Env, config: Master) -> Founded:
     work_path = f"{config.data_dir}/{WORK}"
     remove_store(disk, work_path)
     disk.verify_key_value(path)
-    with _gone_on_failure(disk, work_path, replaced):
-        old = Store.open(env, path, config.raft)
-        try:
-            check_survivor(old, config)
-            await old.copy_to(env, work_path)
-            founded = await _recover_copy(env, config, work_path, now_ns)
-            await old.copy_to(env, replaced)
-        finally:
-            old.close()
+    with (
+        _gone_on_failure(disk, work_path, replaced),
+        closing(Store.open(env, path, config.raft)) as old,
+    ):
+        check_survivor(old, config)
+        await old.copy_to(env, work_path)
+        founded = await _recover_copy(env, config, work_path, now_ns)
+        await old.copy_to(env, replaced)
     _take_place(env, config)
     return replace(founded, replaced=replaced)
 
@@ -136,15 +132,12 @@ def _gone_on_failure(disk: Disk, *paths: str) -> Iterator[None]:
 
 
 async def _recover_copy(env: Env, config: Master, path: str, now_ns: int) -> Founded:
-    work = Store.open(env, path, config.raft)
-    try:
+    with closing(Store.open(env, path, config.raft)) as work:
         applied = applied_index(work)
         entries = await _apply_log(env, work)
         header = header_of(work, config, now_ns)
         source = f"master {config.id} alone, at {header.applied}"
         counts = await _refound(env, config, work, header, source)
-    finally:
-        work.close()
     return Founded(applied, entries, counts.inodes, counts.chunks)
 
 

@@ -6,10 +6,12 @@ the old group, or have a newer state. So all the others are dialled first.
 
 from __future__ import annotations
 
+from contextlib import closing
+
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
-from master.backup.opening import STATE, lock_directory
+from master.backup.opening import verified_state
 from master.backup.refounding import Founded
 from master.raft.membership import stored_members
 from master.store import Store
@@ -33,17 +35,10 @@ async def check_alone(env: Env, config: Master) -> None:
 
 
 def _others(env: Env, config: Master) -> list[tuple[int, str]]:
-    lock_directory(env, config)
-    path = f"{config.data_dir}/{STATE}"
-    if not env.disk.exists(path):
-        raise Failure(Code.CONFIG, f"{config.data_dir} holds no master's state")
-    env.disk.verify_key_value(path)
-    store = Store.open(env, path, config.raft)
-    try:
+    path = verified_state(env, config)
+    with closing(Store.open(env, path, config.raft)) as store:
         members = [m for m in stored_members(store) if m.present and m.id != config.id]
         return [(member.id, member.address) for member in members]
-    finally:
-        store.close()
 
 
 async def _answers(env: Env, config: Master, address: str) -> bool:

@@ -108,10 +108,7 @@ def check_contents(number: int, inode: Inode | None, rows: Iterator[Record]) -> 
 
 def _stray(kind: Kind, text: str, inode: int, table: str, key_bytes: bytes, value: bytes) -> Found:
     """A record that belongs to nothing. The report keeps it, and the repair deletes it."""
-    change = findings.drop(table, key_bytes, value)
-    return Found(
-        kind, text, inode=inode, remedy=MendRecords((change,)), saved=findings.saved(change)
-    )
+    return findings.corrected(kind, text, findings.drop(table, key_bytes, value), inode)
 
 
 @dataclass(slots=True)

@@ -190,8 +190,7 @@ def unreadable(
     text = f"table {table}: the record of key {key.hex()} cannot be read: {why}"
     if change is None:
         return Found(Kind.UNREADABLE_RECORD, text, inode=inode)
-    remedy, kept = MendRecords((change,)), saved(change)
-    return Found(Kind.UNREADABLE_RECORD, text, inode=inode, remedy=remedy, saved=kept)
+    return corrected(Kind.UNREADABLE_RECORD, text, change, inode)
 
 
 # -- repairs of single records
@@ -205,6 +204,11 @@ def put(table: str, key: bytes, before: bytes | None, after: bytes) -> RecordCha
 def drop(table: str, key: bytes, before: bytes) -> RecordChange:
     """Return the change that deletes a record."""
     return RecordChange(table, key, before, b"")
+
+
+def corrected(kind: Kind, text: str, change: RecordChange, inode: int = 0) -> Found:
+    """Return a finding whose repair changes one record. The report keeps what that replaces."""
+    return Found(kind, text, inode=inode, remedy=MendRecords((change,)), saved=saved(change))
 
 
 def saved(*changes: RecordChange) -> bytes:

@@ -18,7 +18,7 @@ from master.check.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadab
 from master.check.names import Misplaced, drop_name, unname
 from master.check.table_reader import find_inode, is_directory
 from master.state import trash
-from master.state.commands import AdjustInode, AttachInode, MendRecords
+from master.state.commands import AdjustInode, AttachInode
 from master.state.records import Orphan, OrphanKind
 from master.tables import Tables
 
@@ -120,13 +120,7 @@ def _false_orphan(tables: Tables, number: int) -> Found:
     assert stored is not None
     change = findings.drop(names.ORPHANS, at, stored)
     text = f"inode {number} has names and is noted as one to be freed"
-    return Found(
-        Kind.FALSE_ORPHAN,
-        text,
-        inode=number,
-        remedy=MendRecords((change,)),
-        saved=findings.saved(change),
-    )
+    return findings.corrected(Kind.FALSE_ORPHAN, text, change, number)
 
 
 def _named_orphan(tables: Tables, inode: Inode, links: int) -> Found:

@@ -62,7 +62,6 @@ class Names:
         count, subdirectories = 0, 0
         for name, value in entries:
             count += 1
-            child: Inode | None = None
             try:
                 child_number, cookie = decoded(decode_entry, value)
             except Unreadable as why:
@@ -91,13 +90,7 @@ class Names:
                     yield Found(Kind.NO_DIRECTORY, text, inode=number)
                     continue
                 change = findings.drop(table, key(number) + rest, value)
-                yield Found(
-                    Kind.NO_DIRECTORY,
-                    text,
-                    inode=number,
-                    remedy=MendRecords((change,)),
-                    saved=findings.saved(change),
-                )
+                yield findings.corrected(Kind.NO_DIRECTORY, text, change, number)
 
     # -- an entry
 

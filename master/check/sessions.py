@@ -16,7 +16,7 @@ from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.table_reader import Rows
 from master.state import trash
-from master.state.commands import MendRecords, RecordChange
+from master.state.commands import RecordChange
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.tables import Tables
 
@@ -49,8 +49,7 @@ def check_orphans(tables: Tables, left: Leftovers) -> Iterator[Event]:
             continue
         elif orphan.kind != OrphanKind.INODE or tables.get(names.INODES, key(number)) is None:
             text = f"orphan {number} of kind {orphan.kind} is nothing that could be freed"
-            saved, remedy = findings.saved(change), MendRecords((change,))
-            yield Found(Kind.FALSE_ORPHAN, text, inode=number, remedy=remedy, saved=saved)
+            yield findings.corrected(Kind.FALSE_ORPHAN, text, change, number)
 
 
 def _note_again(tables: Tables, number: int, damaged: bytes) -> RecordChange | None:
@@ -83,8 +82,7 @@ def check_answers(tables: Tables, left: Leftovers) -> Iterator[Event]:
 def _stray(session: int, sequence: int, value: bytes) -> Found:
     text = f"answer {sequence} of session {session:#x} is one that nobody can ask for"
     change = findings.drop(names.ANSWERS, key2(session, sequence), value)
-    saved, remedy = findings.saved(change), MendRecords((change,))
-    return Found(Kind.STRAY_ANSWER, text, remedy=remedy, saved=saved)
+    return findings.corrected(Kind.STRAY_ANSWER, text, change)
 
 
 def _session(tables: Tables, number: int) -> SessionRecord | None:

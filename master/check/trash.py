@@ -15,7 +15,6 @@ from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.past import starting_with
 from master.state import evictions, name_ages, trash_usage
-from master.state.commands import MendRecords
 from master.state.trash import Lost, records, trees
 from master.state.trash_usage import Share
 from master.tables import SETTINGS
@@ -123,5 +122,4 @@ def _unreadable(at: bytes, value: bytes, why: Unreadable) -> Found:
 
 
 def _correction(kind: Kind, text: str, at: bytes, before: bytes | None, after: bytes) -> Found:
-    change = findings.put(SETTINGS, at, before, after)
-    return Found(kind, text, remedy=MendRecords((change,)), saved=findings.saved(change))
+    return findings.corrected(kind, text, findings.put(SETTINGS, at, before, after))

@@ -15,7 +15,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, Silent
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import Failure, os_failure
+from dfs.errors import os_failure
 
 
 @click.command("cat")
@@ -43,11 +43,8 @@ async def pour_out(
     """Write the contents of the files to standard output."""
     sink = StreamTarget(session.env, STDOUT)
     for path in paths:
-        try:
+        with outcome.attempt():
             await _pour_file(session, path, sink, progress)
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(error)
 
 
 async def _pour_file(

@@ -7,7 +7,6 @@ import click
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import Failure
 from dfs.library import trees
 
 
@@ -38,14 +37,11 @@ async def make_all(
     """Create each of the directories."""
     outcome = Outcome()
     for path in await all_in_cluster(session, paths, "any" if parents else "target"):
-        try:
+        with outcome.attempt():
             if parents:
                 await make_with_parents(session, path, mode)
             else:
                 await make(session, path, mode)
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(error)
     return outcome.exit_code()
 
 

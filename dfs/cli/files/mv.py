@@ -10,7 +10,7 @@ from dfs.cli.files.transfer import must_not_replace
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import Failure, os_failure, quoted
+from dfs.errors import os_failure, quoted
 from dfs.library.trees import find_or_none
 from dfs.namespace.paths import base_name, join
 
@@ -37,13 +37,10 @@ async def move_all(
     made: set[bytes] = set()
     for source in await all_in_cluster(session, sources, "source"):
         path = join(into, base_name(source)) if is_directory else into
-        try:
+        with outcome.attempt():
             must_not_replace(path, made, source)
             await move(session, source, path, no_replace)
             made.add(path)
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(error)
     return outcome.exit_code()
 
 

@@ -9,7 +9,7 @@ import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -86,14 +86,7 @@ class Options:
     help="Undo all that PATH has lost since then: 10m (ago), 14:30, '2026-03-01 14:30'.",
 )
 @click.option("--removed-only", is_flag=True, help="With --since: leave overwritten files alone.")
-def restore_command(
-    target: Target,
-    paths: tuple[str, ...],
-    id: int | None,
-    into: str | None,
-    since_ns: int | None,
-    removed_only: bool,
-) -> int:
+def restore_command(target: Target, paths: tuple[str, ...], **given: Any) -> int:
     """Bring back files and directories, as they were when they were removed.
 
     Whatever does not come back is named, and the exit code is 4. The same command then goes on
@@ -102,13 +95,13 @@ def restore_command(
     With --since, PATH may still exist. What was removed below it comes back, and files that were
     replaced or emptied get their earlier contents. The present ones stay as versions.
     """
-    if id is not None and len(paths) > 1:
+    options = Options(**given)
+    if options.id is not None and len(paths) > 1:
         raise click.UsageError("--id is for one path.")
-    if since_ns is not None and (id is not None or into is not None):
+    if options.since_ns is not None and (options.id is not None or options.into is not None):
         raise click.UsageError("--since restores in place: leave out --id and --to.")
-    if removed_only and since_ns is None:
+    if options.removed_only and options.since_ns is None:
         raise click.UsageError("--removed-only needs --since.")
-    options = Options(id, into, since_ns, removed_only)
 
     async def work(session: FileSession) -> int:
         if isinstance(session, WebSession):
@@ -124,11 +117,8 @@ async def _restore_on_gateway(session: WebSession, paths: tuple[str, ...], optio
     outcome, into = Outcome(), options.into
     directory = None if into is None else await in_cluster(session, into, "setting")
     for path in await all_in_cluster(session, paths, "setting"):
-        try:
+        with outcome.attempt():
             await session.fs.restore_to(path, options.id, directory, replace=False)
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(error)
     return outcome.exit_code()
 
 

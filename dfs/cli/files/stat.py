@@ -11,7 +11,6 @@ from dfs.cli.files.ls import Row, as_dict, group_name, owner_name
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import Failure
 
 
 @click.command("stat")
@@ -28,15 +27,11 @@ async def show(session: FileSession, paths: tuple[str, ...], follow: bool, as_js
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
     for path in await all_in_cluster(session, paths):
-        try:
+        with outcome.attempt():
             row = await _row(session, path, follow)
-        except Failure as error:
-            outcome.fail(error)
-            continue
-        outcome.succeed()
-        found.append(as_dict(row, b""))
-        if not as_json:
-            output.lines(block(row))
+            found.append(as_dict(row, b""))
+            if not as_json:
+                output.lines(block(row))
     if as_json:
         output.emit_json(found)
     return outcome.exit_code()

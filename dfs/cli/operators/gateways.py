@@ -5,17 +5,22 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
+from ipaddress import ip_network
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 
 from dfs.cli.target import Target
+from dfs.daemon.process import log_as, run_process
+from dfs.daemon.reloading import Reloading
+from dfs.http.proxies import Network
+from dfs.http.tls import Certificate
+from dfs.runtime.real import RealEnv
+from dfs.runtime.real.sd_notify import Ready
 
 if TYPE_CHECKING:
     from dfs.gateway.common.process import Listening
     from dfs.gateway.s3.process import Wanted
-    from dfs.http.proxies import Network
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -44,8 +49,6 @@ def networks(
     _context: click.Context, _parameter: click.Parameter, values: tuple[str, ...]
 ) -> tuple[Network, ...]:
     """Read the addresses or networks of an option."""
-    from ipaddress import ip_network
-
     try:
         return tuple(ip_network(one) for one in values)
     except ValueError as error:
@@ -68,12 +71,6 @@ def run_gateway(
     verbose: bool,
 ) -> NoReturn:
     """Be the process of a gateway until SIGTERM. `run` is that of its module `process`."""
-    from dfs.daemon.process import log_as, run_process
-    from dfs.daemon.reloading import Reloading
-    from dfs.http.tls import Certificate
-    from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.sd_notify import Ready
-
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
     log_as(name, reloading.config)
     if wanted.certificate:  # new connections use new files anyway, but mistakes must be reported

@@ -103,11 +103,8 @@ async def remove_command(session: CommandSession, names: tuple[str, ...]) -> int
     """Remove snapshots for good. What only they have is freed in the background."""
     outcome, found = Outcome(), await snapshots.listed(session.client)
     for name in dict.fromkeys(names):
-        try:
+        with outcome.attempt():
             await snapshots.remove(session.client, snapshots.named(found, os.fsencode(name)))
-            outcome.succeed()
-        except Failure as error:
-            outcome.fail(error)
     return outcome.exit_code()
 
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote
 
-from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.object_calls import document
 from dfs.gateway.s3.auth import acls
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
@@ -154,7 +154,7 @@ async def list_objects(call: Call) -> Response:
         "NextMarker": names(page.last) if page.is_truncated else None,
     }
     answer |= await _contents(call, page, names, with_owner=True)
-    return _document("ListBucketResult", answer)
+    return document("ListBucketResult", answer)
 
 
 async def list_objects_v2(call: Call) -> Response:
@@ -178,7 +178,7 @@ async def list_objects_v2(call: Call) -> Response:
     }
     with_owner = call.query("fetch-owner") == "true"
     answer |= await _contents(call, page, names, with_owner=with_owner)
-    return _document("ListBucketResult", answer)
+    return document("ListBucketResult", answer)
 
 
 def _untoken(token: str) -> str:
@@ -300,7 +300,7 @@ async def list_versions(call: Call) -> Response:
         "DeleteMarker": [each for is_marker, each in shown if is_marker],
         "CommonPrefixes": [{"Prefix": names(prefix)} for prefix in page.prefixes],
     }
-    return _document("ListVersionsResult", answer)
+    return document("ListVersionsResult", answer)
 
 
 async def _shown_version(call: Call, one: _Listed, names: Names) -> dict[str, Any]:
@@ -332,8 +332,4 @@ async def list_buckets(call: Call) -> Response:
         "ContinuationToken": found[limit - 1].name if len(found) > limit else None,
         "Prefix": prefix or None,
     }
-    return _document("ListAllMyBucketsResult", answer)
-
-
-def _document(root: str, answer: dict[str, Any]) -> Response:
-    return Response(200, {"Content-Type": "application/xml"}, xml.write(root, answer))
+    return document("ListAllMyBucketsResult", answer)

@@ -114,11 +114,7 @@ async def put_versioning(call: Call) -> Response:
         raise S3Error("NotImplemented", "there are no MFA devices here")
     if call.bucket.locks and status != "Enabled":
         raise S3Error("InvalidBucketState", "a bucket with object lock keeps versions")
-
-    def change(bucket: Bucket) -> None:
-        bucket.versioning = status
-
-    await call.parts.buckets.change(call.bucket.name, change)
+    await _assign(call, "versioning", status)
     return Response(200)
 
 
@@ -142,12 +138,7 @@ async def put_acl(call: Call) -> Response:
         named, acl = await acls.of_document(call, await call.payload.whole(DOCUMENT_MAX_BYTES))
         if named != owner:
             raise S3Error("AccessDenied", "an ACL does not change the owner")
-    granted = acl
-
-    def change(bucket: Bucket) -> None:
-        bucket.acl = granted
-
-    await call.parts.buckets.change(call.bucket.name, change)
+    await _assign(call, "acl", acl)
     return Response(200)
 
 
@@ -175,7 +166,8 @@ async def put_policy(call: Call) -> Response:
     block = call.bucket.settings.get("PublicAccessBlockConfiguration", {})
     if block.get("BlockPublicPolicy") == "true" and authorization.is_public_policy(policy):
         raise S3Error("AccessDenied", "the bucket takes no public policies")
-    return await _with_policy(call, policy)
+    await _assign(call, "policy", policy)
+    return Response(204)
 
 
 def _fault(error: json.JSONDecodeError) -> str:
@@ -191,14 +183,7 @@ async def delete_policy(call: Call) -> Response:
     """DeleteBucketPolicy."""
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:DeleteBucketPolicy")
-    return await _with_policy(call, None)
-
-
-async def _with_policy(call: Call, policy: dict[str, Any] | None) -> Response:
-    def change(bucket: Bucket) -> None:
-        bucket.policy = policy
-
-    await call.parts.buckets.change(call.bucket.name, change)
+    await _assign(call, "policy", None)
     return Response(204)
 
 
@@ -232,22 +217,15 @@ async def put_ownership(call: Call) -> Response:
     if wanted == "BucketOwnerEnforced" and others:
         text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
         raise S3Error("InvalidBucketAclWithObjectOwnership", text)
-    return await _own(call, wanted)
+    await _assign(call, "ownership", wanted)
+    return Response(200)
 
 
 async def delete_ownership(call: Call) -> Response:
     """DeleteBucketOwnershipControls."""
     call.must("s3:PutBucketOwnershipControls")
-    await _own(call, "")
+    await _assign(call, "ownership", "")
     return Response(204)
-
-
-async def _own(call: Call, ownership: str) -> Response:
-    def change(bucket: Bucket) -> None:
-        bucket.ownership = ownership
-
-    await call.parts.buckets.change(call.bucket.name, change)
-    return Response(200)
 
 
 async def get_tagging(call: Call) -> Response:
@@ -272,6 +250,11 @@ async def delete_tagging(call: Call) -> Response:
     call.must("s3:PutBucketTagging")
     await _set(call, "Tagging", None)
     return Response(204)
+
+
+async def _assign(call: Call, field: str, value: object) -> None:
+    """Change one field of the bucket."""
+    await call.parts.buckets.change(call.bucket.name, lambda bucket: setattr(bucket, field, value))
 
 
 async def _set(call: Call, name: str, value: Any) -> None:
