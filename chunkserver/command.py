@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import sys
-from functools import partial
-
 import click
+
+from dfs.config import Chunkserver
 
 
 def preload() -> None:
@@ -29,26 +28,6 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     SIGHUP reloads its configuration and reopens its log file.
     """
     from chunkserver import server
-    from dfs.config import Chunkserver, load
-    from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
-    from dfs.daemon.reloading import Reloading
-    from dfs.errors import Failure
-    from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.sd_notify import Ready
+    from dfs.daemon.process import run_server
 
-    said = {"log_format": log_format, "log_level": "debug" if verbose else None}
-    try:
-        reloading = Reloading(partial(load, Chunkserver, config_path, **said))
-    except Failure as error:
-        print(f"dfs: {error.message}", file=sys.stderr)
-        sys.exit(EXIT_CONFIG)
-    config = reloading.config
-    for problem in sandbox_problems("dfs-chunkserver", config.data_dirs):
-        print(f"dfs: {problem}", file=sys.stderr)  # it goes on with its other disks
-    node = f"chunkserver-{config.id}"
-    log_as(node, config)
-    env = RealEnv(node, sync_delay_s=config.debug_sync_delay_ms / 1000)
-    reload = partial(reloading.again, env)
-    sys.exit(
-        run_process(lambda stop: server.run(env, config, stop, task_status=Ready()), reload=reload)
-    )
+    run_server(Chunkserver, server.run, config_path, verbose=verbose, log_format=log_format)

@@ -114,7 +114,7 @@ class ControlConnection:
         self._store, self._address = store, address
         self._other_handlers, self._copying = orders, copying
         self._limits = config.limits
-        self.on_drained: Callable[[Collection[str]], None] = _ignore
+        self.on_drained: Callable[[Collection[str]], None] = lambda _: None
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
@@ -506,10 +506,6 @@ class ControlConnection:
     async def _look_at_self(self) -> None:
         self._board.setup = setup_of(self._endpoint.keyring, self._loopback)
         self._board.disks = await self._store.measure()
-
-
-def _ignore(paths: Collection[str]) -> None:
-    pass
 
 
 class Heartbeats:

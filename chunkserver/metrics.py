@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TypeVar
 
 from prometheus_client.core import Metric
 
@@ -17,6 +19,7 @@ from dfs.runtime import Env
 
 SCRUB_STATES = ("running", "waiting", "paused", "off", "failed")
 
+D = TypeVar("D", DataDir, DiskScrub)
 Scrub = Callable[[], Sequence[DiskScrub]]
 
 
@@ -93,39 +96,15 @@ class ChunkserverMetrics:
         )
 
     def _disks(self) -> Iterator[Metric]:
-        disks = self._store.directories
-        now = self._env.clock.monotonic()
-        label = ("disk",)
-        yield gauge(
-            "dfs_chunkserver_disk_healthy",
-            "0 once a disk has failed and is read-only.",
-            _by_disk(disks, lambda d: int(d.writable)),
-            label,
-        )
-        yield gauge(
-            "dfs_chunkserver_disk_free_bytes",
-            "Free space for new data, the reserve not counted.",
-            _by_disk(disks, lambda d: d.free_bytes),
-            label,
-        )
-        yield gauge(
-            "dfs_chunkserver_disk_total_bytes",
-            "Size of the file system.",
-            _by_disk(disks, lambda d: d.report().total_bytes),
-            label,
-        )
-        yield gauge(
-            "dfs_chunkserver_disk_replicas",
-            "Replicas on the disk.",
-            _by_disk(disks, lambda d: d.replicas),
-            label,
-        )
-        yield gauge(
-            "dfs_chunkserver_disk_stalled_seconds",
-            "For how long the disk has made no progress.",
-            _by_disk(disks, lambda d: _since(d.lane.busy_since, now)),
-            label,
-        )
+        now, each = self._env.clock.monotonic(), partial(_by_disk, self._store.directories)
+        about = "0 once a disk has failed and is read-only."
+        yield each("disk_healthy", about, lambda d: int(d.writable))
+        about = "Free space for new data, the reserve not counted."
+        yield each("disk_free_bytes", about, lambda d: d.free_bytes)
+        yield each("disk_total_bytes", "Size of the file system.", lambda d: d.report().total_bytes)
+        yield each("disk_replicas", "Replicas on the disk.", lambda d: d.replicas)
+        about = "For how long the disk has made no progress."
+        yield each("disk_stalled_seconds", about, lambda d: _since(d.lane.busy_since, now))
         yield histogram(
             "dfs_chunkserver_disk_sync_duration_seconds",
             "Syncs of replicas, waiting for the disk's turn included.",
@@ -135,49 +114,32 @@ class ChunkserverMetrics:
 
     def _scrub(self) -> Iterator[Metric]:
         disks = self.scrub()
-
-        def of_disks(name: str, about: str, value: Callable[[DiskScrub], Number]) -> Metric:
-            return gauge(name, about, {d.path: value(d) for d in disks}, ("disk",))
-
+        each = partial(_by_disk, disks)
         yield gauge(
             "dfs_chunkserver_scrub_state",
             "1 for what the scrub of the disk does just now.",
             {(d.path, state): int(d.state == state) for d in disks for state in SCRUB_STATES},
             ("disk", "state"),
         )
-        yield of_disks(
-            "dfs_chunkserver_scrub_pass_bytes",
-            "Read and checked in the present pass.",
-            lambda d: d.current.bytes,
-        )
-        yield of_disks(
-            "dfs_chunkserver_scrub_pass_ratio",
-            "How much of the present pass is done, 0 to 1.",
-            lambda d: d.fraction,
-        )
-        yield of_disks(
-            "dfs_chunkserver_scrub_rate_bytes_per_second", "Lately.", lambda d: d.bytes_per_s
-        )
-        yield of_disks(
-            "dfs_chunkserver_scrub_last_pass_end_timestamp_seconds",
+        about = "Read and checked in the present pass."
+        yield each("scrub_pass_bytes", about, lambda d: d.current.bytes)
+        about = "How much of the present pass is done, 0 to 1."
+        yield each("scrub_pass_ratio", about, lambda d: d.fraction)
+        yield each("scrub_rate_bytes_per_second", "Lately.", lambda d: d.bytes_per_s)
+        yield each(
+            "scrub_last_pass_end_timestamp_seconds",
             "When the last whole pass ended, since 1970; 0: there was none.",
             lambda d: d.last.ended_ns / 1e9,
         )
-        yield of_disks(
-            "dfs_chunkserver_scrub_last_pass_seconds",
+        yield each(
+            "scrub_last_pass_seconds",
             "How long it took.",
             lambda d: (d.last.ended_ns - d.last.began_ns) / 1e9,
         )
-        yield of_disks(
-            "dfs_chunkserver_scrub_last_pass_found_blocks",
-            "Damaged blocks that it found.",
-            lambda d: d.last.found,
-        )
-        yield of_disks(
-            "dfs_chunkserver_damaged_blocks",
-            "Blocks known to be damaged and not repaired yet.",
-            lambda d: d.damaged_blocks,
-        )
+        about = "Damaged blocks that it found."
+        yield each("scrub_last_pass_found_blocks", about, lambda d: d.last.found)
+        about = "Blocks known to be damaged and not repaired yet."
+        yield each("damaged_blocks", about, lambda d: d.damaged_blocks)
         yield counter(
             "dfs_chunkserver_disk_read_errors",
             "Blocks that the disk could not read.",
@@ -187,23 +149,15 @@ class ChunkserverMetrics:
         yield gauge(
             "dfs_chunkserver_quarantined_files",
             "Damaged blocks and unreadable replicas that are set aside.",
-            {
-                (d.path, kind): count
-                for d in disks
-                for kind, count in (
-                    ("block", d.quarantined_blocks),
-                    ("replica", d.quarantined_replicas),
-                )
-            },
+            {(d.path, "block"): d.quarantined_blocks for d in disks}
+            | {(d.path, "replica"): d.quarantined_replicas for d in disks},
             ("disk", "kind"),
         )
-        yield of_disks(
-            "dfs_chunkserver_quarantined_bytes", "Their size.", lambda d: d.quarantined_bytes
-        )
+        yield each("quarantined_bytes", "Their size.", lambda d: d.quarantined_bytes)
 
 
-def _by_disk(disks: list[DataDir], value: Callable[[DataDir], Number]) -> dict[str, Number]:
-    return {disk.path: value(disk) for disk in disks}
+def _by_disk(disks: Sequence[D], name: str, about: str, value: Callable[[D], Number]) -> Metric:
+    return gauge(f"dfs_chunkserver_{name}", about, {d.path: value(d) for d in disks}, ("disk",))
 
 
 def _since(busy_since: float | None, now: float) -> float:

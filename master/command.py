@@ -5,9 +5,6 @@
 
 from __future__ import annotations
 
-import sys
-from functools import partial
-
 import click
 
 from dfs.cli import output
@@ -50,29 +47,10 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 
     SIGHUP makes it reload its configuration and reopen its log file.
     """
-    from dfs.daemon.process import EXIT_CONFIG, log_as, run_process, sandbox_problems
-    from dfs.daemon.reloading import Reloading
-    from dfs.runtime.real import RealEnv
-    from dfs.runtime.real.sd_notify import Ready
+    from dfs.daemon.process import run_server
     from master import server
 
-    said = {"log_format": log_format, "log_level": "debug" if verbose else None}
-    try:
-        reloading = Reloading(partial(load, Master, config_path, **said))
-    except Failure as error:
-        click.echo(f"dfs: {error.message}", err=True)
-        sys.exit(EXIT_CONFIG)
-    config = reloading.config
-    for problem in sandbox_problems("dfs-master", [config.data_dir]):
-        click.echo(f"dfs: {problem}", err=True)
-        sys.exit(EXIT_CONFIG)
-    node = f"master-{config.id}"
-    log_as(node, config)
-    env = RealEnv(node, sync_delay_s=config.debug_sync_delay_ms / 1000)
-    reload = partial(reloading.again, env)
-    sys.exit(
-        run_process(lambda stop: server.run(env, config, stop, task_status=Ready()), reload=reload)
-    )
+    run_server(Master, server.run, config_path, verbose=verbose, log_format=log_format)
 
 
 @master.command("list")

@@ -15,7 +15,7 @@ from typing import NoReturn
 from prometheus_client.core import Metric
 
 from dfs.messages.cluster import RepairStatus
-from dfs.metrics.families import counter, gauge, histogram
+from dfs.metrics.families import Values, counter, gauge, histogram
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
 from master.history.snapshots import scheduling
@@ -30,6 +30,11 @@ from master.state import queries
 log = logging.getLogger(__name__)
 
 ROLES = ("leader", "candidate", "follower", "none")
+REPAIR_CLASSES = {  # the fields of a `RepairClass` that are metrics
+    "chunks": "chunks in the repair queue, running ones included.",
+    "running": "repairs at work.",
+    "bytes": "bytes yet to be copied, as far as known.",
+}
 
 
 class MasterMetrics:
@@ -152,59 +157,25 @@ class MasterMetrics:
     # -- known only to the leader
 
     def _servers(self, heard: Chunkservers) -> Iterator[Metric]:
-        alive = heard.alive()
-        missing = len(queries.servers(self._store)) - len(alive)
-        yield gauge(
-            "dfs_master_chunkservers",
-            "On the leader: registered chunkservers.",
-            {"alive": len(alive), "missing": missing},
-            ("state",),
-        )
-        yield gauge(
-            "dfs_master_disks",
-            "On the leader: disks of the living chunkservers.",
-            _by_health([disk.healthy for server in alive for disk in server.disks]),
-            ("state",),
-        )
-        total, free = heard.space()
-        yield gauge(
-            "dfs_master_space_bytes",
-            "On the leader: user data that fits, replication divided out.",
-            {"total": total, "free": free},
-            ("kind",),
-        )
-        yield gauge(
-            "dfs_master_under_replicated_chunks",
-            "On the leader: chunks with fewer living replicas than wanted.",
-            heard.missing_replicas.lacks(
-                queries.replica_sets(self._store), [server.id for server in alive]
-            ).lacking,
-        )
-        yield gauge(
-            "dfs_master_longest_heartbeat_gap_seconds",
-            "On the leader: longest time between two heartbeats of a chunkserver.",
-            heard.longest_silence_s,
-        )
+        alive, (total, free) = heard.alive(), heard.space()
+        servers = {"alive": len(alive), "missing": len(queries.servers(self._store)) - len(alive)}
+        yield _of_leader("chunkservers", "registered chunkservers.", servers, "state")
+        healthy = [disk.healthy for server in alive for disk in server.disks]
+        disks = {"healthy": sum(healthy), "failed": len(healthy) - sum(healthy)}
+        yield _of_leader("disks", "disks of the living chunkservers.", disks, "state")
+        about = "user data that fits, replication divided out."
+        yield _of_leader("space_bytes", about, {"total": total, "free": free}, "kind")
+        sets = queries.replica_sets(self._store)
+        lacks = heard.missing_replicas.lacks(sets, [server.id for server in alive])
+        about = "chunks with fewer living replicas than wanted."
+        yield _of_leader("under_replicated_chunks", about, lacks.lacking)
+        about = "longest time between two heartbeats of a chunkserver."
+        yield _of_leader("longest_heartbeat_gap_seconds", about, heard.longest_silence_s)
 
     def _repair(self, status: RepairStatus) -> Iterator[Metric]:
-        yield gauge(
-            "dfs_master_repair_chunks",
-            "On the leader: chunks in the repair queue, running ones included.",
-            {each.name: each.chunks for each in status.classes},
-            ("class",),
-        )
-        yield gauge(
-            "dfs_master_repair_running",
-            "On the leader: repairs at work.",
-            {each.name: each.running for each in status.classes},
-            ("class",),
-        )
-        yield gauge(
-            "dfs_master_repair_bytes",
-            "On the leader: bytes yet to be copied, as far as known.",
-            {each.name: each.bytes for each in status.classes},
-            ("class",),
-        )
+        for field, about in REPAIR_CLASSES.items():
+            values = {each.name: getattr(each, field) for each in status.classes}
+            yield _of_leader(f"repair_{field}", about, values, "class")
         yield counter(
             "dfs_master_repair_copied_bytes", "Copied since it leads.", status.copied_bytes
         )
@@ -213,50 +184,39 @@ class MasterMetrics:
             "Most it may copy now; 0: no bound.",
             status.cap_bytes_per_s,
         )
-        yield gauge(
-            "dfs_master_unreadable_chunks",
-            "On the leader: chunks of which no complete replica is known.",
-            status.unreadable,
-        )
+        about = "chunks of which no complete replica is known."
+        yield _of_leader("unreadable_chunks", about, status.unreadable)
 
     def _history(self) -> Iterator[Metric]:
         now_ns = self._raft.clock.now_ns()
         found = summary(self._store, now_ns)
         late_s = scheduling.late_s(self._store, now_ns, self._config.limits.clock_doubt_s)
-        yield gauge("dfs_master_snapshots", "On the leader: snapshots.", found.snapshots)
-        yield gauge(
-            "dfs_master_newest_snapshot_age_seconds",
-            "On the leader: time since the newest snapshot was taken; absent without snapshots.",
-            found.newest_age_s if found.snapshots else None,
-        )
-        about = "On the leader: for how long a scheduled snapshot has been due."
-        yield gauge("dfs_master_snapshot_late_seconds", about, late_s)
-        about = "On the leader: names in the trash."
-        yield gauge("dfs_master_trash_names", about, found.trash_names)
-        about = "On the leader: names that have left the trash early in the last week."
-        yield gauge("dfs_master_evicted_names", about, sum(day.names for day in found.evicted))
-        about = "On the leader: snapshots that were removed early in the last week."
-        early = sum(day.snapshots for day in found.evicted)
-        yield gauge("dfs_master_evicted_snapshots", about, early)
+        yield _of_leader("snapshots", "snapshots.", found.snapshots)
+        age_s = found.newest_age_s if found.snapshots else None
+        about = "time since the newest snapshot was taken; absent without snapshots."
+        yield _of_leader("newest_snapshot_age_seconds", about, age_s)
+        about = "for how long a scheduled snapshot has been due."
+        yield _of_leader("snapshot_late_seconds", about, late_s)
+        yield _of_leader("trash_names", "names in the trash.", found.trash_names)
+        about = "names that have left the trash early in the last week."
+        yield _of_leader("evicted_names", about, sum(day.names for day in found.evicted))
+        about = "snapshots that were removed early in the last week."
+        yield _of_leader("evicted_snapshots", about, sum(day.snapshots for day in found.evicted))
 
     def _leases(self, leases: Leases) -> Iterator[Metric]:
         table, now = leases.table, leases.lease_clock.now()
-        about = "On the leader: sessions that hold any lease."
-        yield gauge("dfs_master_lease_sessions", about, table.sessions)
-        yield gauge("dfs_master_leases", "On the leader: leases, each on one inode.", table.count)
-        about = "On the leader: inodes that one client alone may change."
-        yield gauge("dfs_master_owned_inodes", about, table.owned)
-        yield gauge(
-            "dfs_master_fought_over_inodes",
-            "On the leader: files and directories that clients take from each other all the time.",
-            leases.contention.fought_over(now),
-        )
+        yield _of_leader("lease_sessions", "sessions that hold any lease.", table.sessions)
+        yield _of_leader("leases", "leases, each on one inode.", table.count)
+        yield _of_leader("owned_inodes", "inodes that one client alone may change.", table.owned)
+        about = "files and directories that clients take from each other all the time."
+        yield _of_leader("fought_over_inodes", about, leases.contention.fought_over(now))
         overdue = leases.overdue.oldest(now)
-        yield gauge(
-            "dfs_master_longest_recall_seconds",
-            "On the leader: for how long somebody has waited for a client to let go of something.",
-            overdue[0].for_s if overdue else 0.0,
-        )
+        about = "for how long somebody has waited for a client to let go of something."
+        yield _of_leader("longest_recall_seconds", about, overdue[0].for_s if overdue else 0.0)
+
+
+def _of_leader(name: str, about: str, values: Values, *labels: str) -> Metric:
+    return gauge(f"dfs_master_{name}", f"On the leader: {about}", values, labels)
 
 
 def reasons(raft: RaftNode) -> list[str]:
@@ -296,7 +256,3 @@ def _lags(core: Core | None) -> dict[str, int]:
         return {}
     others = sorted(peer for peer in core.membership.present if peer != core.id)
     return {str(peer): core.journal.last_index - core.match_index(peer) for peer in others}
-
-
-def _by_health(healthy: list[bool]) -> dict[str, int]:
-    return {"healthy": sum(healthy), "failed": len(healthy) - sum(healthy)}

@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dfs.client.paging import Pages
 from dfs.client.tree import Place, Tree, join, naming, require
-from dfs.errors import Failure, os_failure, quoted
+from dfs.errors import Failure, ignoring, os_failure, quoted
 from dfs.messages.common import Attributes, Credentials, Done
 from dfs.messages.operations import Keep
 from dfs.messages.trash import (
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 DIRECTORIES_MAX = 1000  # that one path has had, the newest ones
+Listing = ListLost | ListEmptied
 
 
 @dataclass(frozen=True)
@@ -119,19 +121,16 @@ class TrashCan:
             if recursive:
                 pending += [found async for found in self._directories(directory, at)]
 
-    async def _listed(
-        self, asked: ListLost | ListEmptied, path: bytes, *, must: bool
-    ) -> AsyncIterator[LostName]:
+    async def _listed(self, asked: Listing, path: bytes, *, must: bool) -> AsyncIterator[LostName]:
         """Yield all pages of one directory. A closed one has nothing, unless it `must` be read."""
-        complete = False
-        while not complete:
-            page = LostNames((), True)
-            with naming(path), nullcontext() if must else _unless_closed():
-                page = await self._client.cluster_call(asked)
-            for lost in page.lost:
-                yield lost
-            if not (complete := page.complete):
-                asked = replace(asked, after=page.after or page.lost[-1].name)
+
+        def following(asked: Listing, page: LostNames) -> Listing | None:
+            return None if page.complete else replace(asked, after=page.after or page.lost[-1].name)
+
+        with naming(path), nullcontext() if must else _unless_closed():
+            async for page in Pages(self._client.cluster_call, asked, following):
+                for lost in page.lost:
+                    yield lost
 
     async def _directories(self, directory: int, path: bytes) -> AsyncIterator[tuple[bytes, int]]:
         """Yield the directories that are in a directory, as far as the user may look there."""
@@ -205,12 +204,9 @@ class TrashCan:
 
     async def at(self, place: Place) -> Attributes | None:
         """Return what has that name now."""
-        try:
+        with ignoring(errno.ENOENT, errno.ENOTDIR):
             return await self._client.lookup(place.parent, place.name)
-        except Failure as failure:
-            if failure.errno not in (errno.ENOENT, errno.ENOTDIR):
-                raise
-            return None
+        return None
 
     async def _directories_at(self, path: bytes) -> list[_Directory]:
         """Return the directory that has a path, if any, and then the removed ones that had it."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
-from dfs.errors import Code, Failure, os_failure, quoted
+from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
@@ -152,12 +152,9 @@ class Tree:
 
 
 async def _or_none(found: Awaitable[Attributes]) -> Attributes | None:
-    try:
+    with ignoring(errno.ENOENT):
         return await found
-    except Failure as error:
-        if error.errno == errno.ENOENT:
-            return None
-        raise
+    return None
 
 
 def require(attributes: Attributes, caller: Credentials, want: int, path: bytes) -> None:

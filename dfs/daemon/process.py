@@ -17,15 +17,18 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import NoReturn
 
 import trio
 
-from dfs.config import Chunkserver, Client, Log, Master
+from dfs.config import Chunkserver, Client, Log, Master, load
 from dfs.config.key_file import warn_if_public
 from dfs.daemon import hangups, logs
 from dfs.daemon.logs import LogHandler
+from dfs.daemon.reloading import Reloading
 from dfs.errors import Code, Failure, first_failure
-from dfs.runtime.real import sd_notify
+from dfs.runtime.real import RealEnv, sd_notify
 from dfs.runtime.real.clock import RealClock
 from dfs.runtime.real.usage import allow_open_files
 
@@ -112,6 +115,33 @@ def run_process(
     finally:
         hangups.ignore()
     return 0
+
+
+def run_server(
+    kind: type[Master | Chunkserver],
+    run: Callable[..., Awaitable[None]],
+    path: str,
+    *,
+    verbose: bool,
+    log_format: str | None,
+) -> NoReturn:
+    """Be the process of a master or a chunkserver. `run` is that of its module `server`."""
+    said = {"log_format": log_format, "log_level": "debug" if verbose else None}
+    try:
+        reloading = Reloading(partial(load, kind, path, **said))
+    except Failure as error:
+        print(f"dfs: {error.message}", file=sys.stderr)
+        sys.exit(EXIT_CONFIG)
+    config, role = reloading.config, kind.__name__.lower()
+    directories = [config.data_dir] if isinstance(config, Master) else config.data_dirs
+    for problem in sandbox_problems(f"dfs-{role}", directories):
+        print(f"dfs: {problem}", file=sys.stderr)
+        if kind is Master:  # a chunkserver goes on with its other disks
+            sys.exit(EXIT_CONFIG)
+    env = RealEnv(f"{role}-{config.id}", sync_delay_s=config.debug_sync_delay_ms / 1000)
+    log_as(env.name, config)
+    serve = partial(run, env, config, task_status=sd_notify.Ready())
+    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
 
 
 def _collect_rarely() -> None:

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dfs.client import OpenFile
 from dfs.daemon import memory_budget
 from dfs.errors import ChangedError as ChangedError
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import Code, ignoring
 from dfs.files import encrypted
 from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES
@@ -89,11 +89,8 @@ class Version:
         end = max(offset, self.attributes.size_bytes)
         if self._short is not None and not await self._is_current():
             return offset if whence == os.SEEK_DATA else end
-        try:
+        with ignoring(errno.ENXIO):
             end = await self.file.seek(offset, whence)
-        except Failure as failure:
-            if failure.errno != errno.ENXIO:
-                raise
         await self.check()
         return end
 

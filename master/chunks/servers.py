@@ -136,9 +136,9 @@ class Chunkservers:
         self.missing_replicas = MissingReplicas()  # the notes, counted by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
         self.frees_space: Callable[[], bool] = lambda: False  # whether the trash can free any
-        self.on_heartbeat: Callable[[int, int], None] = _ignore_bytes  # server, client bytes
+        self.on_heartbeat: Callable[[int, int], None] = lambda *_: None  # server, client bytes
         # Called when a server that was silent sends heartbeats again without registering.
-        self.on_returned: Callable[[int], None] = _ignore
+        self.on_returned: Callable[[int], None] = lambda _: None
 
     def handlers(self) -> Handlers:
         return {
@@ -541,14 +541,6 @@ def _refuse_hidden(live: LiveServer, address: str) -> None:
         text = f"chunkserver {live.id} cannot be reached at {address}, where it registers"
         text += f": {live.problem}; see to its firewall, or set `advertise` in its configuration"
         raise Failure(Code.CONFIG, text)
-
-
-def _ignore(server: int) -> None:
-    pass
-
-
-def _ignore_bytes(server: int, client_bytes: int) -> None:
-    pass
 
 
 def _too_few(alive: int, with_space: int, chosen: int, needed: int) -> Failure:

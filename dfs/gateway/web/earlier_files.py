@@ -14,9 +14,10 @@ from typing import Literal
 
 from msgspec import Struct
 
+from dfs.daemon import memory_budget
 from dfs.gateway.common.history import History, InSnapshot, Version, right_to_history
 from dfs.gateway.common.rights import Node, check_name
-from dfs.gateway.web.api.schemas import Kind, kind_of, text_of, time_of
+from dfs.gateway.web.api.schemas import Kind, claimed_for, kind_of, text_of, time_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import not_found
 from dfs.messages.trash import How, ListLost, LostNames
@@ -81,32 +82,22 @@ async def described(call: Call, folder: Node, version: Version) -> Kept:
     place = text_of(name), text_of(folder.path.rstrip(b"/") + b"/" + name)
     if isinstance(version, InSnapshot):
         id, size = _id(folder, f"s{version.snapshot.number}", name), version.attributes.size_bytes
-        when = time_of(version.snapshot.taken_ns)
-        return Kept(
-            id,
-            *place,
-            "file",
-            size,
-            when,
-            "",
-            "snapshot",
-            None,
-            time_of(version.attributes.mtime_ns),
-        )
+        when, modified = time_of(version.snapshot.taken_ns), time_of(version.attributes.mtime_ns)
+        return Kept(id, *place, "file", size, when, "", "snapshot", None, modified)
     lost, kind = version.lost, kind_of(version.lost.mode)
     id, size = _id(folder, str(lost.id), name), 0 if kind == "folder" else lost.size_bytes
-    when, by = time_of(lost.lost_ns), await call.parts.accounts.shown(lost.uid)
-    return Kept(
-        id,
-        *place,
-        kind,
-        size,
-        when,
-        by,
-        _HOW[lost.how],
-        time_of(lost.ends_ns),
-        time_of(lost.mtime_ns),
-    )
+    when, until, modified = map(time_of, (lost.lost_ns, lost.ends_ns, lost.mtime_ns))
+    by = await call.parts.accounts.shown(lost.uid)
+    return Kept(id, *place, kind, size, when, by, _HOW[lost.how], until, modified)
+
+
+async def all_described(call: Call, folder: Node, name: bytes) -> list[Kept]:
+    """Return all earlier files of a name, the newest first."""
+    history = history_of(call, folder)
+    found = list[Version]([*await history.in_trash(name), *await history.in_snapshots(name)])
+    memory_budget.take(claimed_for(folder.path + b"/" + name) * len(found))
+    shown = [await described(call, folder, one) for one in found]
+    return sorted(shown, key=lambda one: one.when, reverse=True)
 
 
 def _id(folder: Node, number: str, name: bytes) -> str:

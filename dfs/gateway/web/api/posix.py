@@ -18,7 +18,7 @@ from msgspec import Struct
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.user_files import CHANGE, is_errno
-from dfs.gateway.common.history import Version, right_to_history
+from dfs.gateway.common.history import right_to_history
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import earlier_files, folders
 from dfs.gateway.web.api.schemas import claimed_for
@@ -216,11 +216,7 @@ async def versions(call: Call) -> Versions:
     folder, name = await _place(call)
     if right_to_history(folder) is None:
         raise os_failure(errno.EACCES)
-    history = earlier_files.history_of(call, folder)
-    found = list[Version]([*await history.in_trash(name), *await history.in_snapshots(name)])
-    memory_budget.take(claimed_for(folder.path + name) * len(found))
-    described = [await earlier_files.described(call, folder, one) for one in found]
-    return Versions(sorted(described, key=lambda one: one.when, reverse=True))
+    return Versions(await earlier_files.all_described(call, folder, name))
 
 
 def _xattr_name(call: Call) -> bytes:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from dfs.client.paging import Pages
 from dfs.daemon import memory_budget
-from dfs.gateway.common.history import InTrash, Version, right_to_history
+from dfs.gateway.common.history import InTrash, right_to_history
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import earlier_files as kept
 from dfs.gateway.web.api.content import CONTENT, INLINE
@@ -163,12 +163,8 @@ async def versions(call: Call) -> Versions:
     folder = node.parent
     if folder is None or node.is_folder or right_to_history(folder) is None:
         return Versions([])
-    history = kept.history_of(call, folder)
-    lost, frozen = await history.in_trash(node.name), await history.in_snapshots(node.name)
-    memory_budget.take(claimed_for(node.path) * (len(lost) + len(frozen)))
-    shown = [await kept.described(call, folder, one) for one in list[Version]([*lost, *frozen])]
-    earlier = [one for one in shown if one.kind == "file"]
-    return Versions(sorted(earlier, key=lambda one: one.when, reverse=True))
+    earlier = await kept.all_described(call, folder, node.name)
+    return Versions([one for one in earlier if one.kind == "file"])
 
 
 async def download(call: Call) -> Response:
