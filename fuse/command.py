@@ -25,6 +25,7 @@ import click
 
 from dfs.daemon import hangups
 from dfs.errors import Failure
+from fuse import mountpoints
 from fuse.unmounting import EXIT_FAILED, dfs_at, fail
 from fuse.unmounting import sync as sync
 from fuse.unmounting import umount as umount
@@ -179,8 +180,6 @@ def _options(
 
 
 def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
-    from fuse import mountpoints
-
     try:
         from fuse.mounting import MountOptions
     except ImportError as error:
@@ -202,7 +201,6 @@ def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
 
 def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     """Change the kernel's options of an existing mount, as far as they are named."""
-    from fuse import mountpoints
     from fuse.options import parse
 
     mounted = dfs_at(directory)
@@ -223,8 +221,6 @@ def _is_mounted(place: MountOptions) -> bool:
 
     Fails if another cluster is mounted there.
     """
-    from fuse import mountpoints
-
     mounted = mountpoints.mounted_at(place.mountpoint)
     if mounted is None or mounted.kind != mountpoints.FILE_SYSTEM_TYPE:
         return False

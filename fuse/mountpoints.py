@@ -20,9 +20,12 @@ from pathlib import Path
 from dfs.daemon.mountinfo import Mounted, mount_table, parse
 from dfs.daemon.mountinfo import mounted_at as mounted_at
 from dfs.errors import Code, Failure, os_failure
-from fuse.xattrs import MOUNT_NAME, SYNC_NAME
 
 FILE_SYSTEM_TYPE = "fuse.dfs"
+# The extended attributes that a mount answers itself (`fuse.xattrs`). They are in `system.` because
+# the kernel then asks for nothing else first. So the answer comes even without a master.
+MOUNT_NAME = b"system.dfs.mount"
+SYNC_NAME = b"system.dfs.sync"
 # `struct file_handle`, with the contents of the kernel's fuse_encode_fh.
 FILE_HANDLE = struct.Struct("=IiIII")
 INODE_AND_GENERATION = 0x81  # FILEID_INO64_GEN

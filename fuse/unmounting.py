@@ -22,6 +22,7 @@ import click
 
 from dfs.daemon.mountinfo import Mounted
 from dfs.errors import Failure
+from fuse import mountpoints, processes
 
 EXIT_FAILED = 1
 EXIT_UMOUNT_FAILED = 32  # of umount(8)
@@ -55,7 +56,6 @@ def umount(directory: str, lazy: bool, force: bool) -> None:
 def _end_at_once(mounted: Mounted) -> None:
     """Abort the mount, and signal its process not to write what it still has."""
     from dfs.daemon.process import AGAIN_S
-    from fuse import mountpoints, processes
 
     about = _describe_quickly(mounted.mountpoint)
     process = processes.watch(about) if about else None
@@ -82,8 +82,6 @@ def _end_at_once(mounted: Mounted) -> None:
 
 def _describe_quickly(mountpoint: str) -> dict[str, str | int] | None:
     """The mount's description of itself; None if it does not answer in time."""
-    from fuse import mountpoints
-
     found: list[dict[str, str | int] | None] = []
 
     def ask() -> None:
@@ -107,8 +105,6 @@ def _step_out_of(mountpoint: str) -> None:
 
 
 def _by_whom(mountpoint: str) -> str:
-    from fuse import mountpoints
-
     users = mountpoints.users_of(mountpoint)
     return " by " + ", ".join(f"{name} ({pid})" for pid, name in users) if users else ""
 
@@ -120,8 +116,6 @@ def sync(directory: str) -> None:
 
     sync(1) does not do this: the kernel does not notify the mount about it.
     """
-    from fuse import mountpoints
-
     path = mountpoints.resolved(directory)
     if mountpoints.mounted_at(path) is None and not os.path.exists(path):
         fail(f"{directory}: no such file or directory")
@@ -133,8 +127,6 @@ def sync(directory: str) -> None:
 
 
 def dfs_at(directory: str, typed: str | None = None) -> Mounted:
-    from fuse import mountpoints
-
     mounted = mountpoints.mounted_at(mountpoints.resolved(directory))
     if mounted is None or mounted.kind != mountpoints.FILE_SYSTEM_TYPE:
         fail(f"{typed or directory}: no dfs is mounted here")
@@ -142,8 +134,6 @@ def dfs_at(directory: str, typed: str | None = None) -> Mounted:
 
 
 def _unmount(mounted: Mounted, *, lazy: bool) -> None:
-    from fuse import mountpoints, processes
-
     mountpoint = mounted.mountpoint
     about = mountpoints.describe(mountpoint)
     process = processes.watch(about) if about else None
@@ -157,8 +147,6 @@ def _unmount(mounted: Mounted, *, lazy: bool) -> None:
 
 def _wait_for_end(process: int, mounted: Mounted) -> None:
     """Wait for the mount's process. If that takes a while, print why."""
-    from fuse import mountpoints
-
     if select.select([process], [], [], SILENT_S)[0]:
         return
     holders = mountpoints.kept_by(mounted.device)
@@ -174,8 +162,6 @@ def _sync(mountpoint: str) -> str | None:
 
     The mount does this again when it ends, but can report no errors then.
     """
-    from fuse import mountpoints
-
     text = (
         f"dfs: waiting for the cluster to take what was written at {mountpoint}; see `dfs status`."
         " It can be interrupted"
@@ -199,8 +185,6 @@ def helper() -> NoReturn:
 
     umount(8) itself still does the unmounting, so its options, messages and permissions apply.
     """
-    from fuse import mountpoints, processes
-
     arguments = sys.argv[1:]
     if not arguments or arguments[0].startswith("-"):
         fail("umount(8) runs this program: use `umount DIR`", 2)

@@ -31,13 +31,11 @@ from dfs.messages.operations import RemoveXattr, XattrFlags
 from fuse.backend import Backend
 from fuse.callers import caller_of, groups_may_help, permitted_caller_of
 from fuse.errors import refusal
+from fuse.mountpoints import MOUNT_NAME
+from fuse.mountpoints import SYNC_NAME as SYNC_NAME
 from fuse.root import Root
 
 CAPABILITY = b"security.capability"
-# These are in `system.` because the kernel then asks for nothing else first. So the answer comes
-# even while no master can be reached.
-MOUNT_NAME = b"system.dfs.mount"
-SYNC_NAME = b"system.dfs.sync"
 
 
 @dataclass(frozen=True, slots=True)

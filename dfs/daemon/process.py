@@ -18,7 +18,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import trio
 
@@ -128,7 +128,7 @@ def run_server(
     """Be the process of a master or a chunkserver. `run` is that of its module `server`."""
     said = {"log_format": log_format, "log_level": "debug" if verbose else None}
     try:
-        reloading = Reloading(partial(load, kind, path, **said))
+        reloading: Reloading[Any] = Reloading(partial(load, kind, path, **said))
     except Failure as error:
         print(f"dfs: {error.message}", file=sys.stderr)
         sys.exit(EXIT_CONFIG)

@@ -80,12 +80,11 @@ class MasterDirectory:
 
     def is_used(self) -> bool:
         """Whether a master of this version has taken part in a group with the new state."""
-        new, old = _open_new(self._env, self._state), _open_old(self._env, self._kept)
-        try:
+        with (
+            closing(_open_new(self._env, self._state)) as new,
+            closing(_open_old(self._env, self._kept)) as old,
+        ):
             return new.get("raft", b"term") != old.get("raft", b"term")
-        finally:
-            new.close()
-            old.close()
 
     def log(self) -> Log | None:
         """What the old state has of the log; None if it was deleted. Raises Failure."""

@@ -115,3 +115,7 @@ class RepairSteps:
             text = f"chunk {chunk.handle:x}: version {chunk.version} was not resynced in time"
             raise Failure(Code.TIMEOUT, text)
         return True
+
+    def _address(self, server: int) -> str:
+        entry = queries.server_entry(self._tables, server)
+        return "" if entry is None else entry[0]

@@ -44,7 +44,9 @@ class Options:
 @click.option("-a", "--all", "all_", is_flag=True, help="Names that start with a dot, too.")
 @click.option("-h", "--human", is_flag=True, help="Sizes as 1.5K, 12M.")
 @click.option("--json", "as_json", is_flag=True, help="Everything about each entry, as JSON.")
-def command(target: Target, paths: tuple[str, ...], long: bool, all_: bool, **flags: bool) -> int:
+def command(
+    target: Target, /, paths: tuple[str, ...], long: bool, all_: bool, **flags: bool
+) -> int:
     """List directories (/ by default) or show files, sorted by name."""
     options = Options(long=long or flags["as_json"], all=all_, **flags)
     return target.run_on_files(lambda session: list_paths(session, paths or (the_root(),), options))

@@ -86,7 +86,7 @@ class Options:
     help="Undo all that PATH has lost since then: 10m (ago), 14:30, '2026-03-01 14:30'.",
 )
 @click.option("--removed-only", is_flag=True, help="With --since: leave overwritten files alone.")
-def restore_command(target: Target, paths: tuple[str, ...], **given: Any) -> int:
+def restore_command(target: Target, /, paths: tuple[str, ...], **given: Any) -> int:
     """Bring back files and directories, as they were when they were removed.
 
     Whatever does not come back is named, and the exit code is 4. The same command then goes on

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -66,13 +67,8 @@ def command(
         return watch.run(env, target.settings, notify or "", remember or "", as_json=as_json)
     settings = target.settings()
     timeout_s = target.timeout_s if digest else min(ASK_TIMEOUT_S, target.timeout_s)
-
     env = RealEnv("cli")
-
-    async def ask() -> list[Answer]:
-        return await ask_patiently(env, settings, timeout_s, digest=digest)
-
-    answers = trio.run(ask)
+    answers = trio.run(partial(ask_patiently, env, settings, timeout_s, digest=digest))
     _point_out_other_names(settings.cluster, answers)
     health = judge(answers)
     if as_json:
