@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 from dfs.config import Chunkserver
@@ -30,4 +32,6 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     from chunkserver import server
     from dfs.daemon.process import run_server
 
-    run_server(Chunkserver, server.run, config_path, verbose=verbose, log_format=log_format)
+    sys.exit(
+        run_server(Chunkserver, server.run, config_path, verbose=verbose, log_format=log_format)
+    )

@@ -17,6 +17,7 @@ import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 import trio
 
@@ -26,7 +27,7 @@ from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.daemon.setup_report import loopback_address, setup_of
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.cluster import (
     AcceptDisk,
     CountMissingDisks,
@@ -47,6 +48,7 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Backoff, Connection, Endpoint, Handlers, Request, connect
+from dfs.rpc.codec import Message
 from dfs.rpc.master_addresses import KnownMasters
 from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
@@ -194,6 +196,9 @@ class ControlConnection:
             self._store.must_be_usable()
         return registered
 
+    async def _call(self, connection: Connection, message: Message) -> Any:
+        return (await connection.call(message, timeout_s=self._limits.control_timeout_s)).message
+
     async def _candidate(self) -> str:
         """The next address to try: the one that the last master named, or the next master's."""
         masters = await self._known_masters()
@@ -213,10 +218,9 @@ class ControlConnection:
 
         Their answer also names the disks that operators drain.
         """
-        timeout_s = self._limits.control_timeout_s
         while True:
             try:
-                reply: Masters = (await connection.call(GetMasters(), timeout_s=timeout_s)).message
+                reply: Masters = await self._call(connection, GetMasters())
             except Failure as error:
                 log.debug("%s: who the masters are: %s", self._env.name, error.message)
             else:
@@ -226,14 +230,13 @@ class ControlConnection:
 
     async def _report_epochs(self, connection: Connection) -> None:
         """Report new epochs, so that a copy of a disk is soon known to be old."""
-        timeout_s = self._limits.control_timeout_s
         while True:
             await self._epochs.written.wait()
             # So that one message has those of all disks.
             await self._env.clock.sleep(self._board.heartbeat_s)
             message = TellEpochs(self._config.id, self._epochs.take_written())
             try:
-                await connection.call(message, timeout_s=timeout_s)
+                await self._call(connection, message)
             except Failure as error:
                 log.debug("%s: epochs not reported yet: %s", self._env.name, error.message)
                 if error.code is Code.BAD_MESSAGE:  # the master runs an older version of dfs
@@ -272,13 +275,9 @@ class ControlConnection:
         if not self._disks.missing():
             return
         question = CountMissingDisks(self._config.id, tuple(dict(self._epochs.present())))
-        try:
-            answer = await connection.call(question, timeout_s=self._limits.control_timeout_s)
-            count: int = answer.message.count
-        except Failure as failure:
-            if failure.code is not Code.BAD_MESSAGE:
-                raise
-            count = 0  # a leader before 0.4.0 knows neither this, nor `dfs disk accept`
+        count = 0
+        with ignoring(Code.BAD_MESSAGE):  # a leader before 0.4.0, which has no `dfs disk accept`
+            count = (await self._call(connection, question)).count
         if not count:
             await self._disks.use_empty()
             if not self._has_had_disk:
@@ -319,8 +318,8 @@ class ControlConnection:
             OURS,
             self._board.setup,
         )
-        timeout_s, sent_at = self._limits.control_timeout_s, self._env.clock.boottime()
-        answer: Registered = (await connection.call(message, timeout_s=timeout_s)).message
+        sent_at = self._env.clock.boottime()
+        answer: Registered = await self._call(connection, message)
         self._board.note_return(self._env.clock.boottime(), self._limits.unconfirmed_s)
         self._board.registered_at = sent_at
         follow = partial(self._remembered.follow, answer.lineage)
@@ -351,8 +350,7 @@ class ControlConnection:
     ) -> tuple[int, ...]:
         """Report some replicas. Returns those that the master does not know, and remembers them."""
         message = ReportReplicas(self._config.id, replicas, last)
-        timeout_s = self._limits.control_timeout_s
-        answer: ReportAnswer = (await connection.call(message, timeout_s=timeout_s)).message
+        answer: ReportAnswer = await self._call(connection, message)
         now = self._env.clock.monotonic()
         for handle in answer.delete:
             self._unknown.setdefault(handle, now)
@@ -403,8 +401,7 @@ class ControlConnection:
             if not due:
                 continue
             try:
-                message = ReportSuspicions(self._config.id, tuple(due))
-                await connection.call(message, timeout_s=limits.control_timeout_s)
+                await self._call(connection, ReportSuspicions(self._config.id, tuple(due)))
             except Failure as error:
                 text = "%s: %d suspicious replicas not reported yet: %s"
                 log.warning(text, self._env.name, len(due), error.message)

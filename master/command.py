@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 from dfs.cli import output
@@ -50,7 +52,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
     from dfs.daemon.process import run_server
     from master import server
 
-    run_server(Master, server.run, config_path, verbose=verbose, log_format=log_format)
+    sys.exit(run_server(Master, server.run, config_path, verbose=verbose, log_format=log_format))
 
 
 @master.command("list")

@@ -56,7 +56,7 @@ class Store:
         self.recent_flush_s = 2 * limits.inline_flush_below_s  # slow until it proves fast
         self._flushing_since = 0.0  # monotonic
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
-        self.on_damage: Callable[[Failure], None] = _nothing  # called when the file cannot be read
+        self.on_damage: Callable[[Failure], None] = lambda _: None  # when the file cannot be read
         self.flushes = 0
         self.flush_timings = Timings()
 
@@ -248,7 +248,3 @@ def _is_refused(file: KeyValue) -> bool:
     """
     stored = file.get(META, b"format")
     return stored is not None and int.from_bytes(stored[4:6], "big") > LOG_LEVEL
-
-
-def _nothing(failure: Failure) -> None:
-    pass

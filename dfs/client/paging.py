@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic, Self, TypeVar
 from dfs.messages.metadata import DirectoryEntry, DirectoryPage
 
 if TYPE_CHECKING:
-    from dfs.client import Client
+    from dfs.client.client import Client
 
 R = TypeVar("R")
 P = TypeVar("P")

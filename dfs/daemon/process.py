@@ -18,7 +18,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any
 
 import trio
 
@@ -124,24 +124,24 @@ def run_server(
     *,
     verbose: bool,
     log_format: str | None,
-) -> NoReturn:
-    """Be the process of a master or a chunkserver. `run` is that of its module `server`."""
+) -> int:
+    """Run a master or a chunkserver, by the `run` of its module `server`. Returns the exit code."""
     said = {"log_format": log_format, "log_level": "debug" if verbose else None}
     try:
         reloading: Reloading[Any] = Reloading(partial(load, kind, path, **said))
     except Failure as error:
         print(f"dfs: {error.message}", file=sys.stderr)
-        sys.exit(EXIT_CONFIG)
+        return EXIT_CONFIG
     config, role = reloading.config, kind.__name__.lower()
     directories = [config.data_dir] if isinstance(config, Master) else config.data_dirs
     for problem in sandbox_problems(f"dfs-{role}", directories):
         print(f"dfs: {problem}", file=sys.stderr)
         if kind is Master:  # a chunkserver goes on with its other disks
-            sys.exit(EXIT_CONFIG)
+            return EXIT_CONFIG
     env = RealEnv(f"{role}-{config.id}", sync_delay_s=config.debug_sync_delay_ms / 1000)
     log_as(env.name, config)
     serve = partial(run, env, config, task_status=sd_notify.Ready())
-    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
+    return run_process(serve, reload=partial(reloading.again, env))
 
 
 def _collect_rarely() -> None:

@@ -17,10 +17,6 @@ from dfs.runtime.network import Stream
 _BURST = 16  # receives in a row without waiting, before other tasks may run
 
 
-def _nothing() -> None:
-    """The default of `before_receive`: do nothing."""
-
-
 class Inbox:
     """The bytes of a stream that have been received and not been taken yet.
 
@@ -34,7 +30,7 @@ class Inbox:
         self.end = 0
         self.capacity_bytes = capacity_bytes
         self.receives = 0
-        self.before_receive: Callable[[], None] = _nothing
+        self.before_receive: Callable[[], None] = lambda: None
         self._view = memoryview(self.data)
         self._stream = stream
         self._burst = 0

@@ -29,10 +29,6 @@ NO_HANDLERS: Handlers = MappingProxyType({})
 OnConnection = Callable[[Connection], None]
 
 
-def _ignore(_: Connection) -> None:
-    """The default hook: do nothing."""
-
-
 async def connect(
     endpoint: Endpoint, address: str, nursery: trio.Nursery, handlers: Handlers = NO_HANDLERS
 ) -> Connection:
@@ -103,8 +99,8 @@ async def serve(
     listen_address: str,
     handlers: Handlers,
     *,
-    on_connect: OnConnection = _ignore,
-    on_disconnect: OnConnection = _ignore,
+    on_connect: OnConnection = lambda _: None,
+    on_disconnect: OnConnection = lambda _: None,
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> NoReturn:
     """Accept connections until cancelled. `task_status` gets the address that was bound.

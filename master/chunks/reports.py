@@ -54,7 +54,7 @@ class Reports:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._resync, self._recovery = resync, recovery
-        self.on_reported: Callable[[int, array[int]], None] = _ignore
+        self.on_reported: Callable[[int, array[int]], None] = lambda _server, _handles: None
         self._held: dict[int, int] = {}  # server -> number of chunks, counted a moment ago
         self._held_at, self._held_until = -1, 0.0  # applied index; monotonic
 
@@ -162,10 +162,6 @@ class Reports:
             self._resync.need(suspicion.handle)
         else:
             self._resync.suspect(suspicion.handle, suspicion.version)
-
-
-def _ignore(server: int, handles: array[int]) -> None:
-    pass
 
 
 def _is_ahead(replica: ReplicaReport, chunk: Chunk) -> bool:

@@ -104,7 +104,7 @@ class Resync:
         self._pool: Pool | None = None
         self.copied_bytes = 0
         # Called with a chunk whose replicas have changed.
-        self.on_changed: Callable[[int], None] = _ignore
+        self.on_changed: Callable[[int], None] = lambda _: None
         # Called with a chunk, the version under which it was resynced, and the source's answer.
         self.on_resynced: Callable[[int, int, Settled], None] = lambda _, __, ___: None
 
@@ -552,7 +552,3 @@ class Resync:
 
     def _now(self) -> float:
         return self._env.clock.boottime()
-
-
-def _ignore(handle: int) -> None:
-    pass

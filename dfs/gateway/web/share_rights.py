@@ -34,12 +34,8 @@ class ShareRights:
         accounts: Accounts,
         shares: Shares,
     ) -> None:
-        self._client, self._ancestries, self._accounts, self._shares = (
-            client,
-            ancestries,
-            accounts,
-            shares,
-        )
+        self._client, self._ancestries = client, ancestries
+        self._accounts, self._shares = accounts, shares
         self.replacements = Replacements(env, client, accounts, shares)
 
     async def rights_on(self, principal: Principal, ancestry: Ancestry) -> list[Right]:

@@ -22,7 +22,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from dfs.client import Client
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.gateway.s3.api.payload import DECODED
 from dfs.gateway.s3.auth.authorization import is_public_policy
 from dfs.gateway.s3.auth.keys import Identity, Keys
@@ -98,13 +98,10 @@ class Buckets:
         return await self._move(bucket, restored.inode)
 
     async def _has_directory(self, bucket: Bucket) -> bool:
-        try:
+        found = None
+        with ignoring(errno.ENOENT):
             found = await self._client.attributes(bucket.directory)
-        except Failure as failure:
-            if failure.errno != errno.ENOENT:
-                raise
-            return False
-        if not stat.S_ISDIR(found.mode) or not found.nlink:
+        if found is None or not stat.S_ISDIR(found.mode) or not found.nlink:
             return False
         if bucket.born_ns:
             return found.btime_ns == bucket.born_ns
