@@ -24,7 +24,7 @@ from dfs.client.masters.session import ClientSession, expired
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
 from dfs.config.key_file import Keyring
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
 from dfs.messages.common import Attributes, Credentials, Done
@@ -309,12 +309,9 @@ class Client(Files):
         known = self.shared.leases.inode_at(directory, name)
         if known is not None:
             return known
-        try:
+        with ignoring(Code.ERRNO):
             return (await self.lookup(directory, name)).inode
-        except Failure as failure:
-            if failure.code is not Code.ERRNO:
-                raise
-            return 0  # the operation itself says what is wrong
+        return 0  # the operation itself says what is wrong
 
     async def commit(self) -> None:
         """Return when every change of names and attributes is committed. Raises Failure."""

@@ -95,12 +95,9 @@ async def attribute_of(
     client: Client, inode: int, name: bytes, caller: Credentials
 ) -> bytes | None:
     """Return the value of an extended attribute, or None."""
-    try:
+    with ignoring(errno.ENODATA):
         return await client.get_xattr(inode, name, caller)
-    except Failure as failure:
-        if not is_errno(failure, errno.ENODATA):
-            raise
-        return None
+    return None
 
 
 class Files:
@@ -159,12 +156,9 @@ class Files:
     async def child(self, directory: int, name: bytes) -> Attributes | None:
         """The inode with that name, or None. Symlinks are not followed. Raises EACCES, ENOTDIR."""
         await self.acting(directory, EXECUTE)
-        try:
+        with ignoring(errno.ENOENT):
             return await self.client.lookup(directory, name)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT):
-                return None
-            raise
+        return None
 
     def listed(
         self, directory: int, prefix: bytes = b"", page: int = PAGE

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.files.user_files import is_errno
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes
@@ -101,13 +101,9 @@ class AncestryFinder:
         return answer.names
 
     async def _checked(self, inode: int, directory: int, name: bytes) -> Step | None:
-        try:
+        with ignoring(errno.ENOENT, errno.ENOTDIR):
             found = await self._client.lookup(directory, name)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT, errno.ENOTDIR):
-                return None
-            raise
-        if found.inode != inode:
-            return None
-        self.remember(inode, directory, name)
-        return Step(name, found)
+            if found.inode == inode:
+                self.remember(inode, directory, name)
+                return Step(name, found)
+        return None

@@ -20,8 +20,8 @@ from typing import NamedTuple, TypeVar
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, os_failure
-from dfs.files.user_files import CHANGE, HIDDEN, is_errno
+from dfs.errors import ignoring, os_failure
+from dfs.files.user_files import CHANGE, HIDDEN
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -142,11 +142,8 @@ async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U
     if not choices:
         raise os_failure(errno.EACCES)
     for choice in choices[:-1]:
-        try:
+        with ignoring(errno.EACCES, errno.EPERM):
             return await attempt(choice)
-        except Failure as failure:
-            if not is_errno(failure, errno.EACCES, errno.EPERM):
-                raise
     return await attempt(choices[-1])
 
 
@@ -239,14 +236,11 @@ class Finder:
     async def _entry(self, directory: int, name: bytes) -> Attributes | None:
         if name in (b".", b".."):
             return None
-        try:
+        with ignoring(errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
             found = await self._client.lookup(directory, name)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
-                return None
-            raise
-        self._ancestries.remember(found.inode, directory, name)
-        return found
+            self._ancestries.remember(found.inode, directory, name)
+            return found
+        return None
 
     async def _reached(self, ancestry: Ancestry, *, own: bool = False) -> Node | None:
         if any(step.name.startswith(HIDDEN) for step in ancestry):

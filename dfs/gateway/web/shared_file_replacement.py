@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from dfs.client import Client
 from dfs.errors import Failure, ignoring
-from dfs.files.user_files import CHANGE, is_errno
+from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
 from dfs.messages.common import ROOT, Attributes, Credentials
@@ -89,13 +89,10 @@ class Replacements:
             return False  # the shared file has not come back since
         if lost:
             return lost[-1].since_ns <= share.seen_ns + GAP_NS and _is_next(found, lost[-1])
-        try:
+        with ignoring(errno.ENOENT):
             old = await self._client.attributes(share.inode)
-        except Failure as failure:
-            if is_errno(failure, errno.ENOENT):
-                return True
-            raise
-        return not old.nlink or found.btime_ns <= old.ctime_ns + GAP_NS  # it was renamed by then
+            return not old.nlink or found.btime_ns <= old.ctime_ns + GAP_NS  # renamed by then
+        return True
 
     async def _is_exposed(self, share: Share, found: Attributes) -> bool:
         """Others may rename a file that they may not read. That must not share it with them."""

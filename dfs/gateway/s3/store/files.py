@@ -12,7 +12,7 @@ import errno
 from collections.abc import AsyncIterator
 
 from dfs.client.tree import require
-from dfs.errors import Failure, os_failure
+from dfs.errors import ignoring, os_failure
 from dfs.files import user_files
 from dfs.files.encrypted import RECORD as RECORD
 from dfs.files.user_files import HIDDEN as HIDDEN
@@ -79,12 +79,9 @@ class Files(user_files.Files):
         known = self.client.known_xattr(inode, RECORD)
         if known is not None:
             return known
-        try:
+        with ignoring(errno.ENODATA, errno.ENOENT):
             return await self.client.get_xattr(inode, RECORD, ROOT)
-        except Failure as failure:
-            if is_errno(failure, errno.ENODATA, errno.ENOENT):
-                return b""
-            raise
+        return b""
 
     async def set_record(self, inode: int, record: bytes, expects: bytes | None = None) -> None:
         """Change the record, if it is still the one that the caller `expects`.
