@@ -14,12 +14,13 @@ import errno
 import struct
 from collections import Counter
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 
 import msgpack
 
 from dfs.config import Raft
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.upgrade.rows import NEW_TABLES, OLD_TABLES, Rows
 
@@ -79,23 +80,19 @@ class MasterDirectory:
 
     def is_used(self) -> bool:
         """Whether a master of this version has taken part in a group with the new state."""
-        new, old = _open_new(self._env, self._state), _open_old(self._env, self._kept)
-        try:
+        with (
+            closing(_open_new(self._env, self._state)) as new,
+            closing(_open_old(self._env, self._kept)) as old,
+        ):
             return new.get("raft", b"term") != old.get("raft", b"term")
-        finally:
-            new.close()
-            old.close()
 
     def log(self) -> Log | None:
         """What the old state has of the log; None if it was deleted. Raises Failure."""
         path = self._state if self.is_old() else self._kept
         if not self._disk.exists(path):
             return None
-        old = _open_old(self._env, path)
-        try:
+        with closing(_open_old(self._env, path)) as old:
             return _log(old, self.path)
-        finally:
-            old.close()
 
     def check(self) -> None:
         """Raise Failure if the old state cannot be converted. `log` has another reason."""
@@ -165,13 +162,10 @@ def _is_old(env: Env, path: str) -> bool:
 
 
 def _opens(open_store: Callable[[Env, str], KeyValue], env: Env, path: str) -> bool:
-    try:
+    with ignoring(Code.CONFIG):
         open_store(env, path).close()
-    except Failure as failure:
-        if failure.code is Code.CONFIG:
-            return False  # it has other tables
-        raise
-    return True
+        return True
+    return False  # it has other tables
 
 
 def _open_old(env: Env, path: str) -> KeyValue:

@@ -6,31 +6,37 @@ some of them could not be asked, and 3 when none could.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from functools import partial
+from typing import Any, TypeVar
 
 import click
 import msgspec
+import trio
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
+from dfs.cli.exits import exit_for_answers
 from dfs.cli.numbers import ID
+from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
 from dfs.cli.target import Target, cluster_options
+from dfs.client.paging import Pages
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
+    ClearQuarantine,
+    ControlScrub,
     DiskScrub,
+    GetScrubStatus,
+    ListQuarantine,
     QuarantineCleared,
     QuarantinedFile,
+    QuarantinePage,
     ScrubAction,
     ScrubPass,
     ScrubStatus,
 )
-
-if TYPE_CHECKING:
-    from dfs.cli.operators.chunkserver_queries import ServerReply
-    from dfs.rpc import Connection
-    from dfs.rpc.codec import Message
+from dfs.rpc import Connection
+from dfs.rpc.codec import Message
+from dfs.runtime.real import RealEnv
 
 T = TypeVar("T")
 
@@ -57,9 +63,7 @@ def command() -> None:
 @_json_option
 def status(target: Target, server: int | None, as_json: bool) -> int:
     """Show how far the scrub of each disk is, and what it found."""
-    from dfs.messages.scrubbing import GetScrubStatus
-
-    return _show(_ask_all(target, server, GetScrubStatus()), as_json)
+    return _progress(target, server, GetScrubStatus(), as_json)
 
 
 @command.command()
@@ -68,7 +72,7 @@ def status(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def start(target: Target, server: int | None, as_json: bool) -> int:
     """Begin a pass now, where none is in progress; ends a pause."""
-    return _control(target, server, ScrubAction.START, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.START), as_json)
 
 
 @command.command()
@@ -77,7 +81,7 @@ def start(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def pause(target: Target, server: int | None, as_json: bool) -> int:
     """Hold the scrub where it is, over restarts too, until `resume` or `start`."""
-    return _control(target, server, ScrubAction.PAUSE, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.PAUSE), as_json)
 
 
 @command.command()
@@ -86,7 +90,7 @@ def pause(target: Target, server: int | None, as_json: bool) -> int:
 @_json_option
 def resume(target: Target, server: int | None, as_json: bool) -> int:
     """Let a paused scrub go on."""
-    return _control(target, server, ScrubAction.RESUME, as_json)
+    return _progress(target, server, ControlScrub(ScrubAction.RESUME), as_json)
 
 
 @command.command()
@@ -101,12 +105,12 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
     With --clear, delete it.
     """
     if not clear:
-        return _list(target, server, as_json)
+        replies = _run(target, server, _quarantined)
+        return _show(replies, _files_as_list, quarantine_report(replies), as_json)
     if not yes:
-        if not sys.stdin.isatty():
-            raise click.UsageError("--clear deletes; where nobody can be asked, give --yes too.")
         which = "all chunkservers" if server is None else f"chunkserver {server}"
-        click.confirm(f"Delete what {which} set aside?", abort=True, err=True)
+        refusal = "--clear deletes; where nobody can be asked, give --yes too."
+        output.confirm(f"Delete what {which} set aside?", refusal)
     return _clear(target, server, as_json)
 
 
@@ -116,97 +120,58 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
 def _run(
     target: Target, server: int | None, ask: Callable[[Connection], Awaitable[T]]
 ) -> list[ServerReply[T]]:
-    import trio
-
-    from dfs.cli.operators.chunkserver_queries import ask_servers
-    from dfs.runtime.real import RealEnv
-
     settings = target.settings()
     timeout_s = min(ASK_TIMEOUT_S, target.timeout_s)
     return trio.run(ask_servers, RealEnv("cli"), settings, timeout_s, server, ask)
 
 
-def _ask_all(
-    target: Target, server: int | None, message: Message
-) -> list[ServerReply[ScrubStatus]]:
-    async def ask(connection: Connection) -> ScrubStatus:
-        answer: ScrubStatus = (await connection.call(message, timeout_s=ASK_TIMEOUT_S)).message
-        return answer
-
-    return _run(target, server, ask)
+async def _call(connection: Connection, message: Message) -> Any:
+    return (await connection.call(message, timeout_s=ASK_TIMEOUT_S)).message
 
 
-def _control(target: Target, server: int | None, action: ScrubAction, as_json: bool) -> int:
-    from dfs.messages.scrubbing import ControlScrub
+def _progress(target: Target, server: int | None, message: Message, as_json: bool) -> int:
+    """Send a message that servers answer with the state of their scrubs, and show these."""
+    replies: list[ServerReply[ScrubStatus]] = _run(target, server, partial(_call, message=message))
+    return _show(replies, lambda answer: answer.disks, status_report(replies), as_json)
 
-    return _show(_ask_all(target, server, ControlScrub(action)), as_json)
 
+async def _quarantined(connection: Connection) -> list[tuple[str, QuarantinedFile]]:
+    """Return a server's files in quarantine, each with its disk."""
 
-def _list(target: Target, server: int | None, as_json: bool) -> int:
-    from dfs.messages.scrubbing import GetScrubStatus, ListQuarantine, QuarantinePage
+    def following(asked: ListQuarantine, page: QuarantinePage) -> ListQuarantine | None:
+        is_last = page.complete or not page.files
+        return None if is_last else msgspec.structs.replace(asked, after=page.files[-1].name)
 
-    async def ask(connection: Connection) -> list[tuple[str, QuarantinedFile]]:
-        found: list[tuple[str, QuarantinedFile]] = []
-        answer = await connection.call(GetScrubStatus(), timeout_s=ASK_TIMEOUT_S)
-        for disk in answer.message.disks:
-            after, complete = "", False
-            while not complete:
-                message = ListQuarantine(disk.path, after, PAGE)
-                answer = await connection.call(message, timeout_s=ASK_TIMEOUT_S)
-                page: QuarantinePage = answer.message
-                found += [(disk.path, file) for file in page.files]
-                complete = page.complete or not page.files
-                after = page.files[-1].name if page.files else ""
-        return found
-
-    replies = _run(target, server, ask)
-    if as_json:
-        output.emit_json([_as_dict(each, _files_as_list) for each in replies])
-    else:
-        output.lines(quarantine_report(replies))
-    return _exit_code(replies)
+    call, found = partial(_call, connection), []
+    for disk in (await call(GetScrubStatus())).disks:
+        async for page in Pages(call, ListQuarantine(disk.path, "", PAGE), following):
+            found += [(disk.path, file) for file in page.files]
+    return found
 
 
 def _clear(target: Target, server: int | None, as_json: bool) -> int:
-    from dfs.messages.scrubbing import ClearQuarantine
-
-    async def ask(connection: Connection) -> QuarantineCleared:
-        message = ClearQuarantine("")
-        answer: QuarantineCleared = (
-            await connection.call(message, timeout_s=ASK_TIMEOUT_S)
-        ).message
-        return answer
-
-    replies = _run(target, server, ask)
-    if as_json:
-        output.emit_json([_as_dict(each, msgspec.structs.asdict) for each in replies])
-    else:
-        for each in replies:
-            if each.answer is not None:
-                size = output.human_bytes(each.answer.bytes)
-                output.line(f"chunkserver {each.server}: {each.answer.files} files, {size} deleted")
-    return _exit_code(replies)
+    clear = partial(_call, message=ClearQuarantine(""))
+    replies: list[ServerReply[QuarantineCleared]] = _run(target, server, clear)
+    lines = [
+        f"chunkserver {each.server}: {done.files} files, {output.human_bytes(done.bytes)} deleted"
+        for each in replies
+        if (done := each.answer) is not None
+    ]
+    return _show(replies, msgspec.structs.asdict, lines, as_json)
 
 
 # -- output
 
 
-def _show(replies: Sequence[ServerReply[ScrubStatus]], as_json: bool) -> int:
-    if as_json:
-        output.emit_json([_as_dict(each, _status_as_dict) for each in replies])
-    else:
-        output.lines(status_report(replies))
-    return _exit_code(replies)
-
-
-def _exit_code(replies: Sequence[ServerReply[Any]]) -> int:
+def _show(
+    replies: Sequence[ServerReply[T]], shown: Callable[[T], Any], lines: list[str], as_json: bool
+) -> int:
+    """Print the answers, and name the servers that gave none. Returns the exit code."""
+    output.result([_as_dict(each, shown) for each in replies], lines, as_json)
     for each in replies:
         if each.answer is None:
             output.complain(f"chunkserver {each.server} at {each.address}: {each.problem}")
-    missing = sum(each.answer is None for each in replies)
-    if not missing:
-        return Exit.OK
-    return Exit.UNREACHABLE if missing == len(replies) else Exit.PARTIAL
+    return exit_for_answers(sum(each.answer is None for each in replies), len(replies))
 
 
 def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
@@ -217,10 +182,6 @@ def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]
         "problem": reply.problem,
         "answer": answer,
     }
-
-
-def _status_as_dict(answer: ScrubStatus) -> Any:
-    return answer.disks
 
 
 def _files_as_list(found: list[tuple[str, QuarantinedFile]]) -> Any:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import click
+import trio
 
 from dfs.admin import chunkservers
 from dfs.admin.health import Health, State, judge
@@ -17,6 +19,7 @@ from dfs.cli.operators import status_screen
 from dfs.cli.target import Target, cluster_options
 from dfs.client.masters.direct_queries import Answer, ask_patiently, leader_among
 from dfs.rpc.wrong_cluster import difference
+from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 3.0
 
@@ -56,10 +59,6 @@ def command(
     Every master is asked by itself, so this works without a leader too. Exit code 0 when a leader
     answers, 3 when none does; with --check 1 when the state is not safe.
     """
-    import trio
-
-    from dfs.runtime.real import RealEnv
-
     _refuse_mixtures(watching, notify, remember, check or digest)
     if watching:
         from dfs.cli.operators import watch
@@ -68,13 +67,8 @@ def command(
         return watch.run(env, target.settings, notify or "", remember or "", as_json=as_json)
     settings = target.settings()
     timeout_s = target.timeout_s if digest else min(ASK_TIMEOUT_S, target.timeout_s)
-
     env = RealEnv("cli")
-
-    async def ask() -> list[Answer]:
-        return await ask_patiently(env, settings, timeout_s, digest=digest)
-
-    answers = trio.run(ask)
+    answers = trio.run(partial(ask_patiently, env, settings, timeout_s, digest=digest))
     _point_out_other_names(settings.cluster, answers)
     health = judge(answers)
     if as_json:
