@@ -170,7 +170,7 @@ class Invalidation:
     """The queue of notices to one kernel, and the task that sends them."""
 
     def __init__(self, env: Env, limit: int, kernel: Kernel) -> None:
-        self._env = env
+        self._env, self.clock = env, env.clock
         self._limit = limit
         self._kernel = kernel
         self._queue: deque[tuple[Notice, trio.Event]] = deque()

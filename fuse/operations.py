@@ -466,8 +466,14 @@ class Operations(pyfuse3.Operations):
         if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
             self.writes_begun += 1
             self.writes_ended += 1
-        else:
+            return len(buf)
+        is_cached = not (handle.is_direct or writes_back())
+        try:
             await self._write(handle, off, buf, flags, writer)
+        except (Failure, pyfuse3.FUSEError):
+            if is_cached:
+                await self._pages.refused(handle.file.inode, off, len(buf))
+            raise
         return len(buf)
 
     def _is_plain(self, handle: Handle, flags: int) -> bool:

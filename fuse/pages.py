@@ -17,12 +17,15 @@ back, and older kernels drop nothing. So the mount takes care of it, on all kern
 7. A read for the cache that finds nothing is answered after the earlier reads of its file. The
    kernel takes the first short answer for the end of the file, ignores those of the other reads
    that are in progress, and fills what they lack with zeros.
+8. The kernel puts a cached write into its pages first, and may leave it there if the write fails.
+   So rule 2 applies to the file's real bytes, and the error is returned once the pages are dropped.
 
 If the kernel drops pages by itself, this costs something only while a descriptor is open through
 which the file can be mapped and changed.
 
-A cached write never waits for a notice: the kernel may keep a page locked until the write is
-answered. The same holds for reads that fill pages.
+The kernel may keep the last page of a cached write locked until the write is answered, if it has
+not read that page. So such a write never waits for a notice, except for a moment under rule 8.
+Reads that fill pages never do.
 """
 
 from __future__ import annotations
@@ -45,6 +48,7 @@ Range = tuple[int, int]  # the first byte, and the one after the last
 # some of the `max_tasks` that handle requests. Above this number a write is answered before its
 # pages are dropped. The data is safe then, too, but a mapping may show old bytes for a moment.
 WAITING_MAX = 100
+REFUSED_WAIT_S = 0.2  # for the pages of a failed write, of which the last one may be locked
 
 
 @dataclass(slots=True, eq=False)
@@ -149,6 +153,16 @@ class Pages:
                     await handle.file.write(start, data, writer)
                 dropped = self._is_written(handle, file, offset, start, len(data))
             if dropped is not None:
+                await self._wait_for(dropped)
+        finally:
+            self._end(inode, file)
+
+    async def refused(self, inode: int, offset: int, length_bytes: int) -> None:
+        """Drop the pages that a failed write through the cache has changed."""
+        file = self._begin(inode)
+        try:
+            dropped = self._is_newer(file, inode, [(offset, offset + length_bytes)])
+            with self._notices.clock.move_on_after(REFUSED_WAIT_S):
                 await self._wait_for(dropped)
         finally:
             self._end(inode, file)

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.mount
 def test_a_dump_is_fetched_verified_and_like_the_state(dfs: Dfs, tmp_path: Path) -> None:
     dfs.write(":/file", b"some data")
     path = tmp_path / "dump"
+    before = dfs.json("status")["masters"][0]["status"]  # earlier tests' inodes are being freed
     assert dfs("meta", "dump", path) == 0
     assert dfs.err.splitlines()[-1].startswith(f"{path}: state at ")
     assert dfs.err.splitlines()[-1].endswith(" verified")
@@ -24,7 +25,7 @@ def test_a_dump_is_fetched_verified_and_like_the_state(dfs: Dfs, tmp_path: Path)
     facts = dfs.json("meta", "check", path)
     status = dfs.json("status")["masters"][0]["status"]
     assert facts["cluster"] == "local"
-    assert facts["records"]["inodes"] == status["inodes"]
+    assert before["inodes"] >= facts["records"]["inodes"] >= status["inodes"]
     assert facts["members"] == [{"id": 1, "address": status["leader_address"]}]
     assert dfs.ok("meta", "check", path)[0] == f"{path} is sound."
 

@@ -80,7 +80,10 @@ class _Table:
         for looked in (name, other):
             seen = [outcome(partial(_look, base / looked)) for base in self._mounts]
             expected = outcome(partial(_look, self._local / looked))
-            assert seen == [expected] * 2, f"{looked}: {seen!r:.300} for {expected!r:.200}, {told}"
+            for mount, found in zip("ab", seen, strict=True):
+                assert found == expected, (
+                    f"{mount}: {looked}: {found!r:.200} for {expected!r:.200}, {told}"
+                )
         stats = [outcome(partial(_times, base / name)) for base in self._mounts]
         assert stats[0] == stats[1], f"{name}: {stats}, {told}"
 

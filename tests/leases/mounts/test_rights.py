@@ -117,6 +117,23 @@ def test_what_was_open_before_obeys_flags_too(sides: Sides) -> None:
     assert (sides[1] / "f").read_bytes() == b"x" + bytes(9)
 
 
+@pytest.mark.parametrize(("offset", "length"), [(0, 100), (0, 4096), (10, 5000), (4096, 70_000)])
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_a_refused_write_is_not_read_back(
+    sides: Sides, offset: int, length: int, *, is_cached: bool
+) -> None:
+    old = b"o" * 9000
+    (sides[1] / "f").write_bytes(old)
+    with opened(sides[0] / "f", os.O_RDWR) as file:
+        change_flags(file, flags.IMMUTABLE)
+        assert not is_cached or os.pread(file, 10_000, 0) == old
+        with refused(errno.EPERM):
+            os.pwrite(file, b"n" * length, offset)
+        seen = os.pread(file, 10_000, 0)
+        change_flags(file, 0)
+    assert seen == old == (sides[1] / "f").read_bytes()
+
+
 def appended(directory: Path, mode: int, how: int, caller: Credentials) -> tuple[int, int, int]:
     """What comes of a write and of fallocate, and the mode then, where a file can only grow."""
     with opened(directory / f"{mode:o} {how} {caller.uid}", os.O_CREAT | os.O_RDWR | how) as file:
