@@ -20,7 +20,8 @@ from dfs.runtime.real import RealEnv
 from tests.local.ports import base_port
 from tests.simulation.cluster import Knobs, SimCluster
 
-KNOBS = Knobs(raft_pace=0.1, session_ttl_s=30.0)
+# Its tests look at replicas and let chunkservers fail, so no data stays at the master.
+KNOBS = Knobs(raft_pace=0.1, session_ttl_s=30.0, small_files=False)
 
 
 class _Loopback:

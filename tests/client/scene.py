@@ -42,8 +42,8 @@ class Scene:
     async def command(
         self, name: str = "command", limits: ClientLimits | None = None
     ) -> AsyncIterator[Client]:
-        """Open a client like a command."""
-        async with self._client(name, limits) as client:
+        """Open a client like a command. With `Knobs.sync` it commits each change at once."""
+        async with self._client(name, limits, sync=self.cluster.knobs.sync) as client:
             yield client
 
     def _client(self, name: str, limits: ClientLimits | None, **how: bool) -> Any:

@@ -19,6 +19,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, Unlink
 from tests.client.scene import MIB, Scene, create, damage, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import CHUNKS, SYNC, SYNC_CHUNKS
 from tests.simulation.world.disk import CAPACITY_BYTES
 
 
@@ -107,7 +108,7 @@ def test_a_change_whose_answer_is_lost_happens_once(tmp_path: Path, lost: Failur
             await client.perform(Unlink(client.root_inode, b"lock", ROOT))  # no ENOENT
             assert not s.doors.lost
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)
 
 
 def test_masters_that_name_each_other_are_not_asked_in_a_tight_loop(tmp_path: Path) -> None:
@@ -127,7 +128,7 @@ def test_masters_that_name_each_other_are_not_asked_in_a_tight_loop(tmp_path: Pa
             assert 3 < len(refused) < 100
             s.doors.refuse(Failure(Code.NOT_LEADER, ""))
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)
 
 
 def test_a_refusal_for_now_is_only_a_stall(tmp_path: Path) -> None:
@@ -150,7 +151,7 @@ def test_a_refusal_for_now_is_only_a_stall(tmp_path: Path) -> None:
             assert numbers.answered_below() == numbers.following
         assert await s.content(file) == b"data"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 def test_a_silent_leader_is_left(tmp_path: Path) -> None:
@@ -163,7 +164,7 @@ def test_a_silent_leader_is_left(tmp_path: Path) -> None:
             assert s.clock.monotonic() - begun < 3
             s.world.heal()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)
 
 
 def test_an_expired_session_loses_its_files_and_nothing_else(tmp_path: Path) -> None:
@@ -192,7 +193,7 @@ def test_an_expired_session_loses_its_files_and_nothing_else(tmp_path: Path) -> 
             await client.flush_all()
             assert client.shared.dirty_budget.taken_bytes == 0
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_the_session_outlives_idle_times(tmp_path: Path) -> None:
@@ -249,7 +250,7 @@ def test_a_new_chunk_whose_server_is_dead_is_written_to_the_others(tmp_path: Pat
             await file.close()
             assert await s.content(file) == b"data"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_servers_that_return_are_found_again_by_a_command(tmp_path: Path) -> None:
@@ -265,7 +266,7 @@ def test_servers_that_return_are_found_again_by_a_command(tmp_path: Path) -> Non
             s.restart(s.servers)
         assert await s.content(file) == b"data more"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_sync_does_not_count_on_a_server_that_was_away(tmp_path: Path) -> None:
@@ -284,7 +285,7 @@ def test_a_sync_does_not_count_on_a_server_that_was_away(tmp_path: Path) -> None
             assert s.stored(synced=True) == [b"data"]
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_an_old_map_is_fetched_anew(tmp_path: Path) -> None:
@@ -303,7 +304,7 @@ def test_an_old_map_is_fetched_anew(tmp_path: Path) -> None:
             await file.close()
             assert await s.content(file) == b"abc3456789"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize(("operation", "code"), [("write", errno.ENOSPC), ("sync", errno.EIO)])
@@ -322,7 +323,7 @@ def test_a_server_whose_disks_refuse_is_left_out(tmp_path: Path, operation: str,
             assert s.stored(synced=True) == [b"data more"]
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_full_servers_give_enospc_to_each_writer_and_once_to_its_fsync(tmp_path: Path) -> None:
@@ -354,7 +355,7 @@ def test_full_servers_give_enospc_to_each_writer_and_once_to_its_fsync(tmp_path:
             assert client.shared.dirty_budget.taken_bytes == 0
             assert await s.content(file) == b"kept again"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_no_room_for_a_chunk_is_enospc_at_close(tmp_path: Path) -> None:
@@ -370,7 +371,7 @@ def test_no_room_for_a_chunk_is_enospc_at_close(tmp_path: Path) -> None:
             assert caught.value.errno == errno.ENOSPC
             assert not client.is_open(file.inode)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 def test_disks_that_stall_for_a_moment_are_not_full(tmp_path: Path) -> None:
@@ -384,7 +385,7 @@ def test_disks_that_stall_for_a_moment_are_not_full(tmp_path: Path) -> None:
             await file.sync()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_one_dead_server_costs_one_timeout_over_all_chunks(tmp_path: Path) -> None:
@@ -404,7 +405,7 @@ def test_one_dead_server_costs_one_timeout_over_all_chunks(tmp_path: Path) -> No
             for file in files:
                 await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("victim", [0, 1, 2])
@@ -449,7 +450,7 @@ def test_a_slow_chain_is_not_taken_for_a_dead_one(tmp_path: Path, behind: int) -
             assert len(await s.chain(client, file)) == 3
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("behind", [0, 1, 2])
@@ -476,7 +477,7 @@ def test_many_files_that_share_a_slow_link_keep_all_their_replicas(
                 await file.close()
             assert client.shared.meter.failed_writes + other.shared.meter.failed_writes == 0
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("victim", [0, 1, 2])
@@ -497,7 +498,7 @@ def test_the_right_server_is_blamed_when_the_chain_is_too_late_to_say(
             assert sorted(await s.chain(client, file)) == sorted(left)
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 # -- chunkservers while reading
@@ -536,7 +537,7 @@ def test_without_a_good_replica_a_read_is_eio(tmp_path: Path) -> None:
             await theirs.close()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("how", ["crash", "hang"])
@@ -572,7 +573,7 @@ def test_reads_are_spread_over_the_replicas(tmp_path: Path) -> None:
                 await theirs.close()
         assert all(s.doors.count(ReadChunk, server) for server in s.servers)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 # -- cancellation
@@ -591,7 +592,7 @@ def test_a_cancelled_close_still_writes_and_lets_go(tmp_path: Path) -> None:
             assert s.committed_bytes(file) == 4
             assert not s.is_open(file)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 def test_a_writer_cancelled_while_it_waits_for_room_leaves_no_trace(tmp_path: Path) -> None:
@@ -630,7 +631,7 @@ def test_a_cancelled_create_is_not_left_open(tmp_path: Path) -> None:
             with pytest.raises(Failure):
                 await client.lookup(client.root_inode, b"file")
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)
 
 
 # -- beginning and end

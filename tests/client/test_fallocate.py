@@ -11,10 +11,9 @@ from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import read_file, simulate
 
-SMALL = Knobs(small_files=True)
 LENGTH = 1000
 
 
@@ -57,7 +56,7 @@ def test_small_files_stay_rows_whatever_part_of_them_is_cleared(
                     await file.close()
                     assert await read_file(two, name) == cleared(clearing, start, stop, grows=grows)
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("grows", [False, True])
@@ -84,7 +83,7 @@ def test_room_in_a_small_file_stays_when_the_masters_take_no_more(
             assert data == b"x" * LENGTH + bytes(1000) + b"y" * 3000
             assert data == await read_file(client, b"other")
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_room_for_more_than_a_small_file_is_in_chunks(tmp_path: Path) -> None:
@@ -97,4 +96,4 @@ def test_room_for_more_than_a_small_file_is_in_chunks(tmp_path: Path) -> None:
                 assert not await is_row(client, file)
                 await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)

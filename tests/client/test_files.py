@@ -16,7 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
 from dfs.messages.operations import SetAttributes, Unlink
 from tests.client.scene import Scene, create, pattern, play
-from tests.simulation.cluster import Knobs
+from tests.simulation.cluster import CHUNKS, SYNC, SYNC_CHUNKS, Knobs
 
 
 def test_what_was_written_is_read_back(tmp_path: Path) -> None:
@@ -33,7 +33,7 @@ def test_what_was_written_is_read_back(tmp_path: Path) -> None:
             assert (await client.lookup(client.root_inode, b"file")).size_bytes == 11
         assert s.stored() == [b"hello world"]
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("small", [False, True])
@@ -117,7 +117,7 @@ def test_a_small_new_file_costs_two_changes_and_one_write(tmp_path: Path) -> Non
             assert s.doors.count(Submit) - before == 2
             assert s.doors.count(WriteChunk) == len(s.servers)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("length", [7, 5 << 20])
@@ -133,7 +133,7 @@ def test_a_sync_is_one_on_every_replica(tmp_path: Path, length: int) -> None:
             assert (s.doors.count(SyncChunk) == 0) == (length == 7)
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_sync_covers_what_an_earlier_handle_wrote(tmp_path: Path) -> None:
@@ -150,7 +150,7 @@ def test_sync_covers_what_an_earlier_handle_wrote(tmp_path: Path) -> None:
             assert s.stored(synced=True) == [b"first"]
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_written_data_goes_out_without_a_flush_after_a_while(tmp_path: Path) -> None:
@@ -163,7 +163,7 @@ def test_written_data_goes_out_without_a_flush_after_a_while(tmp_path: Path) -> 
             assert s.committed_bytes(file) == 9
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_truncate_orders_with_unflushed_writes(tmp_path: Path) -> None:
@@ -183,7 +183,7 @@ def test_truncate_orders_with_unflushed_writes(tmp_path: Path) -> None:
             assert bytes(await seen.read(0, 100)) == b"0123\0\0ab"
             await seen.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_several_writers_go_on_after_a_change_that_holds_them_back(tmp_path: Path) -> None:
@@ -216,7 +216,7 @@ def test_times_set_after_a_write_stay(tmp_path: Path) -> None:
             async with s.command() as other:
                 assert (await other.attributes(file.inode)).mtime_ns == 12345
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_an_unlinked_open_file_stays_readable(tmp_path: Path) -> None:
@@ -235,7 +235,7 @@ def test_an_unlinked_open_file_stays_readable(tmp_path: Path) -> None:
                 await client.attributes(file.inode)
             assert caught.value.errno == errno.ENOENT
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_handle_opened_for_reading_refuses_writes(tmp_path: Path) -> None:
@@ -263,7 +263,7 @@ def test_leaving_the_client_flushes_what_is_open(tmp_path: Path) -> None:
         assert s.committed_bytes(file) == 9
         assert not s.is_open(file)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_memory_stays_within_the_dirty_bound(tmp_path: Path) -> None:
@@ -301,7 +301,7 @@ def test_the_master_hears_of_the_last_close(tmp_path: Path) -> None:
             assert not s.is_open(file)
             assert not client.is_open(file.inode)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)
 
 
 def test_no_flush_returns_before_the_data_it_waits_for_is_committed(tmp_path: Path) -> None:
@@ -323,4 +323,4 @@ def test_no_flush_returns_before_the_data_it_waits_for_is_committed(tmp_path: Pa
                     await s.clock.sleep(delay_s)
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)

@@ -20,6 +20,7 @@ from dfs.namespace.extents import DROPS_AT_ONCE
 from tests.client.doors import CHANGES
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import CHUNKS, SYNC, SYNC_CHUNKS
 
 KIB = 1 << 10
 GARBAGE = b"garbage" * 20_000
@@ -59,7 +60,7 @@ def test_a_gap_is_zeros(tmp_path: Path, offset: int) -> None:
             await file.close()
             assert growths(s) == 1
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 async def check(file: OpenFile, offset: int) -> None:
@@ -85,7 +86,7 @@ def test_a_file_made_longer_shows_zeros(tmp_path: Path, closed: bool) -> None:
             await theirs.close()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_chunk_wholly_beyond_the_end_is_not_used_again(tmp_path: Path) -> None:
@@ -103,7 +104,7 @@ def test_a_chunk_wholly_beyond_the_end_is_not_used_again(tmp_path: Path) -> None
             await file.close()
             assert (await client.chunk_map(file.inode, 1, 1)).chunks[0].handle != before.handle
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 def test_appends_and_later_gaps_ask_nobody(tmp_path: Path) -> None:
@@ -125,7 +126,7 @@ def test_appends_and_later_gaps_ask_nobody(tmp_path: Path) -> None:
             await client.flush_all()
             assert growths(s) == 1
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_what_a_failed_write_left_on_some_replica_does_not_reappear(
@@ -151,7 +152,7 @@ def test_what_a_failed_write_left_on_some_replica_does_not_reappear(
             assert await s.content(file) == b"x" * 1000 + bytes(80 * KIB - 1000) + b"data"
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_gap_that_somebody_else_has_filled_is_left_alone(tmp_path: Path) -> None:
@@ -167,7 +168,7 @@ def test_a_gap_that_somebody_else_has_filled_is_left_alone(tmp_path: Path) -> No
             await theirs.close()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_very_long_file_is_cut_short_in_one_call(tmp_path: Path) -> None:
@@ -186,4 +187,4 @@ def test_a_very_long_file_is_cut_short_in_one_call(tmp_path: Path) -> None:
             assert len((await client.chunk_map(file.inode, 0, 4096)).chunks) == 1
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)

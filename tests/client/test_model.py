@@ -24,7 +24,6 @@ from dfs.messages.operations import SetAttributes
 from tests.client.scene import Scene, create, damage, pattern, play
 from tests.client.sparse import SparseBytes
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs
 
 # Small numbers, so that windows, budgets and slots are all exercised by little data.
 LIMITS = ClientLimits(
@@ -35,7 +34,6 @@ LIMITS = ClientLimits(
     cache_bytes=16 * BLOCK_BYTES,
     max_in_flight=4,
 )
-SMALL = Knobs(small_files=True)
 FILES = 4  # at a time in one cluster, which takes longer to start than to use
 FEWER = settings(max_examples=settings().max_examples // FILES)
 
@@ -204,7 +202,7 @@ def run(directory: Path, files: list[list[Step]], seed: int) -> None:
                 found = await one.lookup(one.root_inode, b"%d" % number)
                 await s.cluster.check_replicas(one, found.inode, 3)
 
-    play(directory, scene, seed=seed, knobs=SMALL)
+    play(directory, scene, seed=seed)
 
 
 @pytest.fixture(scope="module")
@@ -271,4 +269,4 @@ def test_tasks_on_one_file_each_see_their_own_writes(directory: Path, seed: int)
             assert not any(truth[len(got) :])
             await file.close()
 
-    play(directory, scene, seed=seed % 1000, knobs=SMALL)
+    play(directory, scene, seed=seed % 1000)

@@ -13,6 +13,7 @@ from dfs.messages.metadata import Submit, Submitted
 from dfs.messages.operations import Unlink
 from tests.client.scene import Scene, create, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import SYNC
 from tests.support.sim_leases import let_leader_decide
 
 
@@ -53,4 +54,4 @@ def test_a_change_in_doubt_is_not_made_again_in_the_next_session(
             await (await create(other, exclusive=True)).close()
             await other.lookup(root, name)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC)

@@ -208,7 +208,7 @@ def test_a_clone_restores_a_file_and_outlives_its_snapshot(tmp_path: Path) -> No
             target = await create(mount, name)
             assert await target.clone(source, 0, 0, MIB) == len(OLD)
             await target.close()
-        assert sorted(s.stored()) == [OLD, b"small"]  # no data has moved
+        assert sorted(s.stored()) == [OLD]  # no data has moved
         assert await find(command, b"/.snapshots/one/file") == source.attributes
         await remove(command, b"one")
         await s.clock.sleep(1.0)

@@ -21,6 +21,7 @@ from dfs.messages.metadata import SubmitDone
 from dfs.messages.operations import AllocateChunks, SetAttributes
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import CHUNKS, SYNC_CHUNKS
 
 KIB = 1 << 10
 FULL = Failure(Code.DISK, "the disk is full", errno=errno.ENOSPC)
@@ -64,7 +65,7 @@ def test_fsync_covers_what_another_client_wrote(tmp_path: Path) -> None:
             assert s.doors.count(SyncChunk) == asked  # what is known to be durable is left alone
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_fsync_covers_all_that_another_client_wrote_to_a_very_long_file(tmp_path: Path) -> None:
@@ -82,7 +83,7 @@ def test_fsync_covers_all_that_another_client_wrote_to_a_very_long_file(tmp_path
             assert sorted(s.stored(synced=True)) == [b"more", b"theirs"]
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_fsync_covers_what_was_written_elsewhere_between_two_looks(tmp_path: Path) -> None:
@@ -99,7 +100,7 @@ def test_fsync_covers_what_was_written_elsewhere_between_two_looks(tmp_path: Pat
             assert s.stored(synced=True) == [b"mine theirs"]
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_fsync_asks_masters_and_replicas_at_once_unless_the_file_grows(tmp_path: Path) -> None:
@@ -147,7 +148,7 @@ def test_fsync_skips_a_chunk_that_nobody_wrote(tmp_path: Path) -> None:
             assert len(await s.chain(two, file)) == 3
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("by_a_reader", [False, True])
@@ -167,7 +168,7 @@ def test_a_failed_sync_leaves_the_chunk_unsynced(tmp_path: Path, by_a_reader: bo
             assert s.stored(synced=True) == [b"data"]
             await handle.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_sync_that_would_succeed_where_one_has_failed_is_not_believed(tmp_path: Path) -> None:
@@ -193,7 +194,7 @@ def test_a_sync_that_would_succeed_where_one_has_failed_is_not_believed(tmp_path
             await fails(file.sync())
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_writers_wait_while_many_closed_files_are_yet_to_be_synced(tmp_path: Path) -> None:
@@ -215,7 +216,7 @@ def test_writers_wait_while_many_closed_files_are_yet_to_be_synced(tmp_path: Pat
             s.doors.refuse(BROKEN)
         assert len(s.stored()) == files
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 # -- who hears of an error
@@ -238,7 +239,7 @@ def test_write_flush_and_fsync_each_tell_of_an_error(tmp_path: Path) -> None:
             await file.sync()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_close_tells_of_an_error_that_nothing_else_has_told(tmp_path: Path) -> None:
@@ -256,7 +257,7 @@ def test_close_tells_of_an_error_that_nothing_else_has_told(tmp_path: Path) -> N
             await reader.sync()
             await reader.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_an_error_after_the_last_close_is_left_to_the_next_fsync(tmp_path: Path) -> None:
@@ -282,7 +283,7 @@ def test_an_error_after_the_last_close_is_left_to_the_next_fsync(tmp_path: Path)
             await again.sync()
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_cancelled_flush_loses_neither_data_nor_error(tmp_path: Path) -> None:
@@ -304,7 +305,7 @@ def test_a_cancelled_flush_loses_neither_data_nor_error(tmp_path: Path) -> None:
             await fails(file.sync(), errno.ENOSPC)
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 # -- power losses of all replicas
@@ -330,7 +331,7 @@ def test_what_was_not_synced_before_a_loss_is_an_error_once(tmp_path: Path) -> N
             assert s.stored(synced=True) == [b"anew"]
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_the_packet_that_carries_the_sync_finds_the_loss_too(tmp_path: Path) -> None:
@@ -345,7 +346,7 @@ def test_the_packet_that_carries_the_sync_finds_the_loss_too(tmp_path: Path) -> 
             await file.sync()
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_write_after_the_loss_does_not_cover_it_up(tmp_path: Path) -> None:
@@ -361,7 +362,7 @@ def test_a_write_after_the_loss_does_not_cover_it_up(tmp_path: Path) -> None:
             await again.sync()
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_loss_of_what_was_synced_is_none(tmp_path: Path) -> None:
@@ -375,7 +376,7 @@ def test_a_loss_of_what_was_synced_is_none(tmp_path: Path) -> None:
             assert s.stored(synced=True) == [b"data more"]
             await file.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=CHUNKS)
 
 
 def test_a_cut_outlives_a_loss(tmp_path: Path) -> None:
@@ -437,7 +438,7 @@ def test_a_commit_does_not_run_ahead_of_an_unfinished_write(tmp_path: Path) -> N
             await file.close()
             assert s.committed_bytes(file) == 3 * step
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
 def test_packets_without_number_are_folded() -> None:

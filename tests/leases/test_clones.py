@@ -15,7 +15,7 @@ from dfs.namespace.flags import IMMUTABLE
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate, write_file
-from tests.support.write_failures import SMALL, opened
+from tests.support.write_failures import opened
 
 
 def test_a_clone_behind_the_end_shows_nothing_that_a_lost_writer_left(
@@ -91,4 +91,4 @@ def test_who_copies_a_small_file_waits_for_no_commit(tmp_path: Path) -> None:
             await target.close()
             await source.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)

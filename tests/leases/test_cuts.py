@@ -12,7 +12,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs
 from tests.support.sim_leases import truncate
 
 KIB = 1 << 10
@@ -130,4 +129,4 @@ def test_a_cut_of_a_chunk_that_is_gone_does_not_count_for_its_successor(tmp_path
             await file.close()
             assert await s.content(file) == pattern(30 * KIB, 1) + bytes(30 * KIB) + b"new"
 
-    play(tmp_path, scene, knobs=Knobs(small_files=True))
+    play(tmp_path, scene)

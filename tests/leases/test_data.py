@@ -19,8 +19,6 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
 
-SMALL = Knobs(small_files=True)
-
 
 async def opened(client: Client, name: bytes) -> OpenFile:
     return await client.create_file(Create(client.root_inode, name, 0o644, False, ROOT))
@@ -144,7 +142,7 @@ def test_a_small_file_outlives_who_was_moving_it_to_chunks(tmp_path: Path) -> No
             expected = b"xxxy" + small[4:].ljust(end - 4, b"\0") + b"end"
             assert await read_file(one, b"f") == expected
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_bytes_at_hand_are_those_that_a_reader_would_get(tmp_path: Path) -> None:
@@ -167,7 +165,7 @@ def test_bytes_at_hand_are_those_that_a_reader_would_get(tmp_path: Path) -> None
             await one.attributes(inode)
             assert one.known_contents(inode) is None
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_small_files_that_are_read_in_turn_come_along(
@@ -187,7 +185,7 @@ def test_small_files_that_are_read_in_turn_come_along(
                 assert await read_file(two, name) == name
             assert two.shared.meter.row_misses - before <= 3
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("behind", [False, True])
@@ -444,7 +442,7 @@ def test_each_fsync_that_waits_is_told_of_a_loss(
                 cluster.world.heal(reset=True)
             assert not synced
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("small", [True, False])
@@ -488,7 +486,7 @@ def test_a_file_without_a_name_is_written_to_without_asking(tmp_path: Path) -> N
             await file.sync()
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_who_gives_up_a_write_still_reads_what_others_read(tmp_path: Path) -> None:
@@ -507,7 +505,7 @@ def test_who_gives_up_a_write_still_reads_what_others_read(tmp_path: Path) -> No
                 assert await file.read(0, 100) == await read_file(two, b"f")
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 async def write_out(file: OpenFile, data: bytes) -> None:
@@ -552,4 +550,4 @@ def test_small_files_do_not_fill_the_disks_of_the_masters(tmp_path: Path) -> Non
             assert (await client.chunk_map(late, 0, 1)).chunks
             assert await read_file(client, b"early") == await read_file(client, b"late")
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)

@@ -16,7 +16,7 @@ from dfs.messages.metadata import Numbered
 from dfs.messages.operations import Create, Rename, SetAttributes, SetXattr, Unlink
 from master.state import sessions
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
@@ -273,7 +273,7 @@ def test_of_many_who_append_to_one_file_nobody_starves(tmp_path: Path) -> None:
                     nursery.start_soon(append, client)
         assert max(took_s) < 1
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
+    simulate(tmp_path, scenario)
 
 
 def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(
@@ -324,7 +324,7 @@ def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(
                     await file.close()
             assert slowest_s < 1
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
+    simulate(tmp_path, scenario)
 
 
 def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(
@@ -351,4 +351,4 @@ def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(
             await one.commit()
             assert one.session == session
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
+    simulate(tmp_path, scenario)

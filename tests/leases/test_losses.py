@@ -19,7 +19,7 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import names, read_file, simulate, write_file
 from tests.support.sim_files import create_nameless, link, make
-from tests.support.write_failures import SMALL, Disks, is_told, opened
+from tests.support.write_failures import Disks, is_told, opened
 
 
 @pytest.mark.parametrize("called_off", ["the recall", "the flush"])
@@ -56,7 +56,7 @@ def test_a_commit_called_off_while_a_file_moves_to_chunks_is_made_up_for(
             assert len(await read_file(two, b"f")) == 25_000
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_what_is_written_after_a_file_has_failed_to_move_is_not_dropped_in_silence(
@@ -84,7 +84,7 @@ def test_what_is_written_after_a_file_has_failed_to_move_is_not_dropped_in_silen
             for file in (first, second):
                 await is_told(file.close)
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("later_s", [0.0, 0.2])
@@ -113,7 +113,7 @@ def test_who_relies_on_a_file_whose_data_was_lost_after_its_close_is_told(
             disks.full = False
             assert await read_file(one, b"f") == good
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -147,7 +147,7 @@ def test_a_late_answer_does_not_bring_old_bytes_back(
             await file.close()
             assert await read_file(two, b"f") == new + b"more"
 
-    simulate(tmp_path, scenario, seed, SMALL)
+    simulate(tmp_path, scenario, seed)
 
 
 def test_each_file_that_loses_changes_with_the_session_tells_so(
@@ -180,7 +180,7 @@ def test_each_file_that_loses_changes_with_the_session_tells_so(
                 assert await is_told(file.sync), name
                 await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_who_has_read_a_file_does_not_keep_what_a_dying_writer_has_changed(

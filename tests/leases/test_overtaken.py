@@ -18,7 +18,7 @@ from tests.simulation.cluster import SimCluster
 from tests.support import scenarios
 from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.sim_leases import FewLeases
-from tests.support.write_failures import SMALL, Disks, opened
+from tests.support.write_failures import Disks, opened
 
 LENGTH = 100_000
 
@@ -54,7 +54,7 @@ def test_who_writes_gets_a_lease_however_many_there_are(
             assert not scope.cancelled_caught
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_an_fsync_that_waits_for_a_suspect_server_syncs_after_all(
@@ -168,7 +168,7 @@ def test_a_file_that_others_moved_to_chunks_takes_writes_again(
             assert (await read_file(two, b"f"))[:101] == b"3" * 100 + b"o"
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_a_hole_in_a_hole_takes_no_room(tmp_path: Path) -> None:
@@ -184,4 +184,4 @@ def test_a_hole_in_a_hole_takes_no_room(tmp_path: Path) -> None:
             assert (found.size_bytes, found.allocated_bytes) == (1 << 50, 0)
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)

@@ -26,7 +26,7 @@ from dfs.messages.operations import (
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import names, simulate, write_file
 from tests.support.sim_files import exists, make, mkdir
 
@@ -475,4 +475,4 @@ def test_a_change_of_what_is_being_removed_costs_nobody_the_session(tmp_path: Pa
                     await change_until_gone(two, inode)
                 await two.commit()
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
+    simulate(tmp_path, scenario)

@@ -176,4 +176,4 @@ def test_times_that_are_set_after_a_close_stay_though_rows_are_asked_for(tmp_pat
             await one.sync_all()
             assert {inode: (await two.attributes(inode)).mtime_ns for inode in set_} == set_
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=True))
+    simulate(tmp_path, scenario)

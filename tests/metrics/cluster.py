@@ -18,7 +18,7 @@ from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from fuse.metrics import FuseMeter
 from tests.metrics.scraping import Answered, Scrape, get, scrape
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world import World
 
 PORT = 9000
@@ -42,7 +42,7 @@ class WatchedCluster(SimCluster):
     async def watched_client(self, name: str = "client") -> AsyncIterator[Client]:
         """A client that tells what a mount does."""
         env = self.world.env(name)
-        async with open_client(env, self.client_config(), name) as client:
+        async with open_client(env, self.client_config(), name, sync=self.knobs.sync) as client:
             collectors = (Rpc(client.shared.pool.meter), ClientMetrics(client), FuseMeter(env))
             why = partial(reasons, client)
             monitor = Monitor(env, f"{name}:{PORT}", METRICS, collectors, why)
@@ -81,12 +81,12 @@ class WatchedCluster(SimCluster):
 Scenario = Callable[[WatchedCluster], Awaitable[None]]
 
 
-def watch(directory: Path, scenario: Scenario, *, masters: int = 3, chunkservers: int = 3) -> World:
+def watch(directory: Path, scenario: Scenario, *, knobs: Knobs | None = None) -> World:
     """Run the scenario on a fresh cluster."""
     world = World(1)
 
     async def main() -> None:
-        cluster = WatchedCluster(world, directory, masters=masters, chunkservers=chunkservers)
+        cluster = WatchedCluster(world, directory, knobs=knobs)
         await cluster.start()
         await cluster.until_leader()
         await scenario(cluster)

@@ -14,6 +14,7 @@ from dfs.messages.operations import Create, Unlink
 from dfs.messages.scrubbing import DiskScrub, ScrubPass
 from tests.conftest import ExpectedLogs
 from tests.metrics.cluster import WatchedCluster, watch
+from tests.simulation.cluster import SYNC
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_leases import let_leader_decide
 
@@ -89,7 +90,7 @@ def test_the_masters_tell_of_raft_and_of_the_state(tmp_path: Path) -> None:
             assert not other.has("dfs_master_under_replicated_chunks")  # the leader's to tell
             assert other.value("dfs_master_inodes") == after.value("dfs_master_inodes")
 
-    watch(tmp_path, scenario)
+    watch(tmp_path, scenario, knobs=SYNC)
 
 
 def test_a_refused_operation_is_counted_as_refused(tmp_path: Path) -> None:
@@ -104,7 +105,7 @@ def test_a_refused_operation_is_counted_as_refused(tmp_path: Path) -> None:
         assert after.value("dfs_master_operations_total", operation="Create") == 1
         assert after.value("dfs_master_refused_operations_total", operation="Create") == 1
 
-    watch(tmp_path, scenario)
+    watch(tmp_path, scenario, knobs=SYNC)
 
 
 def test_leases_show_at_the_leader_and_at_the_client(tmp_path: Path) -> None:
@@ -127,7 +128,7 @@ def test_leases_show_at_the_leader_and_at_the_client(tmp_path: Path) -> None:
             assert seen("dfs_client_leased_inodes") >= 2
             assert seen("dfs_client_uncommitted_changes") == 0
 
-    watch(tmp_path, scenario)
+    watch(tmp_path, scenario, knobs=SYNC)
 
 
 def test_a_follower_that_is_away_lags(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
@@ -150,7 +151,7 @@ def test_a_follower_that_is_away_lags(tmp_path: Path, expected_logs: ExpectedLog
             ):
                 await cluster.world.clock.sleep(0.1)
 
-    watch(tmp_path, scenario)
+    watch(tmp_path, scenario, knobs=SYNC)
 
 
 def test_masters_without_a_majority_are_not_ready(

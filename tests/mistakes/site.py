@@ -23,7 +23,7 @@ from dfs.messages.operations import MakeDirectory
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from master.server import MasterServer
-from tests.simulation.cluster import PORT, Knobs, SimCluster
+from tests.simulation.cluster import PORT, SimCluster
 from tests.simulation.world import World
 from tests.support.scenarios import content, write_file
 
@@ -37,8 +37,7 @@ class Site(SimCluster):
     """Each node has a key file of its own. `changes` are those of its configuration file."""
 
     def __init__(self, world: World, directory: Path, masters: int, chunkservers: int) -> None:
-        knobs = Knobs(accept_empty_disks=False)
-        super().__init__(world, directory, masters=masters, chunkservers=chunkservers, knobs=knobs)
+        super().__init__(world, directory, masters=masters, chunkservers=chunkservers)
         self.directory = directory
         self.changes: dict[str, dict[str, Any]] = {}
         self.last_words: dict[str, str] = {}  # of nodes that could not start

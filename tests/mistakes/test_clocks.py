@@ -33,7 +33,7 @@ def clock_ns(site: Site) -> int:
 
 async def new_directory_is_off_s(site: Site, name: bytes) -> float:
     """A client may date a directory by the leader's clock, so the state's time counts, too."""
-    async with site.client() as client:
+    async with site.client(sync=True) as client:
         made = await client.perform(MakeDirectory(client.root_inode, name, 0o755, ROOT))
     times = made.mtime_ns, clock_jumps.time_of(site.leading().tables)
     return max(abs(time_ns - clock_ns(site)) for time_ns in times) / NS

@@ -35,7 +35,7 @@ PORT = 7000
 
 @dataclass(frozen=True)
 class Knobs:
-    """Sizes and times for tests. Small ones make more happen."""
+    """The settings that users have, but for sizes and times. Small ones make more happen."""
 
     compact_entries: int = 200
     keep_entries: int = 100
@@ -46,6 +46,7 @@ class Knobs:
     deletion_grace_s: float = 3.0
     repair_grace_s: float = 20.0
     chunk_replicas: int = 3
+    raft_heartbeat_s: float = Raft().heartbeat_s
     raft_pace: float = 1.0  # factor for Raft's usual times
     batch_bytes: int = 4 << 20  # of an AppendEntries; a command has at most a quarter of it
     inline_flush_below_s: float = 0.004  # 0: flushes always run outside the event loop
@@ -53,10 +54,10 @@ class Knobs:
     submits_in_flight: int = 4
     write_window_bytes: int = 1 << 20
     read_cache_bytes: int = 128 << 20
-    small_files: bool = False  # whether the masters keep small files
-    sync: bool = True  # clients commit each change before they answer it
+    small_files: bool = True  # whether the masters keep small files
+    sync: bool = False  # whether clients commit each change before they answer it
     max_leases: int = 1_000_000
-    accept_empty_disks: bool = True  # so that faults can replace disks without an operator
+    accept_empty_disks: bool = False  # whether a disk can be replaced without an operator
 
     @property
     def raft(self) -> Raft:
@@ -64,13 +65,20 @@ class Knobs:
         return Raft(
             compact_entries=self.compact_entries,
             keep_entries=self.keep_entries,
-            heartbeat_s=0.1 * self.raft_pace,
+            heartbeat_s=self.raft_heartbeat_s * self.raft_pace,
             election_timeout_min_s=0.5 * self.raft_pace,
             election_timeout_max_s=1.0 * self.raft_pace,
             batch_bytes=self.batch_bytes,
             max_command_bytes=self.batch_bytes // 4,
             inline_flush_below_s=self.inline_flush_below_s,
         )
+
+
+# For tests of chunks and replicas that write only a few bytes, which the masters would keep.
+CHUNKS = Knobs(small_files=False)
+# For tests that need each change to be at the masters when its call returns.
+SYNC = Knobs(sync=True)
+SYNC_CHUNKS = Knobs(small_files=False, sync=True)
 
 
 class SimCluster:
@@ -172,10 +180,14 @@ class SimCluster:
 
     @asynccontextmanager
     async def client(
-        self, name: str = "client", *, sync: bool = True, hard: bool = False
+        self, name: str = "client", *, sync: bool | None = None, hard: bool = False
     ) -> AsyncIterator[Client]:
-        """Open a client with its own session, on a node with that name."""
+        """Open a client with its own session, on a node with that name.
+
+        `sync` takes the place of the cluster's `Knobs.sync`.
+        """
         env, config = self.world.env(name), self.client_config()
+        sync = self.knobs.sync if sync is None else sync
         async with open_client(env, config, name, sync=sync, hard=hard) as client:
             yield client
 

@@ -8,9 +8,13 @@ that removing one does not change the others.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from tests.simulation.cluster import Knobs
+
+# What the knobs of plans are made from. Recorded plans and the seeds of mutants depend on these
+# values. Faults replace disks without an operator; a seed draws `small_files` and `sync` anew.
+BASE_KNOBS = Knobs(raft_heartbeat_s=0.1, small_files=False, sync=True, accept_empty_disks=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +36,7 @@ class Plan:
     chunkservers: int = 3
     clients: int = 2
     seconds: float = 60.0
-    knobs: Knobs = field(default_factory=Knobs)
+    knobs: Knobs = BASE_KNOBS
     workloads: tuple[str, ...] = ()
     strikes: tuple[Strike, ...] = ()
     stall_max_s: float = math.inf  # the longest allowed time for a call

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from tests.simulation.cluster import Knobs
 from tests.simulation.faults import of_families
-from tests.simulation.plan import Plan, Strike
+from tests.simulation.plan import BASE_KNOBS, Plan, Strike
 
 ALWAYS = ("masters", "chunkservers", "clients", "links", "clocks")
 DISKS = ("power", "disks", "master disks")
@@ -206,7 +206,8 @@ def _with_leases(plan: Plan) -> Plan:
 def _knobs(profile: Profile, chance: random.Random) -> Knobs:
     keep = chance.choice([5, 100])
     paces = [1.0, 1.0, 2.0] if profile.stall_max_s == math.inf else [1.0]
-    return Knobs(
+    return replace(
+        BASE_KNOBS,
         compact_entries=chance.choice([10, 40, 200]) + keep,
         keep_entries=keep,
         session_ttl_s=profile.session_ttl_s,

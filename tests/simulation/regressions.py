@@ -9,10 +9,9 @@ are new kinds of faults.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from tests.simulation.cluster import Knobs
-from tests.simulation.plan import Plan, Strike
+from tests.simulation.plan import BASE_KNOBS, Plan, Strike
 
 
 @dataclass(frozen=True)
@@ -45,7 +44,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=3,
             clients=3,
             seconds=60.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=205,
                 keep_entries=5,
                 session_ttl_s=20.0,
@@ -77,7 +77,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=4,
             clients=2,
             seconds=60.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=15,
                 keep_entries=5,
                 session_ttl_s=20.0,
@@ -115,7 +116,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=3,
             clients=2,
             seconds=30.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=300,
                 session_ttl_s=20.0,
                 packet_bytes=65536,
@@ -143,7 +145,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=4,
             clients=3,
             seconds=60.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=140,
                 session_ttl_s=20.0,
                 packet_bytes=65536,
@@ -176,7 +179,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=4,
             clients=3,
             seconds=60.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=300,
                 session_ttl_s=20.0,
                 packet_bytes=65536,
@@ -207,7 +211,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=4,
             clients=3,
             seconds=60.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=140,
                 session_ttl_s=20.0,
                 packet_bytes=65536,
@@ -243,7 +248,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=3,
             clients=2,
             seconds=20.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=140,
                 keep_entries=100,
                 session_ttl_s=20.0,
@@ -272,7 +278,8 @@ REGRESSIONS: tuple[Regression, ...] = (
             chunkservers=3,
             clients=3,
             seconds=20.0,
-            knobs=Knobs(
+            knobs=replace(
+                BASE_KNOBS,
                 compact_entries=300,
                 session_ttl_s=20.0,
                 inline_flush_below_s=0.0,

@@ -130,7 +130,7 @@ class _Run:
         stage, cluster = self._stage, self._stage.cluster
         await self._within(START_S, "the cluster starts", cluster.start)
         await self._within(START_S, "a leader is elected", cluster.until_leader)
-        async with cluster.client("observer") as observer:
+        async with cluster.client("observer", sync=True) as observer:
             registered = partial(cluster.until_registered, observer, stage.plan.chunkservers)
             await self._within(START_S, "all chunkservers register", registered)
             for workload in self._workloads:

@@ -10,7 +10,7 @@ from dfs.messages.cluster import ClusterStatus, GetClusterStatus, TransferLeader
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, simulate, write_file
 from tests.support.sim_files import make
 
@@ -37,7 +37,7 @@ def test_what_was_deleted_before_the_clocks_were_set_back_goes(
             set_clocks(cluster, back_s)
             await cluster.until_clean(timeout_s=30)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC)
 
 
 def test_a_server_that_was_dropped_before_the_clocks_were_set_back_is_taken_back(
@@ -59,7 +59,7 @@ def test_a_server_that_was_dropped_before_the_clocks_were_set_back_is_taken_back
             cluster.world.restart("chunkserver-1")
             assert await cluster.until_redundant(60)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC)
 
 
 @pytest.mark.parametrize("ahead_s", [DAY_S, -DAY_S])
@@ -114,4 +114,4 @@ def test_a_leader_whose_clock_is_days_off_takes_the_others_time(
             assert 0 <= times[1] - times[0] < 20
             assert round(times[2] - times[1]) == 10
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC)

@@ -25,7 +25,7 @@ from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.master.state import invariants
 from tests.master.state.memory_tables import MemoryTables
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.simulation.world import World
 from tests.support.scenarios import Scenario
 
@@ -52,7 +52,7 @@ def simulate_quick(directory: Path, scenario: Scenario, seed: int = 1) -> None:
     world = World(seed)
 
     async def main() -> None:
-        cluster = Quick(world, directory)
+        cluster = Quick(world, directory, knobs=SYNC)
         await cluster.start()
         await cluster.until_leader()
         await scenario(cluster)

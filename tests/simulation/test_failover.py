@@ -9,7 +9,7 @@ import trio
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SYNC, SimCluster
 from tests.support.scenarios import simulate
 
 STALL_MAX_S = 3.0
@@ -42,7 +42,7 @@ def test_calls_that_wait_for_an_introduction_do_not_wait_in_turn(
         assert len(took_s) == 5
         assert max(took_s) < STALL_MAX_S, took_s
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC)
 
 
 def test_a_chunkserver_that_is_back_is_not_talked_to_on_connections_from_before(
@@ -79,4 +79,4 @@ def test_a_chunkserver_that_is_back_is_not_talked_to_on_connections_from_before(
             await file.close()
         assert max(took_s) < STALL_MAX_S, took_s
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)

@@ -27,7 +27,7 @@ from master.check.findings import Kind
 from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_replicas import (
     handle_of,
@@ -56,7 +56,7 @@ def with_client(directory: Path, work: Work, *, servers: int = 3) -> None:
                 await write_file(client, b"file-%d" % n, content(n, FILE_BYTES), sync=True)
             await work(cluster, client)
 
-    simulate(directory, scenario)
+    simulate(directory, scenario, knobs=SYNC)
 
 
 async def make_replica(cluster: SimCluster, server: int, handle: int) -> None:
@@ -416,7 +416,7 @@ def test_a_check_goes_on_under_another_leader(
             await cluster.until_agreed()
             assert not cluster.world.disk(old).exists("/data/check.mdb")
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
 # -- a live cluster
@@ -453,4 +453,4 @@ def test_files_that_come_and_go_raise_no_alarm(
             counts = queries.counts(cluster.leading().tables)
             assert counts.inodes > 3
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)

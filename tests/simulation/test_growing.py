@@ -13,7 +13,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_files import open_named
 
@@ -27,7 +27,7 @@ async def writes_and_never_commits(
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """A client whose data is on its replicas when `task_status` is told."""
-    async with open_client(env, cluster.client_config(), "doomed") as client:
+    async with open_client(env, cluster.client_config(), "doomed", sync=True) as client:
         file = await open_named(client, b"file")
         await file.write(len(SYNCED), content(2, 1_000_000))
         client.send_all()
@@ -68,7 +68,7 @@ def test_what_a_dead_client_wrote_beyond_the_end_does_not_appear_in_a_gap(
             assert await read_file(client, b"file") == expected
             assert await cluster.check_replicas(client, file.inode, 1) == 1
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -90,4 +90,4 @@ def test_what_a_living_client_has_not_committed_yet_survives_anothers_gap(
             expected = SYNCED + content(2, 300_000) + bytes(100_000) + b"mine"
             assert await read_file(one, b"file") == expected
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)

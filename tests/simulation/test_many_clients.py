@@ -65,4 +65,4 @@ def test_nobody_starves_among_many_clients(tmp_path: Path, rounds: int) -> None:
     async def scenario(cluster: SimCluster) -> None:
         await all_work(cluster, rounds)
 
-    simulate(tmp_path, scenario, knobs=Knobs(max_leases=MAX_LEASES))
+    simulate(tmp_path, scenario, knobs=Knobs(max_leases=MAX_LEASES, sync=True))

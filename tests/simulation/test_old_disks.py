@@ -11,7 +11,7 @@ import pytest
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.simulation.world.inode import Inode
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_replicas import chunks, overwrite
@@ -108,7 +108,7 @@ def test_an_old_copy_of_a_disk_is_never_read_from(
             assert sum(raised) == concerned
             assert not any(c.losses for c in chunks(cluster))
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
 @pytest.mark.parametrize("for_good", [False, True])
@@ -154,7 +154,7 @@ def test_an_old_copy_is_no_source_while_the_others_may_return(
         first, second, third = digests(cluster)
         assert first == second == third
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
 def test_a_server_that_comes_back_from_a_crash_has_no_old_disks(tmp_path: Path) -> None:
@@ -175,7 +175,7 @@ def test_a_server_that_comes_back_from_a_crash_has_no_old_disks(tmp_path: Path) 
                 assert power_loss or [c.version for c in chunks(cluster)] == versions
             assert not cluster.leadership().resync.copied_bytes
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
 def test_a_power_loss_at_any_moment_makes_no_old_copy(
@@ -195,7 +195,7 @@ def test_a_power_loss_at_any_moment_makes_no_old_copy(
                 world.restart(name)
         assert crashes > 20
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
 def test_a_new_disk_is_none_and_one_that_was_away_is_brought_up_to_date(
@@ -227,7 +227,7 @@ def test_a_new_disk_is_none_and_one_that_was_away_is_brought_up_to_date(
             files = [path for each in DISKS for path in disk.files(f"{each}/replicas/")]
             assert len(files) == len(FILES), "older replicas take the returned disk's room"
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
 def test_a_disk_that_was_away_does_not_bring_old_data_back(
@@ -260,4 +260,4 @@ def test_a_disk_that_was_away_does_not_bring_old_data_back(
             assert await read_file(reader, FILES[0]) == after
         assert not any(c.losses for c in chunks(cluster))
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)

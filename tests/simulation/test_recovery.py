@@ -26,7 +26,7 @@ from master.state import queries
 from master.state.recovery import JUMP
 from tests.conftest import ExpectedLogs
 from tests.master.state.memory_tables import MemoryTables
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import content, names, read_file, simulate, write_file
 from tests.support.sim_recovery import (
     DUMP,
@@ -107,7 +107,7 @@ def test_a_dump_brings_back_a_cluster_whose_masters_are_all_gone(
             cluster.check_invariants()
             assert await read_file(client, b"changed") == after
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 async def refused(cluster: SimCluster, client: Client) -> None:
@@ -156,7 +156,7 @@ def test_who_lost_a_change_with_its_session_can_read_while_the_cluster_recovers(
             with clock.fail_after(5.0):
                 await client.commit()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_what_was_made_after_the_dump_is_never_taken_for_something_new(
@@ -194,7 +194,7 @@ def test_what_was_made_after_the_dump_is_never_taken_for_something_new(
             await cluster.until_clean()
             cluster.check_invariants()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_masters_on_empty_disks_do_not_have_the_data_deleted(
@@ -216,7 +216,7 @@ def test_masters_on_empty_disks_do_not_have_the_data_deleted(
             await until_reported(cluster, client, 3)
             assert await read_file(client, b"file") == content(1, 1000)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_masters_on_old_disks_do_not_have_deleted_what_was_made_since(
@@ -253,7 +253,7 @@ def test_masters_on_old_disks_do_not_have_deleted_what_was_made_since(
             assert {row[3] for row in status.servers} == {1}
             assert await read_file(client, b"old") == data
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_dump_can_be_loaded_twice(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
@@ -278,7 +278,7 @@ def test_a_dump_can_be_loaded_twice(tmp_path: Path, expected_logs: ExpectedLogs)
                 handles.append(chunk.handle)
         assert handles[0] < handles[1]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize(("applied", "term"), [(1, 0), (2, 1)])
@@ -298,7 +298,7 @@ def test_a_group_founded_with_the_state_of_a_new_cluster_can_grow(
             await cluster.until_agreed()
             cluster.check_invariants()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_check_mends_nothing_while_the_cluster_recovers(
@@ -321,7 +321,7 @@ def test_a_check_mends_nothing_while_the_cluster_recovers(
             assert "dfs meta recovered" in refused.text
             assert (await recovery(client)).servers == before.servers
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -367,7 +367,7 @@ def test_one_surviving_master_is_made_a_cluster_again(
             await cluster.until_clean()
             cluster.check_invariants()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 def test_a_dump_of_a_master_that_was_killed_has_what_was_acknowledged_last(
@@ -393,7 +393,7 @@ def test_a_dump_of_a_master_that_was_killed_has_what_was_acknowledged_last(
         async with cluster.client("client-2") as client:
             assert await names(client) == [b"last"]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_recovery_without_room_takes_none(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
@@ -411,7 +411,7 @@ def test_a_recovery_without_room_takes_none(tmp_path: Path, expected_logs: Expec
             await found_anew(cluster, 1, refounding.recover)
         assert media.files("/") == before
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_chunkservers_obey_the_new_group_even_where_the_old_one_has_a_majority(
@@ -447,7 +447,7 @@ def test_chunkservers_obey_the_new_group_even_where_the_old_one_has_a_majority(
         assert all(len(cluster.replicas(n)) == 2 for n in cluster.chunkservers)
         assert queries.counts(old.tables).chunks == 1  # it would have had the new one deleted
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_load_needs_an_empty_directory_and_the_right_cluster(tmp_path: Path) -> None:
@@ -464,7 +464,7 @@ def test_a_load_needs_an_empty_directory_and_the_right_cluster(tmp_path: Path) -
             await refounding.load(world.env("elsewhere"), config, DUMP)
         assert caught.value.code is Code.CONFIG
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 async def unlink(client: Client, name: bytes) -> None:
@@ -492,7 +492,7 @@ def test_nobody_waits_for_a_server_that_was_drained_and_is_gone(
             assert meta_work.unreported(status) == []
             assert await read_file(client, b"file") == content(1, 100_000)
 
-    simulate(tmp_path, scenario, chunkservers=4)
+    simulate(tmp_path, scenario, chunkservers=4, knobs=SYNC_CHUNKS)
 
 
 def test_what_was_deleted_after_the_dump_is_listed_as_missing(
@@ -527,7 +527,7 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
             assert report.endswith("\n  damaged")
             assert await read_file(client, b"kept") == content(2, 1 << 20)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_file_data_waits_for_the_last_chunkserver(
@@ -561,7 +561,7 @@ def test_file_data_waits_for_the_last_chunkserver(
             await until_reported(cluster, client, 3)
             assert await read_file(client, b"file") == b"new" * 1000
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_recovery_goes_on_after_a_restart_and_holds_all_deletions(
@@ -592,7 +592,7 @@ def test_a_recovery_goes_on_after_a_restart_and_holds_all_deletions(
             await cluster.until_clean()
             assert queries.counts(cluster.leading().tables).chunks == 0
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_replicas_of_a_newer_version_are_kept_though_the_master_restarts_between_their_reports(
@@ -620,7 +620,7 @@ def test_replicas_of_a_newer_version_are_kept_though_the_master_restarts_between
             await until_reported(cluster, client, 2)
             assert [chunk.servers for chunk in chunks(cluster)] == [(1, 2)]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_now(
@@ -658,7 +658,7 @@ def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_n
             assert await cluster.until_redundant(120.0)
             await read_often(cluster, data)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 async def read_often(cluster: SimCluster, data: bytes) -> None:

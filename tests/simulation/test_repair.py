@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -24,7 +25,7 @@ from dfs.messages.operations import AllocateChunks, Create, DropReplicas, Unlink
 from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SYNC_CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_repair import located, simulate
 
@@ -107,7 +108,7 @@ def test_a_server_that_returns_with_old_replicas_is_brought_up_to_date(
             assert await read_file(other, b"file") == bytes(expected)
 
     # Long enough for the deletion to be cancelled.
-    simulate(tmp_path, 3, scenario, knobs=Knobs(deletion_grace_s=30.0))
+    simulate(tmp_path, 3, scenario, knobs=replace(SYNC_CHUNKS, deletion_grace_s=30.0))
 
 
 def test_a_server_is_drained_under_load_and_removed(
@@ -191,7 +192,7 @@ def test_wall_clocks_that_are_set_neither_hasten_nor_hinder_deletion_and_repair(
         cluster.world.restart("chunkserver-1")
         await until_all(cluster, client, [other], lambda c: len(servers_of(c)) == 3)
 
-    simulate(tmp_path, 3, scenario, knobs=Knobs(deletion_grace_s=grace_s))
+    simulate(tmp_path, 3, scenario, knobs=replace(SYNC_CHUNKS, deletion_grace_s=grace_s))
 
 
 def test_a_server_that_had_to_leave_comes_back_before_long_where_there_is_no_other(
@@ -239,7 +240,7 @@ def test_a_writer_goes_on_elsewhere_when_the_disk_of_one_of_two_replicas_is_full
         (chunk,) = await located(client, [inode])
         assert len(servers_of(chunk)) == 2
 
-    simulate(tmp_path, 3, scenario, knobs=Knobs(chunk_replicas=2))
+    simulate(tmp_path, 3, scenario, knobs=replace(SYNC_CHUNKS, chunk_replicas=2))
 
 
 def test_writers_hear_at_once_that_no_disk_has_room(
@@ -263,7 +264,7 @@ def test_writers_hear_at_once_that_no_disk_has_room(
         assert cluster.world.clock.monotonic() - began < 2
         await file.close()
 
-    simulate(tmp_path, 3, scenario, knobs=Knobs(chunk_replicas=2))
+    simulate(tmp_path, 3, scenario, knobs=replace(SYNC_CHUNKS, chunk_replicas=2))
 
 
 def test_a_copy_over_a_slow_link_is_made_at_the_first_attempt(

@@ -10,7 +10,7 @@ from dfs.client import Client
 from dfs.config import MasterLimits
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.simulation.world import World
 from tests.support.scenarios import content, write_file
 
@@ -45,7 +45,7 @@ def test_slow_disks_slow_down_writes_and_nothing_else(tmp_path: Path) -> None:
     world = World(seed=3)
 
     async def main() -> None:
-        cluster = SimCluster(world, tmp_path)
+        cluster = SimCluster(world, tmp_path, knobs=SYNC)
         await cluster.start()
         await cluster.until_leader()
         async with cluster.client("writer") as writer, cluster.client("reader") as reader:

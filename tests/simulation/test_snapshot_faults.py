@@ -19,6 +19,7 @@ from dfs.runtime import Env
 from dfs.upgrade.levels import OURS, UNREPORTED
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import SYNC
 
 OLD, NEW = pattern(100_000), pattern(100_000, 1)
 LEVEL_S = 3.0  # until a new cluster has snapshots
@@ -215,7 +216,7 @@ def test_no_snapshot_is_taken_while_nobody_can_sync_a_chunk(
             with pytest.raises(Failure, match="all servers of a chunk"):
                 await snapshots.create(operator)
 
-    play(tmp_path, main)
+    play(tmp_path, main, knobs=SYNC)
 
 
 def test_a_leader_ends_while_it_commits_a_change_of_the_snapshots(

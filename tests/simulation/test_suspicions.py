@@ -15,7 +15,7 @@ from dfs.messages.metadata import ChunkMap
 from dfs.messages.operations import AllocateChunks, Create, SetAttributes, Unlink
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_files import open_named
 
@@ -47,7 +47,7 @@ def test_a_chunk_that_a_dead_client_only_allocated_can_be_read_and_written(
             assert await read_file(one, b"file") == bytes(100) + b"data" + bytes(896)
             assert await cluster.check_replicas(one, made.inode, 1) == 1
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 def test_a_file_does_not_shrink_when_a_background_flush_is_followed_by_a_write(
@@ -66,7 +66,7 @@ def test_a_file_does_not_shrink_when_a_background_flush_is_followed_by_a_write(
             assert bytes(await file.read(199_999, 10)) == content(1, 200_000)[-1:]
             await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -86,7 +86,7 @@ def test_what_is_written_after_anothers_truncate_is_kept(tmp_path: Path, seed: i
             expected = b"x" + content(1, 100_000)[1:50_000] + bytes(30_000) + b"after"
             assert await read_file(two, b"file") == expected
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 def test_a_close_lost_with_its_connection_does_not_keep_the_file_for_ever(
@@ -106,7 +106,7 @@ def test_a_close_lost_with_its_connection_does_not_keep_the_file_for_ever(
             await two.perform(Unlink(two.root_inode, b"file", ROOT))
             await cluster.until_clean(timeout_s=60)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_loss(
@@ -129,7 +129,7 @@ def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_l
             assert world.clock.monotonic() - began < 6.0
             assert await read_file(one, b"file") == content(2, 100_000)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", seeds(range(2)))
@@ -153,7 +153,7 @@ def test_an_open_file_unlinked_by_another_survives_failovers(
             await file.close()
             await cluster.until_clean()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -186,7 +186,7 @@ def test_a_session_that_expired_is_replaced_and_its_handles_are_stale(
             assert (await read_file(two, b"file"))[:4] == b"new" + content(2, 100_000)[3:4]
             await cluster.until_clean()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -217,7 +217,7 @@ def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
             await cluster.until_clean()
             assert await cluster.check_replicas(one, inode, 1) == 1
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -246,7 +246,7 @@ def test_a_version_that_could_not_be_told_is_told_later(
             assert await read_file(one, b"file") == content(2, 200_000)
             await cluster.check_replicas(one, inode, 1)
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -277,7 +277,7 @@ def test_a_leader_change_in_the_middle_of_allocations_loses_no_chunk(
             status = await one.cluster_call(GetClusterStatus())
             assert status.chunks == 12
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
 def test_servers_to_be_avoided_are_used_when_there_are_no_others(tmp_path: Path) -> None:
@@ -294,7 +294,7 @@ def test_servers_to_be_avoided_are_used_when_there_are_no_others(tmp_path: Path)
             assert servers[0] == 3
             assert len(servers) == 2
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_replica_made_by_a_packet_that_came_late_is_deleted(
@@ -329,7 +329,7 @@ def test_a_replica_made_by_a_packet_that_came_late_is_deleted(
                 await world.clock.sleep(0.01)
             await cluster.until_clean()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -366,4 +366,4 @@ def test_synced_data_survives_the_power_loss_of_everything(
             await cluster.until_agreed()
             cluster.check_invariants()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)

@@ -185,7 +185,7 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", b"n8", b"n9", b"s1", b"s2"]
 
-    play(tmp_path, main, knobs=replace(SLOW, small_files=True))
+    play(tmp_path, main, knobs=SLOW)
 
 
 def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) -> None:

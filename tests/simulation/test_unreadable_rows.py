@@ -32,7 +32,7 @@ from master import tables as names
 from master.state import feed, past, snapshots, trash
 from tests.conftest import ExpectedLogs
 from tests.marks import always
-from tests.simulation.cluster import PORT, SimCluster
+from tests.simulation.cluster import PORT, SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import simulate, write_file
 from tests.support.sim_leases import let_leader_decide
 from tests.support.sim_trash import until_kept
@@ -86,7 +86,7 @@ def test_who_alone_cannot_read_a_row_leaves_it_to_the_others(
             assert isinstance(changed, Attributes)
             assert sorted(alive(cluster)) == [False, True, True]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_change_of_a_row_that_no_master_can_read_is_refused(
@@ -109,7 +109,7 @@ def test_a_change_of_a_row_that_no_master_can_read_is_refused(
             await make_directory(client, b"e")
             assert sorted(alive(cluster)) == [False, True, True]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_file_whose_chunks_no_master_can_read_harms_nothing_else(
@@ -142,7 +142,7 @@ def test_a_file_whose_chunks_no_master_can_read_harms_nothing_else(
             assert leader.tables.get(names.INODES, key(inode))
             assert alive(cluster) == [True, True, True]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("table", [names.CHUNKS, names.REPLICA_SETS, names.ORPHANS, names.COUNTERS])
@@ -165,7 +165,7 @@ def test_what_needs_a_record_that_no_master_can_read_ends_one_at_most(
             await cluster.world.clock.sleep(10)  # for what leaders do by themselves
             assert sum(alive(cluster)) >= 2
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 async def write_files(client: Client, count: int) -> list[int]:
@@ -216,7 +216,7 @@ def test_a_failed_disk_is_emptied_of_all_but_a_chunk_that_no_master_can_read(
                 assert 1 not in [replica.server for replica in chunk.replicas]
             assert store.has(handle)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_replicas_are_deleted_beside_those_of_a_chunk_that_no_master_can_read(
@@ -238,7 +238,7 @@ def test_replicas_are_deleted_beside_those_of_a_chunk_that_no_master_can_read(
             await cluster.world.clock.sleep(60)
             assert [cluster.replicas(n) for n in cluster.chunkservers] == [{handle}] * 3
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_damage_is_mended_beside_a_chunk_that_no_master_can_read(
@@ -263,7 +263,7 @@ def test_damage_is_mended_beside_a_chunk_that_no_master_can_read(
             assert store.damage.blocks(unreadable)
             assert not store.damage.blocks(mended)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("table", [names.DELETIONS, names.MODES, names.SERVERS, names.SETTINGS])
@@ -292,7 +292,7 @@ def test_chunks_are_repaired_without_what_no_master_can_read_of_servers(
             assert len([replica.address for replica in chunk.replicas if replica.address]) == 3
             assert sum(alive(cluster)) == 2
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.parametrize("record", [trash.COUNT, feed.ON, snapshots.CATALOG, past.PAST])
@@ -327,7 +327,7 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
             await cluster.world.clock.sleep(10)
             assert sum(alive(cluster)) >= 2
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 async def make_history(cluster: SimCluster, client: Client) -> None:
@@ -369,7 +369,7 @@ def test_a_leader_goes_on_beside_damaged_records_of_history(
         await cluster.world.clock.sleep(800 if prefix.startswith("lost") else 150)  # names end
         assert sum(alive(cluster)) >= 2
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 def test_a_caller_whose_uid_no_record_can_hold_harms_no_master(tmp_path: Path) -> None:
@@ -385,4 +385,4 @@ def test_a_caller_whose_uid_no_record_can_hold_harms_no_master(tmp_path: Path) -
             assert alive(cluster) == [True, True, True]
             assert trash.count(cluster.running[cluster.leader()].tables) == 1
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)

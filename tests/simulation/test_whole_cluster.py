@@ -9,7 +9,7 @@ import pytest
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeDirectory, Rename
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, names, read_file, simulate, write_file
 
 
@@ -60,7 +60,7 @@ def test_the_leader_dies_while_files_are_created(
             assert slowest < 3.0  # C6
             await cluster.until_agreed()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -77,7 +77,7 @@ def test_a_new_leader_gives_out_no_chunk_before_the_servers_are_back(
             chunks = (await client.chunk_map(inode, 0, 1)).chunks
             assert [len(chunk.replicas) for chunk in chunks] == [3]
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -133,4 +133,4 @@ def test_everything_synced_survives_the_kill_of_all_processes(
             assert await read_file(client, b"final") == content(5, 1 << 20)
             await cluster.until_agreed()
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, knobs=SYNC)

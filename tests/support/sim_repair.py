@@ -7,15 +7,16 @@ from pathlib import Path
 
 from dfs.client import Client
 from dfs.messages.metadata import ChunkLocation
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SYNC_CHUNKS, Knobs, SimCluster
 from tests.simulation.world import World
 
 Scenario = Callable[[SimCluster, Client], Awaitable[None]]
 
 
 def simulate(
-    directory: Path, servers: int, scenario: Scenario, seed: int = 1, knobs: Knobs | None = None
+    directory: Path, servers: int, scenario: Scenario, seed: int = 1, knobs: Knobs = SYNC_CHUNKS
 ) -> None:
+    """Run the scenario with one master. All data is in chunks, and committed once it is closed."""
     world = World(seed)
 
     async def main() -> None:

@@ -13,9 +13,6 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs
-
-SMALL = Knobs(small_files=True)
 
 
 class Disks:

@@ -43,7 +43,7 @@ def waits(
         env = cluster.world.env("client")
         async with (
             trio.open_nursery() as nursery,
-            open_client(env, cluster.client_config(), client) as mount,
+            open_client(env, cluster.client_config(), client, sync=False) as mount,
         ):
             await cluster.until_registered(mount, 3)
             await before(cluster)

@@ -13,7 +13,7 @@ from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.http import Response
 from tests.gateway.s3.requests import anonymous, signed
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 
 SECRET = "secret"
@@ -115,4 +115,4 @@ def play_inside(
             await inside.do("PUT", BUCKET, b"", headers)
             await scene(inside)
 
-    simulate(tmp_path, main, knobs=Knobs(small_files=True), masters=1)
+    simulate(tmp_path, main, masters=1)

@@ -22,7 +22,7 @@ from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 
 KEY, SECRET, BUCKET = "SIMULATEDSIMULATED", "secret", "bucket"
@@ -133,7 +133,6 @@ async def _two(cluster: SimCluster) -> AsyncIterator[tuple[Program, Program]]:
 def run(
     directory: Path,
     scenario: Callable[[Program, Program], Awaitable[Any]],
-    knobs: Knobs | None = None,
 ) -> None:
     """Run it with two programs and a new bucket."""
 
@@ -141,4 +140,4 @@ def run(
         async with _two(cluster) as (one, two):
             await scenario(one, two)
 
-    simulate(directory, main, knobs=knobs, masters=1)  # gateways know of one leader only
+    simulate(directory, main, masters=1)  # gateways know of one leader only

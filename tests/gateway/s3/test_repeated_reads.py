@@ -25,7 +25,6 @@ from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed
 from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program, run
-from tests.simulation.cluster import Knobs
 
 ADDRESS = "a:9000"  # on the first program's node
 NUMBER = "0e1c1d0c-4f8a-4bd8-8c0b-0a0c8c9b6b8{}"
@@ -95,7 +94,7 @@ def test_a_condition_holds_for_each_object_by_itself(tmp_path: Path) -> None:
             await program.ask("GET", "k", if_none_match='"none"')
             assert (await program.ask("GET", "k", if_none_match=told["ETag"]))[9:12] == b"304"
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
 
 
 def test_a_key_for_what_is_not_encrypted_is_refused_each_time(tmp_path: Path) -> None:
@@ -113,7 +112,7 @@ def test_a_key_for_what_is_not_encrypted_is_refused_each_time(tmp_path: Path) ->
                 for method in ("GET", "HEAD") * 4:
                     assert (await program.ask(method, "k", **told))[9:12] == b"400"
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
 
 
 def test_a_bucket_may_be_the_host(tmp_path: Path) -> None:
@@ -128,7 +127,7 @@ def test_a_bucket_may_be_the_host(tmp_path: Path) -> None:
             assert told.endswith(b"\r\n\r\nother")
             assert (await program.ask("GET", "k", host="none.s3.test"))[9:12] == b"404"
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
 
 
 async def _written(program: Program) -> None:
@@ -208,7 +207,7 @@ def test_the_next_read_sees_a_change(
             assert [answer[9:12] for answer in told] == [status, status]
             assert _STAMP.sub(b"", told[0]) != _STAMP.sub(b"", before)
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
 
 
 def test_each_signature_is_checked(tmp_path: Path) -> None:
@@ -234,7 +233,7 @@ def test_each_signature_is_checked(tmp_path: Path) -> None:
             program = Asking(one, await one.env.network.connect(ADDRESS))  # the first was idle
             assert (await program.sent(old))[9:12] == b"403"
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
 
 
 def test_what_is_no_request_is_refused_in_full(tmp_path: Path) -> None:
