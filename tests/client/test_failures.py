@@ -43,7 +43,7 @@ def test_a_new_leader_is_found_and_told_what_is_open(tmp_path: Path) -> None:
             await file.write(0, b"before")
             await s.change_leader()
             await file.write(6, b" after")
-            await file.flush()
+            await file.sync()
             assert s.is_open(file)
             await s.change_leader()
             await file.close()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import trio
 
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.write_failures import Disks, is_told, opened
 
@@ -39,4 +39,4 @@ def test_a_write_that_fails_does_not_have_the_next_one_replace_what_is_being_com
             for file in (first, second):
                 await is_told(file.close)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)

@@ -16,7 +16,7 @@ from dfs.messages.operations import AllocateChunks, Create, Rename, SetAttribute
 from dfs.messages.rows import Changing, Recall
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
 
 
@@ -189,7 +189,10 @@ def test_small_files_that_are_read_in_turn_come_along(
 
 
 @pytest.mark.parametrize("behind", [False, True])
-def test_written_and_not_closed_data_is_read_elsewhere(tmp_path: Path, behind: bool) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_written_and_not_closed_data_is_read_elsewhere(
+    tmp_path: Path, behind: bool, small: bool
+) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with (
             cluster.client("a", sync=not behind) as one,
@@ -210,11 +213,14 @@ def test_written_and_not_closed_data_is_read_elsewhere(tmp_path: Path, behind: b
             for file in files:
                 await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
 @pytest.mark.parametrize("behind", [False, True])
-def test_appends_from_three_clients_are_all_there(tmp_path: Path, behind: bool) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_appends_from_three_clients_are_all_there(
+    tmp_path: Path, behind: bool, small: bool
+) -> None:
     records = 60
 
     async def scenario(cluster: SimCluster) -> None:
@@ -243,10 +249,11 @@ def test_appends_from_three_clients_are_all_there(tmp_path: Path, behind: bool) 
                 mine = [line for line in lines if line.startswith(b"%d " % who)]
                 assert mine == sorted(mine)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
-def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path, small: bool) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with (
             cluster.client("a", sync=False) as one,
@@ -263,7 +270,7 @@ def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path) -> None:
             await file.close()
             await other.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
 def test_a_file_renamed_over_another_is_whole_after_a_loss_of_all_power(
@@ -320,7 +327,7 @@ def test_a_file_whose_data_is_lost_takes_no_other_ones_place(
             with suppress(Failure):
                 await new.close()
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(7))

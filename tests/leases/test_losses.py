@@ -16,7 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes, Unlink
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.support.scenarios import names, read_file, simulate, write_file
 from tests.support.sim_files import create_nameless, link, make
 from tests.support.write_failures import Disks, is_told, opened
@@ -244,7 +244,7 @@ def test_lines_appended_by_one_program_after_the_other_are_all_there(
             lines = (await read_file(one, b"log")).split()
             assert lines == [b"%07d" % number for number in range(100)]
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("by", ["dfs sync", "fsync"])

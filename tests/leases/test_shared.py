@@ -20,7 +20,7 @@ from dfs.messages.operations import (
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.marks import seeds
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.sim_files import exists, make
 
@@ -68,7 +68,10 @@ def test_every_change_is_seen_at_once(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
-def test_written_and_closed_data_is_read_elsewhere_through_an_open_file(tmp_path: Path) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_written_and_closed_data_is_read_elsewhere_through_an_open_file(
+    tmp_path: Path, small: bool
+) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one, cluster.client("b", sync=False) as two:
             await cluster.until_registered(one, 3)
@@ -80,7 +83,7 @@ def test_written_and_closed_data_is_read_elsewhere_through_an_open_file(tmp_path
             assert bytes(await file.read(0, 100)) == b"newer"
             await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
 def test_a_file_opened_under_a_lease_outlives_its_name(tmp_path: Path) -> None:

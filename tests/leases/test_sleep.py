@@ -10,7 +10,7 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.simulation.world.timeline import NodeClock
 from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.sim_files import make, mkdir
@@ -72,4 +72,4 @@ def test_a_chunkserver_that_slept_takes_nothing_that_was_sent_before(
                 assert caught.value.code is refusal
             assert await read_file(client, b"f") == b"new"
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)

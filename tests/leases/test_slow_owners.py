@@ -15,7 +15,7 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import Rename
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
@@ -68,7 +68,7 @@ def test_what_two_slow_owners_have_can_be_had(
                 nursery.cancel_scope.cancel()
             assert took_s < 4
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)
 
 
 def slow_disks(cluster: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import trio
 from dfs.client import Client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import exists, make, mkdir
 
@@ -114,5 +114,5 @@ def test_who_appends_is_hardly_held_up_by_those_who_look(tmp_path: Path) -> None
                     assert (await two.attributes(inode)).size_bytes >= sure * len(b"line\n")
                     await clock.sleep(0.001)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=CHUNKS)
     assert appended > 400 * seconds

@@ -44,7 +44,7 @@ def test_a_server_that_was_dropped_before_the_clocks_were_set_back_is_taken_back
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """A moment ago, as it seemed for a whole day."""
-    expected_logs("refused")
+    expected_logs("refused|chain broken at chunkserver-1")
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:

@@ -24,7 +24,7 @@ from master.history import feed as service
 from master.state import feed
 from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import SYNC, Knobs, SimCluster
 from tests.simulation.workloads.common import make_directory
 from tests.simulation.workloads.feed import TOPS, Copy, change_something, walk
 from tests.support.scenarios import simulate
@@ -33,7 +33,10 @@ STEPS_MAX = 1000
 
 
 def with_client(
-    directory: Path, work: Callable[[SimCluster, Client], Awaitable[None]], masters: int = 1
+    directory: Path,
+    work: Callable[[SimCluster, Client], Awaitable[None]],
+    masters: int = 1,
+    knobs: Knobs | None = None,
 ) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one") as one:
@@ -41,7 +44,7 @@ def with_client(
                 await cluster.world.clock.sleep(0.5)
             await work(cluster, one)
 
-    simulate(directory, scenario, masters=masters)
+    simulate(directory, scenario, knobs=knobs, masters=masters)
 
 
 async def begun(client: Client, top: bytes = b"/") -> Follower:
@@ -123,7 +126,7 @@ def test_a_tree_that_moves_during_the_walk_is_not_missed(tmp_path: Path) -> None
                 assert sum(path.endswith(b"/inside") for path in paths) == 4
             nursery.cancel_scope.cancel()
 
-    with_client(tmp_path, work)
+    with_client(tmp_path, work, knobs=SYNC)
 
 
 def test_only_a_directory_from_outside_is_told_with_what_is_below(tmp_path: Path) -> None:

@@ -374,7 +374,7 @@ def test_a_check_waits_for_the_one_before(tmp_path: Path) -> None:
 def test_a_check_that_nobody_follows_is_given_up(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("handshake")
+    expected_logs("handshake|chunkserver-1: heartbeat")
 
     async def work(cluster: SimCluster, client: Client) -> None:
         cluster.world.delay_link(cluster.leader(), "chunkserver-1", 1000.0)  # so that it hangs

@@ -11,12 +11,13 @@ import pytest
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SYNC, SimCluster
+from tests.simulation.cluster import SYNC, Knobs, SimCluster
 from tests.simulation.world.inode import Inode
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_replicas import chunks, overwrite
 
 SIZE_BYTES = 300_000
+NO_OPERATOR = Knobs(sync=True, accept_empty_disks=True)  # a new disk is used at once
 EPOCHS_S = 130.0  # in which each disk has begun one, at the least
 DISKS = ("/disk-a", "/disk-b")
 FILES = [b"file %d" % n for n in range(6)]
@@ -227,7 +228,7 @@ def test_a_new_disk_is_none_and_one_that_was_away_is_brought_up_to_date(
             files = [path for each in DISKS for path in disk.files(f"{each}/replicas/")]
             assert len(files) == len(FILES), "older replicas take the returned disk's room"
 
-    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
+    simulate(tmp_path, scenario, masters=1, knobs=NO_OPERATOR)
 
 
 def test_a_disk_that_was_away_does_not_bring_old_data_back(
@@ -260,4 +261,4 @@ def test_a_disk_that_was_away_does_not_bring_old_data_back(
             assert await read_file(reader, FILES[0]) == after
         assert not any(c.losses for c in chunks(cluster))
 
-    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
+    simulate(tmp_path, scenario, masters=1, knobs=NO_OPERATOR)

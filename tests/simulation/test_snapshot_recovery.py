@@ -38,6 +38,7 @@ async def overwrite(client: Client, name: bytes) -> None:
     inode = (await client.lookup(ROOT_INODE, name)).inode
     file = await client.open_file(inode, ROOT, write=True)
     await file.write(0, NEW)
+    await file.flush()
     await file.close()
     await client.commit()
 

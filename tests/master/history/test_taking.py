@@ -13,6 +13,7 @@ from dfs.messages.snapshots import Snapshot
 from master.history.snapshots.taking import AT_REST_S
 from tests.client.scene import MIB, Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import CHUNKS
 from tests.support.deferred_sizes import FIRST, Log
 from tests.support.sim_snapshots import SLOW, until_possible
 
@@ -71,7 +72,7 @@ def test_a_slow_client_holds_up_others_for_under_a_second(
             assert taken is not None
             assert await content(operator, taken, b"slow") == block
 
-    play(tmp_path, main)
+    play(tmp_path, main, knobs=CHUNKS)
 
 
 def test_a_file_whose_end_nobody_knows_is_named_and_stays_as_committed(
