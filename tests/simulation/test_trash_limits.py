@@ -54,7 +54,7 @@ async def squeeze(s: Scene, missing_bytes: int) -> None:
     for _ in range(8):
         for server in s.servers:
             s.world.disk(server).capacity_bytes = capacity
-        await s.clock.sleep(1.5)
+        await s.clock.sleep(2.5)  # until the servers have measured it, and then reported it
         total, free = s.cluster.leadership().chunkservers.space()
         capacity -= int(free + missing_bytes - FREE_LEAST * total) // 2
 
