@@ -127,7 +127,7 @@ def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None
             for handle in handles:
                 await lose_replica(s.cluster, 1, handle)
             checked = await s.cluster.fsck(client)
-            shared, past = checked.findings
+            past, shared = sorted(checked.findings, key=lambda finding: finding.path)
             assert (shared.kind, shared.path) == (Kind.MISSING_REPLICA, b"/same")
             assert (past.kind, past.path) == (shared.kind, b"/.snapshots/monday/overwritten")
             assert past.text.endswith("only snapshots have it, the newest is 'monday'")
