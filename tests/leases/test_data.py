@@ -16,10 +16,8 @@ from dfs.messages.operations import AllocateChunks, Create, Rename, SetAttribute
 from dfs.messages.rows import Changing, Recall
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
-
-SMALL = Knobs(small_files=True)
 
 
 async def opened(client: Client, name: bytes) -> OpenFile:
@@ -144,7 +142,7 @@ def test_a_small_file_outlives_who_was_moving_it_to_chunks(tmp_path: Path) -> No
             expected = b"xxxy" + small[4:].ljust(end - 4, b"\0") + b"end"
             assert await read_file(one, b"f") == expected
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_bytes_at_hand_are_those_that_a_reader_would_get(tmp_path: Path) -> None:
@@ -167,7 +165,7 @@ def test_bytes_at_hand_are_those_that_a_reader_would_get(tmp_path: Path) -> None
             await one.attributes(inode)
             assert one.known_contents(inode) is None
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_small_files_that_are_read_in_turn_come_along(
@@ -187,11 +185,14 @@ def test_small_files_that_are_read_in_turn_come_along(
                 assert await read_file(two, name) == name
             assert two.shared.meter.row_misses - before <= 3
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("behind", [False, True])
-def test_written_and_not_closed_data_is_read_elsewhere(tmp_path: Path, behind: bool) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_written_and_not_closed_data_is_read_elsewhere(
+    tmp_path: Path, behind: bool, small: bool
+) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with (
             cluster.client("a", sync=not behind) as one,
@@ -212,11 +213,14 @@ def test_written_and_not_closed_data_is_read_elsewhere(tmp_path: Path, behind: b
             for file in files:
                 await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
 @pytest.mark.parametrize("behind", [False, True])
-def test_appends_from_three_clients_are_all_there(tmp_path: Path, behind: bool) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_appends_from_three_clients_are_all_there(
+    tmp_path: Path, behind: bool, small: bool
+) -> None:
     records = 60
 
     async def scenario(cluster: SimCluster) -> None:
@@ -245,10 +249,11 @@ def test_appends_from_three_clients_are_all_there(tmp_path: Path, behind: bool) 
                 mine = [line for line in lines if line.startswith(b"%d " % who)]
                 assert mine == sorted(mine)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
-def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path) -> None:
+@pytest.mark.parametrize("small", [False, True])
+def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path, small: bool) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with (
             cluster.client("a", sync=False) as one,
@@ -265,7 +270,7 @@ def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path) -> None:
             await file.close()
             await other.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
 def test_a_file_renamed_over_another_is_whole_after_a_loss_of_all_power(
@@ -322,7 +327,7 @@ def test_a_file_whose_data_is_lost_takes_no_other_ones_place(
             with suppress(Failure):
                 await new.close()
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=CHUNKS)
 
 
 @pytest.mark.parametrize("seed", range(7))
@@ -444,7 +449,7 @@ def test_each_fsync_that_waits_is_told_of_a_loss(
                 cluster.world.heal(reset=True)
             assert not synced
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("small", [True, False])
@@ -488,7 +493,7 @@ def test_a_file_without_a_name_is_written_to_without_asking(tmp_path: Path) -> N
             await file.sync()
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 def test_who_gives_up_a_write_still_reads_what_others_read(tmp_path: Path) -> None:
@@ -507,7 +512,7 @@ def test_who_gives_up_a_write_still_reads_what_others_read(tmp_path: Path) -> No
                 assert await file.read(0, 100) == await read_file(two, b"f")
             await file.close()
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)
 
 
 async def write_out(file: OpenFile, data: bytes) -> None:
@@ -552,4 +557,4 @@ def test_small_files_do_not_fill_the_disks_of_the_masters(tmp_path: Path) -> Non
             assert (await client.chunk_map(late, 0, 1)).chunks
             assert await read_file(client, b"early") == await read_file(client, b"late")
 
-    simulate(tmp_path, scenario, knobs=SMALL)
+    simulate(tmp_path, scenario)

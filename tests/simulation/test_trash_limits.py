@@ -54,7 +54,7 @@ async def squeeze(s: Scene, missing_bytes: int) -> None:
     for _ in range(8):
         for server in s.servers:
             s.world.disk(server).capacity_bytes = capacity
-        await s.clock.sleep(1.5)
+        await s.clock.sleep(2.5)  # until the servers have measured it, and then reported it
         total, free = s.cluster.leadership().chunkservers.space()
         capacity -= int(free + missing_bytes - FREE_LEAST * total) // 2
 
@@ -185,7 +185,7 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
             await s.clock.sleep(2 * LOOK_S)
             assert lost(s) == [b"alice", b"n8", b"n9", b"s1", b"s2"]
 
-    play(tmp_path, main, knobs=replace(SLOW, small_files=True))
+    play(tmp_path, main, knobs=SLOW)
 
 
 def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) -> None:
