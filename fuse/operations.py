@@ -431,8 +431,7 @@ class Operations(pyfuse3.Operations):
         except Failure as failure:
             _raise_stale(failure)
         if not flags & os.O_TRUNC:
-            with trio.CancelScope(shield=True):  # the wait is short, and the file is open
-                await self._sizes.opened(file)
+            await self._sizes.opened(file)
         return self._opened(file, flags)
 
     @handler
@@ -463,15 +462,16 @@ class Operations(pyfuse3.Operations):
         if handle.file.attributes.flags & APPEND:
             flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
         writer = self._credentials.whole(handle.file.inode, writer)
-        if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
-            self.writes_begun += 1
-            self.writes_ended += 1
-            return len(buf)
-        is_cached = not (handle.is_direct or writes_back())
+        from_mapping = None
         try:
-            await self._write(handle, off, buf, flags, writer)
+            if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
+                self.writes_begun += 1
+                self.writes_ended += 1
+            else:
+                from_mapping = writes_back()  # only a handler's first step can ask
+                await self._write(handle, off, buf, flags, writer)
         except (Failure, pyfuse3.FUSEError):
-            if is_cached:
+            if not (handle.is_direct or (writes_back() if from_mapping is None else from_mapping)):
                 await self._pages.refused(handle.file.inode, off, len(buf))
             raise
         return len(buf)

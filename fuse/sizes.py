@@ -69,7 +69,8 @@ class Sizes:
         size_bytes = file.attributes.size_bytes
         if not file.unchanged and size_bytes > self.sent.get(file.inode, 0):
             self.sent[file.inode] = size_bytes
-            await self.until_done(_submit(self._pages, Grow(file.inode, size_bytes)))
+            with trio.CancelScope(shield=True):  # the wait is short, and the file is open
+                await self.until_done(_submit(self._pages, Grow(file.inode, size_bytes)))
 
     async def take(self, size: NewSize) -> bool:
         """Give an announced size to the kernel. Returns whether the next one is needed, too."""

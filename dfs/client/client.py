@@ -257,7 +257,7 @@ class Client(Files):
         read_only.check(operation)
         if type(operation) is Unlink or type(operation) is RemoveDirectory:
             listed = max(operation.listed, self.shared.listings.shown(operation.parent))
-            operation = replace(operation, listed=listed, called_ns=self.now_ns())
+            operation = replace(operation, listed=listed, called_ns=self.shared.leases.now_ns())
         if isinstance(session, int):  # as older programs name it
             if session not in (0, self.session):
                 raise expired()

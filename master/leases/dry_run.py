@@ -93,9 +93,13 @@ def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
     if feed.find(tables) is not None or any(map(_concerns_chunks_or_trash, operations)):
         return False
     Transaction(_Scratch(tables), 0).find_session(command.session)
-    if next(tables.scan(QUOTAS), None) is not None or _concern_snapshots(tables, operations):
+    catalog = snapshots.catalog(tables)
+    least_inode = catalog.next_inode if catalog.newest else 0  # lower ones are in a snapshot
+    if least_inode and any(inode < least_inode for one in operations for inode in named(one)):
         return False
-    return trash.are_first_losses(tables, (one for one in operations if isinstance(one, Unlink)))
+    unlinks = (one for one in operations if isinstance(one, Unlink))
+    has_quotas = next(tables.scan(QUOTAS), None) is not None
+    return not has_quotas and trash.are_first_losses(tables, unlinks, least_inode)
 
 
 def _concerns_chunks_or_trash(operation: Operation) -> bool:
@@ -104,9 +108,3 @@ def _concerns_chunks_or_trash(operation: Operation) -> bool:
     if isinstance(operation, SetContents):
         return not operation.size_bytes
     return isinstance(operation, OF_CHUNKS + LOSING_NAMES)
-
-
-def _concern_snapshots(tables: Tables, operations: list[Operation]) -> bool:
-    catalog = snapshots.catalog(tables)
-    inodes = (inode for operation in operations for inode in named(operation))
-    return bool(catalog.newest) and any(inode < catalog.next_inode for inode in inodes)

@@ -22,8 +22,9 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Iterable
-from itertools import takewhile
+from itertools import product, takewhile
 
+from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep, QuotaState, RemoveDirectory, Unlink
@@ -90,10 +91,10 @@ def who(tables: Tables, caller: Credentials) -> int:
     return uid if 0 <= uid < ID_END else ID_END - 1  # records have 32 bits for it
 
 
-def are_first_losses(tables: Tables, unlinks: Iterable[Unlink]) -> bool:
-    """Whether none of these names has records, so that each removal adds one at most.
+def are_first_losses(tables: Tables, unlinks: Iterable[Unlink], least_inode: int = 0) -> bool:
+    """Whether each removal adds one record at most, and all that it needs for that can be read.
 
-    Reads all that adding them needs, and raises if that is damaged.
+    So none of the names has records. Nor does one lead to an inode below `least_inode`.
     """
     directories, users = set[int](), set[int]()
     for unlink in unlinks:
@@ -102,19 +103,25 @@ def are_first_losses(tables: Tables, unlinks: Iterable[Unlink]) -> bool:
             return False
         if of_name(tables, unlink.parent, unlink.name, notes=True):
             return False
-        entry = tables.get(DENTRIES, at)  # None if its creation is not applied yet
-        if entry and (inode := find_inode(tables, decode_entry(entry)[0])):
+        entry = tables.get(DENTRIES, at)
+        if entry is None:  # its creation is not applied yet, nor perhaps that of its directory
+            if unlink.listed and find_inode(tables, unlink.parent) is None:
+                return False
+        elif inode := find_inode(tables, decode_entry(entry)[0]):
+            if inode.number < least_inode:
+                return False
             trash_usage.weigh(tables, inode)
         directories.add(unlink.parent)
         users.add(who(tables, unlink.caller))
-    for directory in sorted(directories):
-        records.days_of(tables, directory)
-        trees.removals(tables, directory)
-    for uid in sorted(users):
-        records.count(tables)
-        for load in trash_usage.Load:
+    with ignoring(Code.DISK):  # a removal that is not recorded does not need these
+        for directory in sorted(directories):
+            records.days_of(tables, directory)
+            trees.removals(tables, directory)
+        for uid, load in product(sorted(users), trash_usage.Load):
+            records.count(tables)
             trash_usage.share_of(tables, trash_usage.share_key(load, uid))
-    return True
+        return True
+    return False
 
 
 def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:

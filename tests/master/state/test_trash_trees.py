@@ -80,6 +80,8 @@ def test_a_new_name_that_nobody_has_listed_is_not_kept(state: Trees) -> None:
     state.file(b"journal", top)
     unlink = Unlink(top, b"journal", ROOT, listed=8)
     assert trash.are_first_losses(state.tables, [unlink])
+    assert not trash.are_first_losses(state.tables, [unlink], least_inode=1 << 40)
+    assert not trash.are_first_losses(state.tables, [Unlink(1 << 40, b"x", ROOT, listed=8)])
     state.done(unlink)
     assert not trash.are_first_losses(state.tables, [unlink])
     state.wait(HOUR_NS - SECOND_NS)
