@@ -175,7 +175,7 @@ def has_scheduled(self: Any) -> bool:
     return any(deleting) or bool(self._retention.scheduled())
 
 
-def passes_over(tables: Any, at: bytes, now_ns: int) -> bool:
+def passes_over(tables: Any, at: bytes, now_ns: int) -> Any:
     """Whether removing an unlisted name would neither read nor write a record of the trash."""
     trash, entry = import_module("master.state.trash"), tables.get(DENTRIES, at)
     inode = entry and find_inode(tables, decode_entry(entry)[0])

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.target import CommandSession, _in_session
+from dfs.cli.target import CommandSession, _on_cluster
 from dfs.client import Client
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
@@ -84,9 +84,9 @@ def test_a_command_has_committed_when_it_ends(tmp_path: Path, expected_logs: Exp
                 s.world.partition("command", master)
             return 0
 
-        assert await _in_session(env, settings, make) == 0
+        assert await _on_cluster(env, settings, make) == 0
         with pytest.raises(Failure) as failed:
-            await _in_session(env, settings, make_in_vain)
+            await _on_cluster(env, settings, make_in_vain)
         assert failed.value.code is Code.UNAVAILABLE
         async with s.mount() as mount:
             assert await mount.lookup(mount.root_inode, b"made")

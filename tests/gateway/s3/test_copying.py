@@ -18,7 +18,6 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from tests.gateway.s3.simulated import BUCKET, VERSIONED, Program, run
-from tests.simulation.cluster import Knobs
 
 
 async def write_over(program: Program, name: bytes, data: bytes) -> None:
@@ -126,4 +125,4 @@ def test_what_is_read_has_the_checksum_that_is_told(
         assert body == b"new" + bytes(size - 3)
         assert told.get("x-amz-checksum-sha256") in (None, of("sha256", body))
 
-    run(tmp_path, scenario, Knobs(small_files=True))
+    run(tmp_path, scenario)
