@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.leases.mounts.pace import Pace
-from tests.leases.mounts.steps import KINDS, ON_DESCRIPTORS, OPENING, USERS, Kind
+from tests.leases.mounts.steps import KINDS, ON_DESCRIPTORS, OPENING, USERS, Kind, link_open
 from tests.namespace.kernel_oracle import change_flags
 from tests.support.syscalls import described, outcome
 
@@ -36,6 +36,7 @@ SOONER = (
     ("NotADirectoryError", errno.ENOTDIR),
     ("PermissionError", errno.EACCES),
 )
+NAMELESS = "FileNotFoundError", errno.ENOENT  # the same, of a link to a file that has lost its name
 
 
 def deal(a: Path, b: Path, pace: Pace) -> None:
@@ -50,6 +51,9 @@ def deal(a: Path, b: Path, pace: Pace) -> None:
         for number in pace:
             table.step(f"seed {seed}, step {number}")
         assert _tree(a) == _tree(b) == _tree(local), f"seed {seed}"
+    except AssertionError as error:
+        error.add_note("\n".join((f"seed {seed}, after:", *table.log[-3:])))
+        raise
     finally:
         table.close()
         _release(local)
@@ -62,7 +66,7 @@ class _Table:
     def __init__(self, mounts: tuple[Path, Path], local: Path, random_: random.Random) -> None:
         self._mounts, self._local, self._random = mounts, local, random_
         self._open: list[tuple[int, list[int], list[int]]] = []  # mount, there, here
-        self._log: list[str] = []
+        self.log: list[str] = []
 
     def step(self, where: str) -> None:
         """One operation, and a look at what it concerned."""
@@ -72,9 +76,10 @@ class _Table:
         kind = random_.choice(KINDS)
         there, here = self._both(kind, side, uid, name, other)
         done = f"{kind.__name__} {'ab'[side]} {uid} {name} {other}: {here!r:.60}"
-        self._log = [*self._log[-14:], done]
-        told = "\n".join((where, *self._log))
-        assert there == here or (here == REFUSED and there in SOONER), (
+        self.log = [*self.log[-14:], done]
+        told = "\n".join((where, *self.log))
+        sooner = (*SOONER, NAMELESS) if kind is link_open else SOONER
+        assert there == here or (here == REFUSED and there in sooner), (
             f"{there!r:.200} for {here!r:.200}, {told}"
         )
         for looked in (name, other):
