@@ -218,8 +218,9 @@ def copy_from_open(random_: random.Random, name: str, other: str) -> Act:
     def act(opened: list[int]) -> int:
         target, done = os.open(name, os.O_RDWR), 0
         try:
-            os.fstat(opened[0])  # the kernel goes by the size that it knows
-            while done < length:
+            # A copy to the end of its own source would go on with what it has just written.
+            most = min(length, max(1, os.fstat(opened[0]).st_size - start))
+            while done < most:
                 got = os.copy_file_range(opened[0], target, length - done, start + done, at + done)
                 if not got:
                     break
