@@ -1,5 +1,6 @@
 """Keeps inodes while lost names lead to them, and purges these names: in time, or early.
 
+`losses` decides the retention time of each name.
 The leader chooses what goes (`master.history.trash_limits`). From level 3 on nothing goes early
 without a trace: an evicted name leaves a note, and is counted in `master.state.evictions`.
 """
