@@ -94,6 +94,7 @@ class GetDataMap(Message, tag=131):
 
     handle: int
     version: int
+    recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
 
 
 class DataMap(Message, tag=132):
@@ -144,6 +145,7 @@ class ReadChunk(Message, tag=113):
     version: int
     offset: int
     length_bytes: int
+    recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
 
 
 class ChunkData(Message, tag=114):
@@ -269,6 +271,7 @@ class ReadTable(Message, tag=125):
 
     handle: int
     version: int
+    recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
 
 
 # -- requests of fsck to a chunkserver

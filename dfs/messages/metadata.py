@@ -1,4 +1,4 @@
-"""Requests of clients to the leading master. Wire ids 60 to 109.
+"""Requests of clients to the leading master. Wire ids 60 to 109, and 490 to 499.
 
 Reads are answered by the leader from its own state while it holds the Raft lease; any other master
 answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (`Failure`), not
@@ -227,6 +227,10 @@ class ChunkLocation(Message, tag=85):
 
     `blocks`: how many of its blocks are allocated on disk, as far as the masters know. `shared`:
     other files have or had the same chunk, so a writer makes a copy first.
+
+    From level 4 on: an overlay has `bases`, and does not have their blocks itself. A packed chunk
+    has a `recipe`: a pack, and the number of an item in it. It is `shared`, durable, and has no
+    replicas; `replicas` are servers that read it from its packs if a request names the recipe.
     """
 
     index: int
@@ -239,6 +243,15 @@ class ChunkLocation(Message, tag=85):
     losses: int = 0
     blocks: int = 0
     shared: bool = False
+    bases: tuple[Borrowed, ...] = ()
+    recipe: tuple[int, int] | None = None
+
+
+class Borrowed(Message, tag=490):
+    """The blocks that an overlay reads from another chunk, as a bitmap like `DataMap.blocks`."""
+
+    blocks: bytes
+    base: ChunkLocation
 
 
 class ChunkMap(Message, tag=86):

@@ -52,7 +52,9 @@ LEVELS = (
     Level("0.2.0", 0),  # from here on the number of the state's format contains the level
     Level("0.3.0", 0),
     Level("0.4.0", 0),
+    Level("0.5.0", 4),
 )
+AT_REST = 4  # the level of overlays, storage classes and packs
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -4,7 +4,9 @@ As in `dfs.namespace.records`: a value begins with the byte of its format, 1, in
 big-endian, `#` is an unsigned integer of 64 bits.
 
     table         key              value after the format byte
-    chunks        # handle         the fields of `Chunk`, fixed layout, then its servers
+    chunks        # handle         the fields of `Chunk`, fixed layout, then its servers; from
+                                   level 4 on also the fields from `storage_class` on, unless all
+                                   are empty
     replica_sets  u8 redundancy, sorted u32 servers    # number of chunks with that replica set
     sessions      # session        the fields of `SessionRecord`, then the client's description
     answers       # session, # sequence   the answer, encoded as a message
@@ -23,6 +25,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "names …"      see `master.state.name_index`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
+                  "pack …"       see `master.state.packs`
                   "open end", # inode   two numbers (see `master.state.deferred_sizes`)
 """
 
@@ -30,8 +33,10 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from dfs.chunk.redundancy import Redundancy, from_code
+from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.namespace.records import FORMAT, check_format
 
 SERVER_END = 2**32
@@ -42,6 +47,10 @@ EPOCH_KEY = b"epoch"  # the prefix of such keys
 VERSIONS_KEY = b"versions"
 
 _CHUNK = struct.Struct(">B2Q2I2Q??BB")
+_AT_REST = struct.Struct(">I2qIB?")  # class, two times, borrowers, number of bases, is it packed
+_BASE = struct.Struct(f">Q{BLOCKS_PER_CHUNK // 8}s")
+_PACKING = struct.Struct(">QHIIBB")  # followed by the hooks, and by the packs (#)
+HOOK_BYTES = 8
 _SESSION = struct.Struct(">B3Qq?")
 _ORPHAN = struct.Struct(">BB3Q")
 _COUNTERS = struct.Struct(">B2Qq4Q")
@@ -50,6 +59,36 @@ _NUMBER = struct.Struct(">BQ")
 _SERVER = struct.Struct(">BH")
 _DELETION = struct.Struct(">Bq")
 _MODE = struct.Struct(">BBqq")
+
+
+class Base(NamedTuple):
+    """A chunk from which an overlay borrows blocks. Bit i of `blocks` stands for block i."""
+
+    handle: int
+    blocks: int
+
+
+class Packing(NamedTuple):
+    """Where a packed chunk is: its recipe is that item of that pack."""
+
+    pack: int
+    item: int
+    storage_class: int  # that of its packs; if the chunk has another one, it is packed again
+    plain_bytes: int  # of data, without holes
+    hooks: tuple[bytes, ...]  # its smallest fingerprints, by which similar chunks find it
+    packs: tuple[int, ...]  # all packs of which it uses items
+
+    def encode(self) -> bytes:
+        head = _PACKING.pack(*self[:4], len(self.hooks), len(self.packs))
+        return head + b"".join(self.hooks) + struct.pack(f">{len(self.packs)}Q", *self.packs)
+
+    @staticmethod
+    def decode(value: bytes, at: int) -> Packing:
+        *fields, hooks, packs = _PACKING.unpack_from(value, at)
+        rest = struct.unpack_from(
+            ">" + f"{HOOK_BYTES}s" * hooks + "Q" * packs, value, at + _PACKING.size
+        )
+        return Packing._make((*fields, rest[:hooks], rest[hooks:]))
 
 
 @dataclass(slots=True)
@@ -73,6 +112,12 @@ class Chunk:
     # copy-on-write. So readers, and old dumps that refer to the chunk, never see the later data of
     # another file.
     shared: bool = False
+    storage_class: int = 0  # that of its file (`dfs.namespace.storage_classes`)
+    made_s: int = 0  # since 1970 UTC; 0: before level 4
+    busy_s: int = 0  # when it was last found to be in constant use; 0: never
+    borrowers: int = 0  # number of overlays that have it as a base; it stays while there are any
+    bases: tuple[Base, ...] = ()  # the map of an overlay
+    packing: Packing | None = None  # a packed chunk has no servers
 
     def encode(self) -> bytes:
         count = len(self.servers)
@@ -89,7 +134,16 @@ class Chunk:
             self.redundancy.code,
             count,
         )
-        return head + struct.pack(f">{count}I", *self.servers)
+        return head + struct.pack(f">{count}I", *self.servers) + self._encode_at_rest()
+
+    def _encode_at_rest(self) -> bytes:
+        numbers = self.storage_class, self.made_s, self.busy_s, self.borrowers
+        if not (any(numbers) or self.bases or self.packing):
+            return b""
+        parts = [_AT_REST.pack(*numbers, len(self.bases), self.packing is not None)]
+        for handle, blocks in self.bases:
+            parts.append(_BASE.pack(handle, blocks.to_bytes(BLOCKS_PER_CHUNK // 8, "big")))
+        return b"".join(parts) + (b"" if self.packing is None else self.packing.encode())
 
     @staticmethod
     def decode(value: bytes) -> Chunk:
@@ -99,7 +153,20 @@ class Chunk:
         servers = struct.unpack_from(f">{count}I", value, _CHUNK.size)
         redundancy = from_code(code)
         about = handle, version, references, losses, inode, index, fresh
-        return Chunk(*about, redundancy, servers, shared)
+        chunk = Chunk(*about, redundancy, servers, shared)
+        if len(value) > _CHUNK.size + 4 * count:
+            chunk._decode_at_rest(value, _CHUNK.size + 4 * count)
+        return chunk
+
+    def _decode_at_rest(self, value: bytes, at: int) -> None:
+        *numbers, bases, is_packed = _AT_REST.unpack_from(value, at)
+        self.storage_class, self.made_s, self.busy_s, self.borrowers = numbers
+        at += _AT_REST.size
+        if bases:
+            found = (_BASE.unpack_from(value, at + i * _BASE.size) for i in range(bases))
+            self.bases = tuple(Base(handle, int.from_bytes(bits, "big")) for handle, bits in found)
+        if is_packed:
+            self.packing = Packing.decode(value, at + bases * _BASE.size)
 
 
 @dataclass(slots=True)
