@@ -9,6 +9,7 @@ are:
     locks         which files their programs have locked
     reaper        ends sessions of dead clients, frees orphans that nobody has open
     chunkservers  which are alive, their free space, and which replicas need care
+    work queue    orders and limits the work on chunks
     resync        makes the replicas of a chunk equal
     repair        replaces missing replicas, and balances the use of the servers
     replica audit asks for replicas that a server should have and has not reported
@@ -72,6 +73,7 @@ from master.chunks.replica_audit import ReplicaAudit
 from master.chunks.reports import Reports
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import WorkQueue
 from master.clients.names import NameIndex
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
@@ -111,6 +113,7 @@ class Leadership:
         self.lock_table = LockTable()
         self.locks = LockService(shared, self.sessions, self.leases, self.lock_table)
         self.reaper = Reaper(shared, self.sessions, self.leases)
+        self.work_queue = WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
         self.resync = Resync(shared, self.chunkservers)
         self.resync.on_resynced = self.leases.size_recovery.note_resynced
         self.repair = Repair(shared, self.chunkservers, self.resync)
@@ -184,6 +187,7 @@ class Leadership:
                 size_recovery = self.leases.size_recovery
                 nursery.start_soon(size_recovery.run, self.resync, self.leases.until_reported)
                 nursery.start_soon(self.reaper.run)
+                nursery.start_soon(self.work_queue.run)
                 nursery.start_soon(self.resync.run, pool)
                 nursery.start_soon(self.repair.run)
                 nursery.start_soon(self.deletions.run)

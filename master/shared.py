@@ -12,6 +12,7 @@ from dfs.runtime import Env
 from master.meter import MasterMeter
 from master.raft import RaftNode
 from master.state import clock_jumps
+from master.state.recovery import recovering
 from master.store import Store
 from master.tables import Tables
 
@@ -38,6 +39,10 @@ class Shared:
     @property
     def limits(self) -> MasterLimits:
         return self.config.limits
+
+    def may_change_chunks(self) -> bool:
+        """Whether the chunk map can be relied on: Raft has its lease, and no recovery runs."""
+        return self.raft.may_read() and recovering(self.store) is None
 
     def retention_ns(self) -> int:
         """The time by which kept things expire. A recent clock jump does not count."""

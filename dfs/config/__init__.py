@@ -183,7 +183,7 @@ class MasterLimits:
     repair_rejoin_s: float = 5.0
     repair_interval_s: float = 1.0  # interval at which repair looks for work
     repair_scan_chunks: int = 512  # chunks that repair checks at a time, in the leader's event loop
-    # Chunks in each class of the repair queue; others are found again later.
+    # Waiting work of each kind in the leader's queue, except resyncs; more is found again later.
     repair_queue: int = 1024
     repair_copies_at_once: int = 16  # replicas that repair copies at a time in the cluster
     repair_changes_at_once: int = 32  # chunks under repair, including those that need no copy
@@ -204,6 +204,7 @@ class MasterLimits:
     rebalance_band: float = 0.05
     rebalance_bytes_per_s: int = 50 << 20  # rate of rebalancing, as part of `repair_bytes_per_s`
     rebalance_copies_at_once: int = 2  # replicas that rebalancing copies at a time
+    pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
     drain_page: int = 1024  # replicas of a drained disk that are listed at a time
     snapshot_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
     snapshots_kept: int = 24  # number of metadata dumps that are kept

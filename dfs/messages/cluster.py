@@ -537,6 +537,15 @@ class ServerRepair(Message, tag=183):
     unseen: bool = False  # no server reports this disk: `replicas` are those of the whole server
 
 
+class QueuedWork(Message, tag=500):
+    """One kind of work in the leader's queue for chunks."""
+
+    kind: str
+    waiting: int  # including what is known but not queued yet
+    running: int
+    backoff: int  # delayed after a failure
+
+
 class RepairStatus(Message, tag=184):
     classes: tuple[RepairClass, ...]
     servers: tuple[ServerRepair, ...]
@@ -546,3 +555,4 @@ class RepairStatus(Message, tag=184):
     copied_bytes: int = 0  # since this leader took over
     unreadable: int = 0  # chunks of which no complete replica is known
     stuck: str = ""  # why waiting work cannot be done now (no free space, ...), or ""
+    queue: tuple[QueuedWork, ...] = ()  # the kinds that have any work, the most urgent first
