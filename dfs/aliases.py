@@ -352,17 +352,15 @@ master.chunks.placement room=capacity
 master.chunks.reachability ServerReach=ServerReachability
 master.chunks.repair Repair.has_room_elsewhere=has_space_elsewhere Repair.let_stay=cancel_moves
     Repair.pace=.throttle Repair(settling)=resync
-master.chunks.repair_queue Backoff.until_settled=until_resynced Rest=BackoffEntry Resting=Backoff
-    Departure=PendingMove Departures=PendingMoves PendingMoves.let_stay=cancel_moves
-    PendingMoves.is_hurried=is_urgent BackoffEntry.unsettled=.awaits_resync
-    BackoffEntry(unsettled)=awaits_resync
+master.chunks.repair_queue RepairQueue,Rest,Resting=dfs.retired: Departure=PendingMove
+    Departures=PendingMoves PendingMoves.let_stay=cancel_moves PendingMoves.is_hurried=is_urgent
 master.chunks.repair_steps RepairSteps(settling)=resync
 master.chunks.repair_throttle Pace=RepairThrottle
 master.chunks.replica_audit Census=ReplicaAudit ReplicaAudit(settling)=resync
 master.chunks.reports Reports(settling)=resync
-master.chunks.resync Entry=PendingResync Settling=Resync Resync.is_settled=is_resynced
-    Resync.until_settled=until_resynced PendingResync.settled=.resynced
-    Resync.on_settled=.on_resynced PendingResync(settled)=resynced
+master.chunks.resync Entry=dfs.retired:ResyncEntry IDLE_S=master.chunks.work_queue: Settling=Resync
+    Resync.is_settled=is_resynced Resync.until_settled=until_resynced
+    Resync.on_settled=.on_resynced Resync.may_work=dfs.retired:
 master.chunks.servers AWAY_EPOCHS=dfs.retired: Chunkservers.absences=.missing_replicas
     Chunkservers.makes_room=.frees_space
 master.clients SESSION_ID_BYTES=master.clients.requests:

@@ -10,9 +10,12 @@ import re
 from collections import namedtuple
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
 from typing import Any
+
+import trio
 
 from dfs.client import OpenFile
 from dfs.client.rows.inode_state import OWNED
@@ -204,6 +207,120 @@ def around(self: Any, turn: object, request: object) -> Iterator[None]:
         yield
     finally:
         self.end(turn)
+
+
+# -- The queues that resync and repair had before `master.chunks.work_queue`
+
+
+def may_work(self: Any) -> Any:
+    return self.queue.may_work()
+
+
+@dataclass(slots=True, eq=False)
+class ResyncEntry:
+    handle: int
+    since: float
+    unserved: int = 0
+    suspected: int = 0
+    served: int = 0
+    source: int | None = None
+    lost: bool = False
+    failures: dict[int, int] = field(default_factory=dict)
+    full: dict[int, None] = field(default_factory=dict)
+    attempts: int = 0
+    rounds: int = 0
+    urgent: bool = False
+    queued: bool = False
+    again: bool = False
+    due: float = 0.0
+    scope: trio.CancelScope | None = None
+    settled: trio.Event = field(default_factory=trio.Event)
+
+
+class RepairQueue:
+    """Chunks by class of repair, and a walk through all chunks."""
+
+    def __init__(self, tables: Any, limit: int) -> None:
+        self._chunks = import_module("master.chunks.repair_queue").ChunkWalk(tables)
+        self._limit, self._queued = limit, dict[int, int]()
+
+    def __len__(self) -> int:
+        return len(self._queued)
+
+    def add(self, kind: int, handle: int) -> bool:
+        is_full = list(self._queued.values()).count(kind) >= self._limit
+        if is_full or self._queued.get(handle, kind + 1) <= kind:
+            return False
+        self._queued.pop(handle, None)
+        self._queued[handle] = kind
+        return True
+
+    def pop(self, kind: int) -> int | None:
+        handle = next((h for h, its in self._queued.items() if its == kind), None)
+        if handle is not None:
+            del self._queued[handle]
+        return handle
+
+    def put_back(self, kind: int, handle: int) -> None:
+        if handle not in self._queued:
+            self._queued = {handle: kind} | self._queued
+
+    def walk(self, limit: int, visit: Callable[[Any], None]) -> bool:
+        page = self._chunks.next_page(limit)
+        for chunk in page:
+            visit(chunk)
+        return len(page) < limit
+
+
+@dataclass(slots=True)
+class Rest:
+    until: float
+    kind: int
+    failures: int = 0
+    avoid: tuple[int, ...] = ()
+    unsettled: bool = False
+
+
+class Resting:
+    """The chunks that repair skips for a while."""
+
+    def __init__(self, limits: Any) -> None:
+        self._limits, self._rests = limits, dict[int, Rest]()
+
+    def rests(self, handle: int, kind: int, now: float) -> bool:
+        rest = self._rests.get(handle)
+        return rest is not None and rest.until > now and kind >= rest.kind
+
+    def avoided(self, handle: int) -> tuple[int, ...]:
+        return self._rests[handle].avoid if handle in self._rests else ()
+
+    def pause(self, handle: int, kind: int, now: float, for_s: float) -> None:
+        rest = self._rests.setdefault(handle, Rest(now, kind))
+        rest.until, rest.kind, rest.unsettled = now + for_s, kind, False
+
+    def until_settled(self, handle: int, kind: int, now: float, for_s: float) -> None:
+        self.pause(handle, kind, now, for_s)
+        self._rests[handle].unsettled = True
+
+    def changed(self, handle: int, now: float) -> None:
+        if handle in self._rests and self._rests[handle].unsettled:
+            self._rests[handle].until = now
+
+    def failed(self, handle: int, kind: int, now: float, avoid: int | None = None) -> None:
+        limits, rest = self._limits, self._rests.setdefault(handle, Rest(now, kind))
+        first_s = limits.repair_interval_s if kind == 1 else limits.repair_retry_s  # 1: endangered
+        doubled_s = first_s * 2.0 ** min(rest.failures, 20)
+        self.pause(handle, kind, now, min(limits.repair_retry_max_s, doubled_s))
+        rest.failures += 1
+        if avoid is not None:
+            rest.avoid = (*rest.avoid[-2:], avoid)
+
+    def end(self, now: float) -> None:
+        for rest in self._rests.values():
+            rest.until = min(rest.until, now)
+
+    def forget(self, handle: int) -> None:
+        self._rests.pop(handle, None)
 
 
 # -- `dfs.s3.ready_answers`. The S3 gateway has no response cache, so every look-up is a miss.

@@ -114,7 +114,7 @@ class Leadership:
         self.locks = LockService(shared, self.sessions, self.leases, self.lock_table)
         self.reaper = Reaper(shared, self.sessions, self.leases)
         self.work_queue = WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
-        self.resync = Resync(shared, self.chunkservers)
+        self.resync = Resync(shared, self.chunkservers, self.work_queue)
         self.resync.on_resynced = self.leases.size_recovery.note_resynced
         self.repair = Repair(shared, self.chunkservers, self.resync)
         self.deletions = Deletions(shared, self.chunkservers)

@@ -18,6 +18,7 @@ from dfs.messages.cluster import RepairStatus
 from dfs.metrics.families import Values, counter, gauge, histogram
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import WorkKind
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.leadership import Leadership
@@ -34,6 +35,11 @@ REPAIR_CLASSES = {  # the fields of a `RepairClass` that are metrics
     "chunks": "chunks in the repair queue, running ones included.",
     "running": "repairs at work.",
     "bytes": "bytes yet to be copied, as far as known.",
+}
+QUEUED_WORK = {  # the same for a `QueuedWork`
+    "waiting": "work on chunks that waits for its turn.",
+    "running": "work on chunks that is running.",
+    "backoff": "work on chunks that is delayed after a failure.",
 }
 
 
@@ -176,6 +182,10 @@ class MasterMetrics:
         for field, about in REPAIR_CLASSES.items():
             values = {each.name: getattr(each, field) for each in status.classes}
             yield _of_leader(f"repair_{field}", about, values, "class")
+        for field, about in QUEUED_WORK.items():
+            values = {kind.label: 0 for kind in WorkKind}
+            values |= {each.kind: getattr(each, field) for each in status.queue}
+            yield _of_leader(f"queue_{field}", about, values, "kind")
         yield counter(
             "dfs_master_repair_copied_bytes", "Copied since it leads.", status.copied_bytes
         )

@@ -48,6 +48,7 @@ from master.chunks.repair_plan import used_fraction
 from master.chunks.repair_queue import Assessment
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, statuses
+from master.chunks.work_queue import WorkKind
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.shared import Shared
@@ -315,6 +316,9 @@ class Maintenance:
             copied_bytes=throttle.copied_bytes + self._resync.copied_bytes,
             unreadable=self._repair.assessment.unreadable,
             stuck=self._why_stuck(fleet),
+            queue=tuple(
+                q for q in self._resync.queue.status() if q.waiting or q.running or q.backoff
+            ),
         )
 
     def _why_stuck(self, fleet: Fleet) -> str:
@@ -332,7 +336,7 @@ class Maintenance:
         )
 
     def _class(self, kind: Kind, fleet: Fleet) -> RepairClass:
-        running = sum(job.kind == kind for job in self._repair.running.values())
+        running = self._resync.queue.running(WorkKind(kind))
         mean = self._repair.mean_size_bytes()
         chunks = self._repair.assessment.counts.get(kind, 0)
         if kind == Kind.REBALANCING:

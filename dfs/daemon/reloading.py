@@ -45,6 +45,7 @@ CHANGEABLE = frozenset(
         "max_sessions",
         "min_replicas",
         "names_reserve_bytes",
+        "pack_jobs_at_once",
         "rebalance_band",
         "rebalance_bytes_per_s",
         "rebalance_copies_at_once",

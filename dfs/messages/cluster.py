@@ -1,4 +1,4 @@
-"""Messages among masters, chunkservers and operators. Wire ids 140 to 199, and 450 to 479.
+"""Messages among masters, chunkservers and operators. Wire ids 140 to 199, 450 to 479, 500 to 509.
 
 A chunkserver keeps one connection to the leading master. It registers, reports its replicas in
 pages, and then sends heartbeats. The master sends its own requests over the same connection

@@ -6,6 +6,7 @@
 - `reports` and `replica_audit` find missing or wrong replicas; `replica_notes` lists them.
 - `resync` makes the members of a set equal, and `repair` replaces members. `resync_plan` and
   `repair_plan` make the decisions, without I/O.
+- `work_queue` orders and limits their work.
 - `drain` empties disks, and `deletions` deletes replicas that no chunk needs.
 - `disaster_recovery` rebuilds the chunk map after a loss of the masters.
 """

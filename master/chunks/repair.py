@@ -1,14 +1,12 @@
 """Repairs chunks, so that each has as many replicas as it should, on the right servers.
 
 At each interval this classifies all replica sets (`repair_queue`) and looks for the affected
-chunks. Chunks with notes on their replicas are checked one by one. The order of work is:
-endangered, under-replicated, draining, misplaced, surplus, and rebalancing when nothing else waits.
-Each job is one step (`repair_plan`, `repair_steps`), after which the chunk is classified again.
-Chunks whose replicas may differ are left to `resync` first.
+chunks. Chunks with notes on their replicas are checked one by one. Rebalancing begins when nothing
+else waits. Each job is one step (`repair_plan`, `repair_steps`), after which the chunk is
+classified again. Chunks whose replicas may differ are left to `resync` first.
 
-Limits: copies per server and in total, bytes per second (`repair_throttle`), and chunks that are
-queued or in progress. Failed chunks are retried with exponential backoff. All this is in memory: a
-new leader starts from the replicated state alone.
+`work_queue` orders the jobs, limits their number and delays those that fail. `repair_throttle`
+limits their rate. All this is in memory: a new leader starts from the replicated state alone.
 """
 
 from __future__ import annotations
@@ -17,10 +15,12 @@ import logging
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from math import inf
 
 import trio
 
+from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -42,9 +42,10 @@ from master.chunks.repair_plan import (
 )
 from master.chunks.repair_queue import (
     Assessment,
-    Backoff,
+    ChunkWalk,
     PendingMoves,
-    RepairQueue,
+    is_repairable,
+    is_repairable_set,
     judge,
     set_key,
 )
@@ -52,6 +53,7 @@ from master.chunks.repair_steps import RepairSteps
 from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import BUSY, Answer, Group, Start, WorkKind
 from master.shared import Shared
 from master.state import queries
 from master.state.records import Chunk
@@ -91,8 +93,9 @@ class Repair:
         self.throttle = RepairThrottle(self._limits, self._began)
         self.assessment = Assessment()
         self.running: dict[int, Job] = {}
-        self._queue = RepairQueue(self._tables, self._limits.repair_queue)
-        self._backoff = Backoff(self._limits)
+        self._queue = resync.queue
+        self._work = self._queue.owner(self._turn)
+        self._chunks = ChunkWalk(self._tables)
         self._leaving = PendingMoves(self._limits)
         self._unseen: deque[int] = deque()  # chunks to check that the walk would not find
         self._sizes = (0, 0)  # chunks seen, their bytes
@@ -109,12 +112,11 @@ class Repair:
         """Classify the replica sets again, since a change may have made repairs necessary."""
         self._assessed_at = self._walk_at = 0.0
         self._fruitless = 0
-        self._backoff.end(self._now())
+        self._queue.resume()
         self._wake.set()
 
     def look_at(self, handle: int) -> None:
         """This chunk's replicas have changed, in a way that its set does not show."""
-        self._backoff.changed(handle, self._now())
         if self._notes.of(handle) or self._leaving.of(handle, self._now()):
             self._enqueue(handle, self.views())
 
@@ -157,31 +159,37 @@ class Repair:
 
     def views(self, copies: Mapping[int, int] | None = None) -> Fleet:
         """The servers as they will be once the jobs in progress are done."""
-        return self._fleet.views(copies or {}, self._coming_bytes())
+        return self._fleet.views(copies or {}, self._queue.coming_bytes())
 
     def copies(self) -> dict[int, int]:
         """Copies in progress, by server."""
-        counts: dict[int, int] = {}
-        for job in self.running.values():
-            if isinstance(job.step, Copy):
-                for server in (job.step.target, job.step.sources[0]):
-                    counts[server] = counts.get(server, 0) + 1
-        return counts
+        return self._queue.load(Group.REPAIR)
 
-    # -- the loop
+    def rate_of_one(self, kind: WorkKind) -> int:
+        """The bytes per second of one copy, if the maximum number is running; 0: no limit."""
+        allowed = self.throttle.allowed(endangered=kind is WorkKind.ENDANGERED)
+        slots = self._limits.repair_copies_at_once
+        ready = sum(v.ready for v in self.views().values())
+        slots = min(slots, max(1, ready * self._limits.copies_per_server // 2))
+        if kind is WorkKind.REBALANCING:
+            slots = self._limits.rebalance_copies_at_once
+            bound = self._limits.rebalance_bytes_per_s
+            allowed = min(allowed, bound) if allowed else bound
+        return max(BLOCK_BYTES, allowed // slots) if allowed else 0
+
+    # -- looking for work
 
     async def run(self) -> None:
-        """Work until cancelled."""
-        async with trio.open_nursery() as nursery:
-            while True:
-                self._wake = trio.Event()
-                pause_s = self._limits.repair_interval_s
-                if self._resync.may_work():
-                    pause_s = await self._round(nursery)
-                await self._env.clock.wait(self._wake, pause_s)
+        """Look for work until cancelled."""
+        while True:
+            self._wake = trio.Event()
+            pause_s = self._limits.repair_interval_s
+            if self._queue.may_work():
+                pause_s = await self._round()
+            await self._env.clock.wait(self._wake, pause_s)
 
-    async def _round(self, nursery: trio.Nursery) -> float:
-        """Classify, look for chunks, and start jobs. Returns how long to pause."""
+    async def _round(self) -> float:
+        """Classify, and look for chunks. Returns how long to pause."""
         now, interval_s = self._now(), self._limits.repair_interval_s
         if now - self._assessed_at >= interval_s:
             self._fleet.outflows.age(now)
@@ -191,20 +199,26 @@ class Repair:
             await self._assess()
             self._assessed_at = now
         walking = bool(self.assessment.actionable) and now >= self._walk_at
-        if walking and len(self._queue) < self._limits.repair_changes_at_once:
+        if walking and self._work.waiting() < self._limits.repair_changes_at_once:
             await self._walk()
+        self._rebalance()
         self._look_at_unseen()
-        self._start_jobs(nursery)
+        for kind in map(WorkKind, RepairClass):
+            known = self.assessment.counts.get(RepairClass(kind), 0)
+            self._work.report(kind, known - self._work.count(kind))
         if walking and self._walk_at <= now:
             return BUSY_S
         return min(interval_s, UNSEEN_S) if self._unseen else interval_s
 
+    def _sets(self) -> list[tuple[Redundancy, tuple[int, ...], int]]:
+        return [each for each in queries.replica_sets(self._tables) if is_repairable_set(*each[:2])]
+
     async def _assess(self) -> None:
         fleet, assessment = self.views(), Assessment()
-        sets, wanted = list(queries.replica_sets(self._tables)), self._limits.chunk_replicas
+        sets, wanted = self._sets(), self._limits.chunk_replicas
         if any(redundancy != redundancy.raised(wanted) for redundancy, _, _ in sets):
             await self._raise_copies()
-            sets = list(queries.replica_sets(self._tables))
+            sets = self._sets()
         for begin in range(0, len(sets), SETS_AT_ONCE):
             for holders, chunks in self._missing_replicas.apply(sets[begin : begin + SETS_AT_ONCE]):
                 judge(assessment, holders, chunks, fleet)
@@ -226,17 +240,16 @@ class Repair:
         chunks are in backoff or wait for a server.
         """
         for _ in range(SLICES):
-            if self._queue.walk(self._limits.repair_scan_chunks, self._visit):
+            page = self._chunks.next_page(self._limits.repair_scan_chunks)
+            for chunk in page:
+                if kind := self.assessment.actionable.get(set_key(chunk)):
+                    self._work.add(WorkKind(kind), chunk.handle)
+            if len(page) < self._limits.repair_scan_chunks:
                 self._fruitless = 0 if self._found else min(self._fruitless + 1, FRUITLESS_MAX)
                 pause_s = self._limits.repair_interval_s * 2.0**self._fruitless
                 self._walk_at, self._found = self._now() + pause_s, False
                 return
             await trio.lowlevel.checkpoint()
-
-    def _visit(self, chunk: Chunk) -> None:
-        kind = self.assessment.actionable.get(set_key(chunk))
-        if kind is not None and self._is_free(chunk.handle, kind):
-            self._queue.add(kind, chunk.handle)
 
     def _look_at_unseen(self) -> None:
         """Check some of the chunks whose problems their replica sets do not show."""
@@ -244,25 +257,24 @@ class Repair:
         for _ in range(min(len(self._unseen), UNSEEN_AT_ONCE)):
             handle = self._unseen.popleft()
             chunk = queries.readable_chunk(self._tables, handle)
-            if chunk is not None:
+            if chunk is not None and is_repairable(chunk):
                 self._missing_replicas.see(chunk, self._notes.of(handle))
             self._enqueue(handle, fleet)
         if not self._unseen:
             self._missing_replicas.end_round()
             self._unseen.extend(dict.fromkeys(self._notes.chunks() + self._leaving.chunks()))
 
-    def _is_free(self, handle: int, kind: RepairClass) -> bool:
-        rests = self._backoff.rests(handle, kind, self._now())
-        return handle not in self.running and not rests
-
     def _enqueue(self, handle: int, fleet: Fleet) -> None:
         """Queue a single chunk if it needs repair."""
+        if kind := self._kind_of(handle, fleet):
+            self._work.add(kind, handle)
+
+    def _kind_of(self, handle: int, fleet: Fleet) -> WorkKind | None:
         found = self._find(handle)
         kind = self._judge(found[0], self._needs(*found), fleet) if found is not None else None
         if kind is None:
             self._leaving.forget(handle)
-        elif self._is_free(handle, kind) and self._queue.add(kind, handle):
-            self._wake.set()
+        return None if kind is None else WorkKind(kind)
 
     def _judge(self, chunk: Chunk, needs: Needs, fleet: Fleet) -> RepairClass | None:
         """The class of a single chunk. It is not urgent once it has left the servers it had to."""
@@ -273,9 +285,9 @@ class Repair:
     # -- one chunk
 
     def _find(self, handle: int) -> tuple[Chunk, int] | None:
-        """The chunk and its approximate size in bytes."""
+        """The chunk and its approximate size in bytes; None if it is not repair's business."""
         chunk = queries.readable_chunk(self._tables, handle)
-        if chunk is None:
+        if chunk is None or not is_repairable(chunk):
             return None
         inode = namespace.find_inode(self._tables, chunk.inode)
         end = inode.size_bytes if inode is not None else 0
@@ -300,7 +312,7 @@ class Repair:
             behind=behind,
             # A dropped server may rejoin, but only after `repair_rejoin_s`.
             leaving=[s for s in leaving if s in chunk.servers],
-            avoid=self._backoff.avoided(chunk.handle),
+            avoid=self._work.avoided(chunk.handle),
         )
 
     def _dropped(self, handle: int, fleet: Fleet) -> dict[int, float]:
@@ -345,77 +357,67 @@ class Repair:
         soon = not view.ready and age_s < self._limits.repair_grace_s
         return not view.lost and (view.excused or soon)
 
-    # -- starting jobs
+    # -- jobs
 
-    def _start_jobs(self, nursery: trio.Nursery) -> None:
-        for kind in RepairClass:
-            while len(self.running) < self._limits.repair_changes_at_once:
-                handle = self._queue.pop(kind)
-                if handle is None:
-                    break
-                if not self._start(nursery, kind, handle):
-                    self._queue.put_back(kind, handle)
-                    break
-        if not self._queue and not self.assessment.possible:
-            self._rebalance(nursery)
-
-    def _start(self, nursery: trio.Nursery, kind: RepairClass, handle: int) -> bool:
-        """Start the chunk's next step, if it has one. Returns False if it has to wait."""
-        found, now, limits = self._find(handle), self._now(), self._limits
-        if found is None or not self._is_free(handle, kind):
-            return True
+    def _turn(self, queued_as: WorkKind, handle: int) -> Answer:
+        """The chunk's next step, if it has one."""
+        found, interval_s = self._find(handle), self._limits.repair_interval_s
+        if found is None:
+            return None
         chunk, size = found
         if not self._resync.is_resynced(handle, chunk.version):
-            self._backoff.until_resynced(handle, kind, now, limits.repair_interval_s / 4)
-            return True
+            self._leave_for(handle, interval_s / 4)
+            return None
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
-        judged = self._judge(chunk, needs, fleet)
-        if judged is None:  # it is repaired already, or no live server has it
-            self._backoff.forget(handle)
-            return True
-        kind = judged
+        kind = self._judge(chunk, needs, fleet)
+        if kind is None:  # it is repaired already, or no live server has it
+            return self._shift(chunk, size, fleet) if queued_as is WorkKind.REBALANCING else None
         step = self._plan(kind, needs, handle, fleet)
         if step is None and self._may_stay(handle, needs, fleet):
             self._leaving.forget(handle)
-            return self._start(nursery, kind, handle)
+            return self._turn(queued_as, handle)
         self._leaving.strand(handle, stranded=step is None)
-        if step is Pause.BUSY:
-            return False
-        if step is Pause.LATER:
-            self._backoff.pause(handle, kind, now, limits.repair_interval_s)
-            return True
         if step is None:
-            self._backoff.failed(handle, kind, now)
-            return True
-        if isinstance(step, Copy) and not self._has_slot(self._limits.repair_copies_at_once):
-            return False
-        self._begin(nursery, Job(kind, step, size), chunk)
-        return True
+            self._work.back_off(handle, kind=WorkKind(kind))
+        elif step is Pause.LATER:
+            self._leave_for(handle, interval_s)
+        else:
+            return BUSY if step is Pause.BUSY else self._start(Job(kind, step, size), chunk)
+        return None
+
+    def _leave_for(self, handle: int, pause_s: float) -> None:
+        """Leave the chunk until it is found again. One that has failed stays, with its backoff."""
+        if self._work.failures(handle):
+            self._work.back_off(handle, at_most_s=pause_s, failed=False)
 
     def _may_stay(self, handle: int, needs: Needs, fleet: Fleet) -> bool:
         """Whether the servers that failed a writer are back. If not, the writer will say so."""
         are_back = all(server in fleet and fleet[server].takes for server in needs.leaving)
         return are_back and self._leaving.is_urgent(handle, self._now())
 
-    def _has_slot(self, limit: int) -> bool:
-        return sum(isinstance(job.step, Copy) for job in self.running.values()) < limit
+    def _start(self, job: Job, chunk: Chunk) -> Start:
+        step = job.step
+        servers = (step.target, step.sources[0]) if isinstance(step, Copy) else ()
+        return Start(servers, partial(self._run, job, chunk), job.size_bytes, WorkKind(job.kind))
 
-    def _begin(self, nursery: trio.Nursery, job: Job, chunk: Chunk) -> None:
-        self.running[chunk.handle], self._found = job, True
-        nursery.start_soon(self._work, job, chunk)
-
-    async def _work(self, job: Job, chunk: Chunk) -> None:
+    async def _run(self, job: Job, chunk: Chunk) -> None:
         handle = chunk.handle
+        self.running[handle], self._found = job, True
+        if job.kind == RepairClass.REBALANCING:
+            self._wake.set()  # there may be a slot for another one
+        done = False
         try:
-            if await self._carry_out(job, chunk):
-                self._backoff.forget(handle)
+            if done := await self._carry_out(job, chunk):
+                self._work.forget_failures(handle)
             else:
                 self._rest_after(job, handle, overtaken=isinstance(job.step, Remove))
         except Failure as error:
             self._failed(chunk, job, error)
         finally:
             del self.running[handle]
-        self._enqueue(handle, self.views())
+        kind = self._kind_of(handle, self.views())
+        if kind is not None and (done or kind < job.kind):
+            self._work.schedule(kind, handle)
         self._wake.set()
 
     def _failed(self, chunk: Chunk, job: Job, error: Failure) -> None:
@@ -436,10 +438,10 @@ class Repair:
         if overtaken:
             shorter = 4 if job.kind == RepairClass.ENDANGERED else 1
             pause_s = self._limits.repair_interval_s / shorter
-            self._backoff.pause(handle, job.kind, self._now(), pause_s)
+            self._work.back_off(handle, at_most_s=pause_s, failed=False)
         else:
             avoid = job.step.target if isinstance(job.step, Copy) else None
-            self._backoff.failed(handle, job.kind, self._now(), avoid)
+            self._work.back_off(handle, avoid=avoid)
 
     async def _carry_out(self, job: Job, chunk: Chunk) -> bool:
         step = job.step
@@ -449,7 +451,7 @@ class Repair:
                 self._fleet.outflows.note(chunk.handle, step.servers, job.size_bytes)
                 self._log_done(chunk, job, f"without chunkserver {_list(step.servers)}")
             return done
-        rate = self._rate_of_one(job)
+        rate = self.rate_of_one(WorkKind(job.kind))
         done = await self._steps.copy(chunk, step, job.size_bytes, rate)
         if done:
             self.throttle.copied(self._now(), job.size_bytes)
@@ -459,63 +461,37 @@ class Repair:
     def _log_done(self, chunk: Chunk, job: Job, what: str) -> None:
         log.info("%s: chunk %x %s (%s)", self._env.name, chunk.handle, what, job.kind.label)
 
-    def _rate_of_one(self, job: Job) -> int:
-        """The rate of one copy, if the maximum number of copies is running."""
-        allowed = self.throttle.allowed(endangered=job.kind == RepairClass.ENDANGERED)
-        slots = self._limits.repair_copies_at_once
-        ready = sum(v.ready for v in self.views().values())
-        slots = min(slots, max(1, ready * self._limits.copies_per_server // 2))
-        if job.kind == RepairClass.REBALANCING:
-            slots = self._limits.rebalance_copies_at_once
-            bound = self._limits.rebalance_bytes_per_s
-            allowed = min(allowed, bound) if allowed else bound
-        return max(BLOCK_BYTES, allowed // slots) if allowed else 0
-
     # -- rebalancing
 
-    def _rebalance(self, nursery: trio.Nursery) -> None:
-        """Move chunks from the fullest server to the emptiest, unless all are about equally full.
+    def _rebalance(self) -> None:
+        """Queue a chunk of the next page that can move from the fullest server to the emptiest.
 
         This waits until the servers' figures include the moves of an earlier leader.
         """
-        visible_s = self._limits.deletion_grace_s + self._limits.server_timeout_s
-        if self._now() - self._began < visible_s:
+        limits, kind = self._limits, WorkKind.REBALANCING
+        is_early = self._now() - self._began < limits.deletion_grace_s + limits.server_timeout_s
+        if is_early or self._queue.waiting(Group.REPAIR) or not self._queue.has_slot(kind):
             return
-        while self._has_slot(self._limits.rebalance_copies_at_once):
-            fleet = self.views(self.copies())
-            shift = find_shift(fleet, self.mean_size_bytes(), self._limits.rebalance_band)
-            if shift is None or not self._shift_one(nursery, shift, fleet):
-                return
+        fleet = self.views(self.copies())
+        if shift := self._find_shift(fleet):
+            for chunk in filter(is_repairable, self._chunks.next_page(limits.repair_scan_chunks)):
+                needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
+                if may_shift(shift, needs, fleet) and self._work.add(kind, chunk.handle):
+                    return
 
-    def _shift_one(self, nursery: trio.Nursery, shift: Shift, fleet: Fleet) -> bool:
-        """Look for a chunk to move in the next slices of the walk. Returns whether it found one."""
-        found: list[int] = []
+    def _find_shift(self, fleet: Fleet) -> Shift | None:
+        if self.assessment.possible:
+            return None
+        return find_shift(fleet, self.mean_size_bytes(), self._limits.rebalance_band)
 
-        def visit(chunk: Chunk) -> None:
-            needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
-            free = not found and self._is_free(chunk.handle, RepairClass.REBALANCING)
-            if free and may_shift(shift, needs, fleet):
-                found.append(chunk.handle)
-
-        self._queue.walk(self._limits.repair_scan_chunks, visit)
-        chosen = self._find(found[0]) if found else None
-        if chosen is None:
-            return False
-        chunk, size = chosen
+    def _shift(self, chunk: Chunk, size_bytes: int, fleet: Fleet) -> Start | None:
+        """The chunk's copy to the emptiest server, if that is still right."""
+        shift, needs = self._find_shift(fleet), Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
+        if shift is None or not may_shift(shift, needs, fleet):
+            return None
         step = Copy(shift.target, tuple(s for s in chunk.servers if fleet[s].ready))
-        if not step.sources or not self._resync.is_resynced(chunk.handle, chunk.version):
-            return False
-        self._begin(nursery, Job(RepairClass.REBALANCING, step, size), chunk)
-        return True
-
-    def _coming_bytes(self) -> dict[int, int]:
-        """The bytes that are being copied to each server."""
-        coming: dict[int, int] = {}
-        for job in self.running.values():
-            if isinstance(job.step, Copy):
-                target = job.step.target
-                coming[target] = coming.get(target, 0) + job.size_bytes
-        return coming
+        job = Job(RepairClass.REBALANCING, step, size_bytes)
+        return self._start(job, chunk) if step.sources else None
 
     def _now(self) -> float:
         return self._env.clock.boottime()

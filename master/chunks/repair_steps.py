@@ -18,6 +18,7 @@ from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import FetchReplica
 from dfs.messages.common import Refused
 from master.chunks.repair_plan import Copy, Remove
+from master.chunks.repair_queue import is_repairable
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
@@ -70,7 +71,8 @@ class RepairSteps:
         after, copies = 0, self._limits.chunk_replicas
         while page := queries.chunks_after(self._tables, after, RAISED_AT_ONCE):
             after = page[-1].handle
-            fewer = tuple(c.handle for c in page if c.redundancy != c.redundancy.raised(copies))
+            ours = filter(is_repairable, page)
+            fewer = tuple(c.handle for c in ours if c.redundancy != c.redundancy.raised(copies))
             if fewer:
                 await self._raft.propose(RaiseCopies(copies, fewer))
             await trio.lowlevel.checkpoint()

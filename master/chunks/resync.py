@@ -13,20 +13,16 @@ serve the same version. In all other cases the chunk first gets the next version
 `DropReplicas` and a resync cannot both succeed. A chunk that nobody has written to keeps its
 version: its first writer has that, and would make replicas that are old at once.
 
-Limits: `settles_at_once` orders at a time, and `settles_per_server` for each source. Chunks that a
-client waits for come first, and do not count. A failed attempt is repeated after a time that
-doubles.
+`work_queue` says when an attempt is made. Chunks that a client waits for come first.
 """
 
 from __future__ import annotations
 
 import errno
-import heapq
 import logging
-import math
-from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
@@ -38,16 +34,14 @@ from dfs.rpc import Pool
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync_plan import FAILURES_MAX, Member, Order, Patience, Wait, decide
 from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import Start, WorkKind, WorkQueue
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, ReplicaChange
 from master.state.records import Chunk
-from master.state.recovery import recovering
 from master.state.replicas import next_version
 
 log = logging.getLogger(__name__)
-
-IDLE_S = 0.25  # seconds after which the leader checks again whether its lease is valid
 
 # The named member, or otherwise the source, has failed.
 _MEMBER_FAILED = (
@@ -76,31 +70,26 @@ class PendingResync:
     full: dict[int, None] = field(
         default_factory=dict
     )  # servers without space for the source's data
-    attempts: int = 0  # failed attempts in a row
     rounds: int = 0  # attempts in a row that left a member out
     urgent: bool = False  # a client waits for it
-    queued: bool = False
-    again: bool = False  # try again after the present attempt
-    due: float = 0.0  # boottime of the next attempt, if it is not queued
     scope: trio.CancelScope | None = None  # cancels the present attempt, if that is possible
     resynced: trio.Event = field(default_factory=trio.Event)
 
 
 class Resync:
-    """The queue of all chunks that have to be resynced."""
+    """All chunks that have to be resynced. Without a `queue`, it makes and runs one."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:
+    def __init__(
+        self, shared: Shared, chunkservers: Chunkservers, queue: WorkQueue | None = None
+    ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._limits = shared.limits
         self._patience = Patience(self._limits.settle_wait_s, self._limits.lost_wait_s)
         self._entries: dict[int, PendingResync] = {}
-        self._running: dict[int, PendingResync] = {}
-        self._urgent: deque[PendingResync] = deque()
-        self._ready: deque[PendingResync] = deque()
-        self._delayed: list[tuple[float, int, PendingResync]] = []
-        self._counter = 0
-        self._wake = trio.Event()
+        self.queue = queue or WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
+        self._runs_queue = queue is None
+        self._work = self.queue.owner(self._turn)
         self._pool: Pool | None = None
         self.copied_bytes = 0
         # Called with a chunk whose replicas have changed.
@@ -112,11 +101,12 @@ class Resync:
 
     def counts(self) -> tuple[int, int]:
         """The number of chunks to be resynced, and of those that are being resynced now."""
-        return len(self._entries), len(self._running)
+        running = self.queue.running(WorkKind.AWAITED) + self.queue.running(WorkKind.RESYNC)
+        return len(self._entries), running
 
     def need(self, handle: int) -> None:
         """Resync the chunk, because notes say that replicas of it are not in order."""
-        self._schedule(self._enter(handle), 0.0)
+        self._schedule(self._enter(handle))
 
     def suspect(self, handle: int, version: int) -> None:
         """Replicas of that version may differ.
@@ -137,21 +127,22 @@ class Resync:
         entry.suspected, entry.urgent = version, True
         if entry.resynced.is_set():
             entry.resynced = trio.Event()
-        self._schedule(entry, 0.0)
+        self._schedule(entry)
 
     def changed(self, handle: int, version: int, *, urgent: bool = False) -> None:
         """A new replica set is committed. No replica serves its version until it is resynced."""
         entry = self._enter(handle)
         if version <= max(entry.unserved, entry.served):
             return
-        entry.unserved, entry.source, entry.attempts = version, None, 0
+        entry.unserved, entry.source = version, None
+        self._work.forget_failures(handle)
         entry.since = self._now()
         entry.urgent = entry.urgent or urgent
         if entry.resynced.is_set():
             entry.resynced = trio.Event()
         if entry.scope is not None:
             entry.scope.cancel()  # the present attempt is about an old version
-        self._schedule(entry, 0.0)
+        self._schedule(entry)
 
     async def until_resynced(self, handles: Iterable[int], timeout_s: float) -> bool:
         """Wait until the present versions of these chunks are served.
@@ -184,11 +175,9 @@ class Resync:
 
     def _look_again(self) -> None:
         """Try waiting chunks again, since the missing servers may be here now."""
-        for _, _, entry in list(self._delayed):
-            if not entry.suspected:
-                self._schedule(entry, 0.0)
+        self._work.resume(lambda h: h in self._entries and not self._entries[h].suspected)
 
-    # -- the queue
+    # -- the entries
 
     def _enter(self, handle: int) -> PendingResync:
         entry = self._entries.get(handle)
@@ -203,96 +192,33 @@ class Resync:
         if self._notes.of(entry.handle):
             self.on_changed(entry.handle)  # repair replaces what is left
 
-    def _schedule(self, entry: PendingResync, delay_s: float) -> None:
-        """Look at the chunk again after a delay."""
-        if entry.queued:
-            return
-        if delay_s > 0:
-            entry.due = self._now() + delay_s
-            self._counter += 1
-            heapq.heappush(self._delayed, (entry.due, self._counter, entry))
-        elif entry.handle in self._running:
-            entry.again = True
-        else:
-            entry.queued = True
-            (self._urgent if entry.urgent else self._ready).append(entry)
-        self._wake.set()
+    def _schedule(self, entry: PendingResync, delay_s: float = 0.0) -> None:
+        """Look at the chunk again after a delay, but not before the present attempt has ended."""
+        kind = WorkKind.AWAITED if entry.urgent else WorkKind.RESYNC
+        self._work.schedule(kind, entry.handle, delay_s)
 
     async def run(self, pool: Pool) -> None:
         """Resync chunks until cancelled. Then nobody waits for a chunk any longer."""
         self._pool = pool
         try:
-            async with trio.open_nursery() as nursery:
-                while True:
-                    self._wake = trio.Event()
-                    if self.may_work():
-                        self._start_due(nursery)
-                    await self._env.clock.wait(self._wake, self._pause_s())
+            if self._runs_queue:
+                await self.queue.run()
+            await trio.sleep_forever()
         finally:
             for entry in self._entries.values():
                 entry.resynced.set()
 
-    def may_work(self) -> bool:
-        """Whether the chunk map can be relied on. During a recovery it cannot."""
-        return self._raft.may_read() and recovering(self._tables) is None
-
-    def _pause_s(self) -> float:
-        if not (self._delayed or self._urgent or self._ready):
-            return math.inf
-        if not self._delayed or not self.may_work():
-            return IDLE_S
-        return max(0.001, min(IDLE_S, self._delayed[0][0] - self._now()))
-
-    def _start_due(self, nursery: trio.Nursery) -> None:
-        now = self._now()
-        while self._delayed and self._delayed[0][0] <= now:
-            due, _, entry = heapq.heappop(self._delayed)
-            if entry.due == due and self._entries.get(entry.handle) is entry:
-                self._schedule(entry, 0.0)
-        while self._urgent:
-            self._start(nursery, self._urgent.popleft())
-        while self._ready and len(self._running) < self._limits.settles_at_once:
-            self._start(nursery, self._ready.popleft())
-
-    def _start(self, nursery: trio.Nursery, entry: PendingResync) -> None:
-        entry.queued, entry.due = False, 0.0
-        if self._entries.get(entry.handle) is entry:
-            self._running[entry.handle] = entry
-            nursery.start_soon(self._work, entry)
-
-    async def _work(self, entry: PendingResync) -> None:
-        try:
-            with trio.CancelScope() as entry.scope:
-                await self._attempt(entry)
-        except Failure as error:
-            log.info("%s: resync of chunk %x: %s", self._env.name, entry.handle, error.message)
-            self._try_later(entry)
-        finally:
-            entry.scope = None
-            del self._running[entry.handle]
-        if entry.again:
-            entry.again = False
-            if self._entries.get(entry.handle) is entry:
-                self._schedule(entry, 0.0)
-        self._wake.set()
-
-    def _try_later(self, entry: PendingResync) -> None:
-        entry.attempts += 1
-        self._schedule(entry, self._backoff_s(entry.attempts))
-
-    def _backoff_s(self, times: int) -> float:
-        limits = self._limits
-        doubled: float = limits.settle_retry_s * 2.0 ** min(times - 1, 30)
-        return min(limits.settle_retry_max_s, doubled)
-
     # -- one attempt
 
-    async def _attempt(self, entry: PendingResync) -> None:
-        chunk = queries.chunk_by_handle(self._tables, entry.handle)
-        if chunk is None:
-            self._notes.drop_chunk(entry.handle)
+    def _turn(self, kind: WorkKind, handle: int) -> Start | None:
+        entry = self._entries.get(handle)
+        if entry is None:
+            return None
+        chunk = queries.chunk_by_handle(self._tables, handle)
+        if chunk is None or chunk.packing is not None:  # it has no replicas to make equal
+            self._notes.drop_chunk(handle)
             self._finish(entry)
-            return
+            return None
         self._drop_non_members(chunk)
         decision = decide(
             self._members(entry, chunk),
@@ -309,10 +235,25 @@ class Resync:
             self._rest(entry, chunk.servers, chunk.version)
         elif isinstance(decision, Wait):
             self._wait(entry, chunk, decision)
-        elif not entry.urgent and self._is_busy(decision.source):
+        elif not self.queue.has_slot(kind, (decision.source,)):
+            # Not BUSY: a source that hangs would hold up the chunks of all others.
             self._schedule(entry, self._limits.settle_retry_s)
         else:
-            await self._send_order(entry, chunk, decision)
+            entry.scope = trio.CancelScope()
+            return Start((decision.source,), partial(self._attempt, entry, chunk, decision))
+        return None
+
+    async def _attempt(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
+        assert entry.scope is not None, "set in its turn"
+        try:
+            with entry.scope as scope:
+                if not scope.cancel_called:
+                    await self._send_order(entry, chunk, order)
+        except Failure as error:
+            log.info("%s: resync of chunk %x: %s", self._env.name, entry.handle, error.message)
+            self._work.back_off(entry.handle)
+        finally:
+            entry.scope = None
 
     def _members(self, entry: PendingResync, chunk: Chunk) -> list[Member]:
         notes, returning = self._notes.of(chunk.handle), self._chunkservers.may_return()
@@ -368,14 +309,9 @@ class Resync:
         )
         if entry.failures:  # all present members have failed, so they are tried again soon
             entry.failures.clear()
-            entry.attempts += 1
-            self._schedule(entry, min(decision.seconds, self._backoff_s(entry.attempts)))
+            self._work.back_off(entry.handle, at_most_s=decision.seconds)
         else:
             self._schedule(entry, decision.seconds)
-
-    def _is_busy(self, source: int) -> bool:
-        orders = sum(e.source == source for e in self._running.values())
-        return orders >= self._limits.settles_per_server
 
     async def _send_order(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
         version = chunk.version
@@ -385,7 +321,7 @@ class Resync:
                 return
             change = ReplicaChange(chunk.handle, version, order.servers, order.lost)
             if not await self._raise(entry, change):
-                entry.again = True
+                self._schedule(entry)
                 return
             version = entry.unserved
         entry.source = order.source
@@ -472,7 +408,8 @@ class Resync:
         self.copied_bytes += answer.copied_bytes
         for server in (order.source, *order.chain):
             entry.failures.pop(server, None)
-        entry.served, entry.attempts, entry.urgent, entry.lost = version, 0, False, False
+        entry.served, entry.urgent, entry.lost = version, False, False
+        self._work.forget_failures(entry.handle)
         entry.full.clear()
         if entry.unserved == version:
             entry.unserved, entry.source = 0, None
@@ -496,7 +433,7 @@ class Resync:
             entry.failures[server] = max(FAILURES_MAX - 1, entry.failures.get(server, 0))
         failed = failed or any(entry.failures[s] >= FAILURES_MAX for s in order.left_out)
         if entry.unserved or entry.suspected >= version or (order.suffices and failed):
-            entry.again = True
+            self._schedule(entry)
         else:
             self._rest(entry, order.servers, version)
 
@@ -514,7 +451,7 @@ class Resync:
         for server in behind:
             entry.failures[server] = min(entry.failures.get(server, 0), FAILURES_MAX - 1)
         entry.rounds += 1
-        self._schedule(entry, self._backoff_s(entry.rounds + 3))
+        self._schedule(entry, self.queue.backoff_s(WorkKind.RESYNC, entry.rounds + 3))
 
     def _failed(self, entry: PendingResync, order: Order, version: int, error: Failure) -> None:
         blamed = self._blamed(order, error)
@@ -525,24 +462,24 @@ class Resync:
             return
         if blamed == order.source and self._chunkservers.connected(blamed) is None:
             # It is gone; the next attempt shows whether the others can be reached.
-            entry.again = True
+            self._schedule(entry)
             return
         if error.errno == errno.ENOSPC and blamed in order.chain and blamed not in order.joining:
             # Its replica has everything that was acknowledged, so it can be the source.
             entry.full = {blamed: None}
         elif error.errno == errno.EROFS and entry.failures.get(blamed, 0) < FAILURES_MAX:
             entry.failures[blamed] = FAILURES_MAX  # this will not change soon
-            entry.again = True
+            self._schedule(entry)
             return
         elif error.code in _MEMBER_FAILED or error.code in (Code.NO_REPLICA, Code.STALE_VERSION):
             entry.failures[blamed] = entry.failures.get(blamed, 0) + 1
-        self._try_later(entry)
+        self._work.back_off(entry.handle)
 
     def _miss(self, entry: PendingResync, server: int) -> None:
         """The server has no replica. Look at the chunk again."""
         self._notes.put(entry.handle, server, MISSING)
         self.on_changed(entry.handle)
-        entry.again = True
+        self._schedule(entry)
 
     def _blamed(self, order: Order, error: Failure) -> int:
         for server in order.chain:

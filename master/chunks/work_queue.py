@@ -141,6 +141,10 @@ class Owner(Generic[K]):
         """The number of keys of that kind that wait, run or are delayed."""
         return sum(self._counts[kind, state] for state in _State)
 
+    def waiting(self) -> int:
+        """The number of keys that wait for their turn, without delayed ones."""
+        return sum(self._counts[kind, _State.WAITING] for kind in WorkKind)
+
     def add(self, kind: WorkKind, key: K) -> bool:
         """Queue the key. Returns False if that changes nothing, or if the kind's queue is full.
 
@@ -162,15 +166,25 @@ class Owner(Generic[K]):
         self._queue._plan(item, kind, _State.DELAYED if after_s > 0 else _State.WAITING, after_s)
 
     def back_off(
-        self, key: K, *, at_most_s: float = inf, failed: bool = True, avoid: int | None = None
+        self,
+        key: K,
+        *,
+        kind: WorkKind | None = None,
+        at_most_s: float = inf,
+        failed: bool = True,
+        avoid: int | None = None,
     ) -> None:
-        """Delay a queued key for a time that doubles with each failure. `avoid`: see `avoided`."""
+        """Delay a queued key for a time that doubles with each failure.
+
+        `kind`: its present kind, if that has changed. `avoid`: the server to blame (`avoided`).
+        """
         item = self._items[key]
-        delay_s = min(at_most_s, self._queue.backoff_s(item.kind, item.failures + 1))
+        kind = item.kind if kind is None else kind
+        delay_s = min(at_most_s, self._queue.backoff_s(kind, item.failures + 1))
         item.failures += failed
         if avoid is not None:
             item.avoid = (*item.avoid[-2:], avoid)
-        self._queue._plan(item, item.kind, _State.BACKOFF, delay_s)
+        self._queue._plan(item, kind, _State.BACKOFF, delay_s)
 
     def forget_failures(self, key: K) -> None:
         """Begin the key's backoff anew. A key that leaves the queue needs no such call."""
@@ -185,7 +199,7 @@ class Owner(Generic[K]):
         """The servers that were blamed for the key's last three failures."""
         return self._items[key].avoid if key in self._items else ()
 
-    def resume(self, which: Callable[[K], bool] = lambda _: True) -> None:
+    def resume(self, which: Callable[[K], bool]) -> None:
         """End the delays of these keys. Their backoff goes on doubling if they fail again."""
         for key, item in list(self._items.items()):
             if item.state in (_State.DELAYED, _State.BACKOFF) and which(key):
@@ -213,6 +227,12 @@ class WorkQueue:
         """Register a part. `turn` must not block. A Failure that it raises means backoff."""
         self._owners.append(Owner(self, turn))
         return self._owners[-1]
+
+    def resume(self) -> None:
+        """End all delays except those of resyncs, since a server is back or has a new mode."""
+        for _, number, item in list(self._timers):
+            if item.timer == number and item.kind > WorkKind.RESYNC:
+                self._place(item, item.kind, _State.WAITING)
 
     # -- load and status
 
@@ -251,6 +271,10 @@ class WorkQueue:
     def waiting(self, group: Group) -> int:
         """The number of the group's keys that wait for their turn, without delayed ones."""
         return sum(len(keys) for kind, keys in self._waiting.items() if kind.group is group)
+
+    def running(self, kind: WorkKind) -> int:
+        """The number of running jobs of that kind."""
+        return sum(item.kind is kind for item in self._running[kind.group])
 
     def is_full(self, kind: WorkKind) -> bool:
         """Whether further keys of that kind are refused."""

@@ -29,6 +29,7 @@ from dfs.messages.cluster import (
     GetClusterStatus,
     GetRepairStatus,
     MasterStatus,
+    QueuedWork,
     RemoveServer,
     RepairClass,
     RepairStatus,
@@ -116,6 +117,7 @@ class FakeLeader:
             cap_bytes_per_s=2 * GIB,
             eta_s=float(left),
             stuck="" if self._per_look else "no server has room",
+            queue=(QueuedWork("draining", 3, 1, 0),),
         )
 
     def _said(self, server: int, disk: str, mode: ServerMode) -> ServerRepair:

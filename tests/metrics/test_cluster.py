@@ -8,7 +8,7 @@ import pytest
 
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReadChunk, WriteChunk
-from dfs.messages.cluster import RepairClass, RepairStatus
+from dfs.messages.cluster import QueuedWork, RepairClass, RepairStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from dfs.messages.scrubbing import DiskScrub, ScrubPass
@@ -341,7 +341,9 @@ def test_a_chunkserver_tells_of_its_scrub(tmp_path: Path) -> None:
 def test_the_leader_tells_of_the_repair_queue(tmp_path: Path) -> None:
     async def scenario(cluster: WatchedCluster) -> None:
         classes = (RepairClass("endangered", 7, 2, 4096), RepairClass("surplus", 1, 0, 0))
-        status = RepairStatus(classes, (), 10.0, 2048, 3.0, 512, 1)
+        status = RepairStatus(
+            classes, (), 10.0, 2048, 3.0, 512, 1, "", (QueuedWork("resync", 5, 4, 3),)
+        )
         leader = cluster.leader()
         maintenance = cluster.leadership().maintenance
         maintenance.repair_status = lambda: status  # type: ignore[method-assign]
@@ -349,6 +351,9 @@ def test_the_leader_tells_of_the_repair_queue(tmp_path: Path) -> None:
         assert seen.value("dfs_master_repair_chunks", **{"class": "endangered"}) == 7
         assert seen.value("dfs_master_repair_running", **{"class": "endangered"}) == 2
         assert seen.value("dfs_master_repair_bytes", **{"class": "endangered"}) == 4096
+        for field, value in {"waiting": 5, "running": 4, "backoff": 3}.items():
+            assert seen.value(f"dfs_master_queue_{field}", kind="resync") == value
+            assert seen.value(f"dfs_master_queue_{field}", kind="packing") == 0
         assert seen.value("dfs_master_repair_copied_bytes_total") == 512
         assert seen.value("dfs_master_unreadable_chunks") == 1
         other = next(name for name in cluster.running if name != leader)

@@ -45,6 +45,7 @@ def report(
         *made,
         "",
         *(repair_lines(leader.repair) if leader.repair is not None else ()),
+        *(queue_lines(leader.repair) if leader.repair is not None else ()),
         scrub_line(servers, now_ns),
         encryption_line(answers, servers),
         *history_lines(leader.status.history),
@@ -95,6 +96,16 @@ def repair_lines(repair: RepairStatus) -> list[str]:
         size = human_bytes(c.bytes) if c.bytes else "-"
         rows.append([printable(c.name), str(c.chunks), str(c.running), size])
     return made + _indented(output.table(rows, right=frozenset({1, 2, 3})))
+
+
+def queue_lines(repair: RepairStatus) -> list[str]:
+    """Return the leader's queue of work on chunks; nothing if it is empty."""
+    if not repair.queue:
+        return []
+    rows = [["kind", "waiting", "running", "in backoff"]]
+    for q in repair.queue:
+        rows.append([printable(q.kind), str(q.waiting), str(q.running), str(q.backoff)])
+    return ["queue:", *_indented(output.table(rows, right=frozenset({1, 2, 3})))]
 
 
 def _pace(repair: RepairStatus, left_bytes: int) -> str:

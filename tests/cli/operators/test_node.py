@@ -322,5 +322,8 @@ def test_status_tells_programs_the_same(lead: Lead) -> None:
     assert codes == ["LACKS_COPIES", "SERVER_DEAD"]
     assert [note["code"] for note in status["notes"]] == ["EMPTY_SERVER_DEAD"]
     assert status["repair"]["cap_bytes_per_s"] == 2 << 30
+    assert status["repair"]["queue"] == [
+        {"kind": "draining", "waiting": 3, "running": 1, "backoff": 0}
+    ]
     assert len(status["chunkservers"]) == 4
     assert dfs("status") == Exit.OK

@@ -6,7 +6,14 @@ from dfs.admin.chunkservers import disk_table, joined
 from dfs.admin.health import judge
 from dfs.cli.operators.status_screen import FINDINGS_MAX, SERVERS_MAX, repair_lines, report
 from dfs.client.masters.direct_queries import Answer
-from dfs.messages.cluster import ClusterStatus, DiskReport, RepairClass, RepairStatus, ServerMode
+from dfs.messages.cluster import (
+    ClusterStatus,
+    DiskReport,
+    QueuedWork,
+    RepairClass,
+    RepairStatus,
+    ServerMode,
+)
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
 GIB = 1 << 30
@@ -146,6 +153,16 @@ def test_repair_tells_classes_rate_and_time_left() -> None:
         "  endangered            12        2     1.0G",
         "  under-replicated      77        1     4.0G",
         "  deletions              5        5        -",
+    ]
+
+
+def test_the_queue_is_shown_by_kind() -> None:
+    work = (QueuedWork("resync", 0, 2, 1), QueuedWork("packing", 1200, 4, 0))
+    lines = screen(status(), but(IDLE, queue=work))
+    assert lines[lines.index("queue:") :][1:4] == [
+        "  kind     waiting  running  in backoff",
+        "  resync         0        2           1",
+        "  packing     1200        4           0",
     ]
 
 

@@ -510,6 +510,9 @@ def test_the_status_tells_what_is_done_and_how_long_it_takes(tmp_path: Path) -> 
         busy, lacking = await status(writer), await class_of(writer, "under-replicated")
         assert 0 < lacking.chunks < had
         assert lacking.running > 0
+        (queued,) = (q for q in busy.queue if q.kind == "under-replicated")
+        assert (queued.running, queued.backoff, quiet.queue) == (lacking.running, 0, ())
+        assert queued.waiting + queued.running == lacking.chunks
         assert busy.bytes_per_s > 0
         assert 0 < busy.eta_s < 300
         assert busy.copied_bytes > 0

@@ -1,4 +1,4 @@
-"""How long repair leaves a chunk alone, and as what one waits."""
+"""Pending moves, and the retired queue and backoff of repair, which older programs may use."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import cast
 
 from dfs.config import MasterLimits
 from master.chunks.repair_plan import RepairClass
-from master.chunks.repair_queue import Backoff, PendingMoves, RepairQueue
+from master.chunks.repair_queue import PendingMoves, RepairQueue, Resting
 from master.tables import Tables
 
 LIMITS = MasterLimits()
@@ -19,7 +19,7 @@ NO_TABLES = cast(Tables, None)  # only the walk reads them
 
 
 def test_a_failing_chunk_rests_for_longer_and_longer() -> None:
-    resting = Backoff(LIMITS)
+    resting = Resting(LIMITS)
     resting.failed(1, USUAL, 0.0)
     assert resting.rests(1, USUAL, 0.9 * LIMITS.repair_retry_s)
     assert not resting.rests(1, USUAL, 1.1 * LIMITS.repair_retry_s)
@@ -28,7 +28,7 @@ def test_a_failing_chunk_rests_for_longer_and_longer() -> None:
 
 
 def test_an_endangered_one_rests_for_a_shorter_time() -> None:
-    resting = Backoff(LIMITS)
+    resting = Resting(LIMITS)
     resting.failed(1, URGENT, 0.0, avoid=7)
     assert resting.rests(1, URGENT, 0.9 * LIMITS.repair_interval_s)
     assert not resting.rests(1, URGENT, 1.1 * LIMITS.repair_interval_s)
@@ -36,14 +36,14 @@ def test_an_endangered_one_rests_for_a_shorter_time() -> None:
 
 
 def test_one_that_has_become_endangered_does_not_rest_any_more() -> None:
-    resting = Backoff(LIMITS)
+    resting = Resting(LIMITS)
     resting.failed(1, LATER, 0.0)
     assert resting.rests(1, LATER, 1.0)
     assert not resting.rests(1, URGENT, 1.0)
 
 
 def test_all_rests_end_when_somebody_is_back_and_go_on_doubling_in_vain() -> None:
-    resting = Backoff(LIMITS)
+    resting = Resting(LIMITS)
     for _ in range(3):
         resting.failed(1, USUAL, 0.0)
     resting.pause(2, USUAL, 0.0, 100.0)
@@ -55,9 +55,9 @@ def test_all_rests_end_when_somebody_is_back_and_go_on_doubling_in_vain() -> Non
 
 
 def test_a_rest_until_resynced_ends_with_a_change_and_other_rests_do_not() -> None:
-    resting = Backoff(LIMITS)
-    resting.until_resynced(1, USUAL, 0.0, 10.0)
-    resting.until_resynced(2, USUAL, 0.0, 10.0)
+    resting = Resting(LIMITS)
+    resting.until_settled(1, USUAL, 0.0, 10.0)
+    resting.until_settled(2, USUAL, 0.0, 10.0)
     resting.pause(2, USUAL, 0.0, 10.0)
     for handle in (1, 2, 3):
         resting.changed(handle, 1.0)
