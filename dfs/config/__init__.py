@@ -204,7 +204,6 @@ class MasterLimits:
     rebalance_band: float = 0.05
     rebalance_bytes_per_s: int = 50 << 20  # rate of rebalancing, as part of `repair_bytes_per_s`
     rebalance_copies_at_once: int = 2  # replicas that rebalancing copies at a time
-    pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
     drain_page: int = 1024  # replicas of a drained disk that are listed at a time
     snapshot_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
     snapshots_kept: int = 24  # number of metadata dumps that are kept
@@ -216,6 +215,7 @@ class MasterLimits:
     dump_piece_bytes: int = 1 << 20
     # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
     clock_doubt_s: float = 86_400.0
+    pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
 
 
 @dataclass(frozen=True)

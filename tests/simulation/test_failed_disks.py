@@ -119,7 +119,11 @@ def test_what_is_on_it_does_not_count_as_a_copy(
             return await lacks(client) == expected
 
         await until(cluster, told)
-        assert (await repair(client)).unreadable == unreadable
+
+        async def assessed() -> bool:  # repair counts at intervals
+            return (await repair(client)).unreadable == unreadable
+
+        await until(cluster, assessed, patience_s=2)
         world.restart("chunkserver-1")
 
         async def copied() -> bool:

@@ -21,7 +21,11 @@ from dfs.messages.cluster import (
     SetServerMode,
 )
 from dfs.messages.metadata import ChunkLocation
+from dfs.namespace.records import key
 from dfs.upgrade.levels import Release
+from master.state.queries import chunk_by_handle
+from master.state.records import Packing
+from master.tables import CHUNKS
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of
 from tests.simulation.world import World
@@ -455,6 +459,23 @@ def test_a_fresh_chunk_may_lack_replicas_and_one_made_since_is_not_lost(tmp_path
         assert all(len(servers_of(c)) == 3 for c in await writer.chunks())
 
     simulate(tmp_path, scenario, "aaa")
+
+
+def test_a_packed_chunk_is_left_alone(tmp_path: Path) -> None:
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (made,) = await writer.make()
+        leadership = cluster.leadership()
+        tables = leadership.repair._tables
+        packing = Packing(1, 0, 1, 4096, (), (1,))
+        packed = dataclasses.replace(chunk_by_handle(tables, made.handle), packing=packing)
+        tables.put(CHUNKS, key(made.handle), packed.encode())
+        leadership.resync.doubt(made.handle, made.version)
+        cluster.kill(servers_of(made)[0])
+        await cluster.world.clock.sleep(2 * LIMITS.repair_grace_s)
+        assert chunk_by_handle(tables, made.handle) == packed
+        assert (leadership.resync.counts(), fetches(cluster)) == ((0, 0), [])
+
+    simulate(tmp_path, scenario, "aaaa")
 
 
 def test_copies_are_bounded_in_number_and_rate(tmp_path: Path) -> None:
