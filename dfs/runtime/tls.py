@@ -35,7 +35,8 @@ STREAM_BYTES, GROWTH_BYTES = 160 << 10, 896 << 10
 class TlsStream:
     """A `Stream` through another stream, which it owns. Call `begin` first.
 
-    `may_grow` is asked before the buffers become larger than one record.
+    `may_grow` is asked before the buffers become larger than one record. `host` is the name that
+    the certificate of a server must have, if the context checks names.
     """
 
     def __init__(
@@ -45,10 +46,11 @@ class TlsStream:
         *,
         accepts: bool,
         may_grow: Callable[[], bool] = lambda: True,
+        host: str | None = None,
     ) -> None:
         self._stream, self._may_grow = stream, may_grow
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=accepts)
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, accepts, host)
         self._received = memoryview(bytearray(_RECEIVE_MIN_BYTES))
         self._is_dry = False  # the last receive emptied the stream
         self._is_full = False  # the last reader's buffer was filled, so there may be more data

@@ -1,0 +1,181 @@
+"""An outside S3 bucket for simulated clusters: objects in a dictionary, and faults to switch on.
+
+    outside = SimBucket()
+    await world.start(NODE, outside.run)
+    bucket = Bucket(env, "cold", SETTINGS)
+    outside.faults.extend([throttle, cut_answer])   # one for each of the next requests
+    outside.fault = fail                            # for all requests after those; None: no fault
+
+It checks signatures and checksums, but not the time of a signature. The world makes it unreachable
+(`crash`, `isolate`, `silence`); the objects outlast `crash` and `restart`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from urllib.parse import quote_plus
+
+import trio
+
+from chunkserver.packs.bucket import BucketSettings
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.auth import sigv4
+from dfs.http.connection import Refusal, Request, Response
+from dfs.http.ranges import byte_range
+from dfs.http.server import Server
+from dfs.runtime import Env
+
+NODE, ADDRESS = "outside", "outside:9000"
+SETTINGS = BucketSettings(f"http://{ADDRESS}", "cold", "access", "very-secret", prefix="dfs/")
+
+Serve = Callable[[], Awaitable[Response]]  # carries the request out
+Fault = Callable[[Request, Serve], Awaitable[Response]]
+
+
+def error(status: int, code: str, message: str = "") -> Response:
+    return Response(status, body=xml.write("Error", {"Code": code, "Message": message}))
+
+
+def answering(response: Response) -> Fault:
+    """The fault of giving this answer, and doing nothing."""
+
+    async def fault(request: Request, serve: Serve) -> Response:
+        return replace(response)
+
+    return fault
+
+
+fail = answering(error(500, "InternalError"))
+throttle = answering(error(503, "SlowDown", "Please reduce your request rate."))
+
+
+async def cut_request(request: Request, serve: Serve) -> Response:
+    """The connection ends, and nothing is done."""
+    raise OSError("cut")
+
+
+async def lose_answer(request: Request, serve: Serve) -> Response:
+    """The request is carried out, and then the connection ends."""
+    await serve()
+    raise OSError("cut")
+
+
+async def cut_answer(request: Request, serve: Serve) -> Response:
+    """The request is carried out, and the connection ends in the middle of the answer."""
+    whole = await serve()
+    if not whole.body:
+        raise OSError("cut")
+
+    async def half():
+        yield whole.body[: len(whole.body) // 2]
+        raise OSError("cut")
+
+    return Response(whole.status, whole.headers, pieces=half(), length_bytes=len(whole.body))
+
+
+async def ignore_range(request: Request, serve: Serve) -> Response:
+    request.headers.pop("range", None)
+    return await serve()
+
+
+FAULTS = (fail, throttle, cut_request, lose_answer, cut_answer)  # those that may pass
+
+
+class SimBucket:
+    """The bucket and its server. The keys of `objects` include the prefix."""
+
+    def __init__(self, settings: BucketSettings = SETTINGS, page_keys: int = 3) -> None:
+        self.settings, self.page_keys = settings, page_keys
+        self.objects: dict[str, bytes] = {}
+        self.faults: deque[Fault] = deque()
+        self.fault: Fault | None = None
+        self.requests = 0
+
+    async def run(self, env: Env, *, task_status=trio.TASK_STATUS_IGNORED) -> None:
+        address = self.settings.endpoint.removeprefix("http://")
+        await _Server(env, self).run(address, task_status=task_status)
+
+    async def answer(self, request: Request) -> Response:
+        self.requests += 1
+        fault = self.faults.popleft() if self.faults else self.fault
+        serve = partial(self._serve, request)
+        return await (fault(request, serve) if fault else serve())
+
+    async def _serve(self, request: Request) -> Response:
+        bucket, _, key = request.path[1:].partition("/")
+        if not self.settings.path_style:
+            bucket, key = request.headers["host"].partition(".")[0], request.path[1:]
+        if refusal := self._denial(request):
+            return refusal
+        if bucket != self.settings.bucket:
+            return error(404, "NoSuchBucket")
+        if request.method == "PUT":
+            return await self._put(request, key)
+        if request.method == "DELETE":
+            self.objects.pop(key, None)
+            return Response(204)
+        return self._get(request, key) if key else self._list(request)
+
+    def _denial(self, request: Request) -> Response | None:
+        claim = sigv4.claim_of(request)
+        if claim is None or claim.access_key != self.settings.access_key:
+            return error(403, "InvalidAccessKeyId")
+        if claim.scope.split("/")[1] != self.settings.region:
+            return error(400, "AuthorizationHeaderMalformed")
+        if claim.signature != sigv4.signature_of(request, claim, self.settings.secret_key):
+            return error(403, "SignatureDoesNotMatch")
+        return None
+
+    async def _put(self, request: Request, key: str) -> Response:
+        data = bytearray()
+        while piece := await request.body.read():
+            data += piece
+        digest = hashlib.sha256(data).hexdigest()
+        if digest != request.headers["x-amz-content-sha256"]:
+            return error(400, "XAmzContentSHA256Mismatch")
+        self.objects[key] = bytes(data)
+        return Response(200, {"ETag": f'"{digest[:32]}"'})
+
+    def _get(self, request: Request, key: str) -> Response:
+        data = self.objects.get(key)
+        if data is None:
+            return error(404, "NoSuchKey")
+        wanted = byte_range(request.headers.get("range", ""), len(data))
+        if wanted is None:
+            return Response(200, body=data)
+        start, stop = wanted
+        if start >= len(data):
+            return error(416, "InvalidRange")
+        told = {"Content-Range": f"bytes {start}-{stop - 1}/{len(data)}"}
+        return Response(206, told, data[start:stop])
+
+    def _list(self, request: Request) -> Response:
+        prefix, after = request.query["prefix"], request.query.get("continuation-token", "")
+        keys = sorted(key for key in self.objects if key.startswith(prefix) and key > after)
+        page, goes_on = keys[: self.page_keys], len(keys) > self.page_keys
+        listing = {
+            "EncodingType": "url",
+            "IsTruncated": goes_on,
+            "NextContinuationToken": page[-1] if goes_on else None,
+            "Contents": [{"Key": quote_plus(key), "Size": len(self.objects[key])} for key in page],
+        }
+        return Response(200, body=xml.write("ListBucketResult", listing))
+
+
+class _Server(Server):
+    def __init__(self, env: Env, bucket: SimBucket) -> None:
+        super().__init__(env)
+        self._bucket = bucket
+
+    async def _answer(self, request: Request) -> Response:
+        try:
+            return await self._bucket.answer(request)
+        except Refusal as refusal:
+            return self._refused(refusal)
+
+    def _refused(self, refusal: Refusal) -> Response:
+        return error(400, refusal.code, refusal.message)
