@@ -13,7 +13,7 @@ The checks have the same order as in Linux and in `dfs.namespace`, since the fir
 
 An answer is a tuple of `Shown`, one per inode, or None if there is nothing to show. `UNKNOWN` is
 the errno of an operation that was lost with its session: it has taken effect before its end, or
-never will.
+never will. It may have an answer all the same, of which only the inode numbers are used.
 """
 
 from __future__ import annotations
@@ -122,12 +122,32 @@ def step(state: Names, op: Op) -> Iterator[Names]:
         if op.is_open:
             yield after
         elif op.errno == UNKNOWN:
-            yield after
+            yield from _in_doubt(after, shown or (), op)
             yield state
         elif op.errno == code and (code or shown is None):
             yield after
         elif op.errno == code:
             yield from _bound(after, shown or (), op.answer)
+
+
+def _in_doubt(after: Names, mine: tuple[Shown, ...], op: Op) -> Iterator[Names]:
+    """Yield the states after an operation in doubt, if it has taken effect.
+
+    An inode that it has made has the number of its answer. An inode that it has only seen may have
+    that number, since it may also have seen one that was lost.
+    """
+    told = {(s.name, s.kind): s.inode for s in op.answer or () if isinstance(s, Shown)}
+    new = {s.inode: told[s.name, s.kind] for s in mine if s.inode < 0 and (s.name, s.kind) in told}
+    if -1 - op.number not in new:
+        yield after
+    if new and _are_free(after, new):
+        yield _renumbered(after, new)
+
+
+def _are_free(state: Names, new: dict[int, int]) -> bool:
+    """Whether the new numbers differ from each other, and from those in use."""
+    numbers = {*new.values()}
+    return len(numbers) == len(new) and numbers.isdisjoint(t.inode for t in state.traits)
 
 
 def _bound(state: Names, mine: tuple[Shown, ...], told: tuple[Shown, ...]) -> Iterator[Names]:
@@ -139,10 +159,9 @@ def _bound(state: Names, mine: tuple[Shown, ...], told: tuple[Shown, ...]) -> It
         if expected[1:] != seen[1:] or inodes.setdefault(expected.inode, seen.inode) != seen.inode:
             return
     new = {here: there for here, there in inodes.items() if here != there}
-    known = {trait.inode for trait in state.traits}
     if not new:
         yield state
-    elif max(new) < 0 and known.isdisjoint(new.values()) and len({*new.values()}) == len(new):
+    elif max(new) < 0 and _are_free(state, new):
         yield _renumbered(state, new)
 
 

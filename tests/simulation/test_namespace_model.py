@@ -11,6 +11,7 @@ from tests.simulation import namespace_model as model
 from tests.simulation.histories import Script
 from tests.simulation.linearize import Verdict, check
 from tests.simulation.namespace_model import DIRECTORY, FILE, SYMLINK, UNKNOWN, Names, Shown, step
+from tests.simulation.workloads.names import evidence
 
 A, B = 1, 2  # the shared directories
 
@@ -34,7 +35,7 @@ class Client(Script):
 
     @property
     def verdict(self) -> Verdict[Names]:
-        return check(self.ops, Names((A, B)), step)
+        return check(evidence(self.ops), Names((A, B)), step)
 
     @property
     def holds(self) -> bool:
@@ -218,6 +219,37 @@ def test_an_operation_lost_with_its_session_is_over_when_its_client_was_told(
     client.told("lookup", A, b"a", answer=file(10))
     assert client.holds
     client.told("lookup", A, b"a", errno=errno.ENOENT)
+    assert not client.holds
+
+
+@pytest.mark.parametrize("changed", [10, 11])
+def test_a_creation_in_doubt_has_the_number_of_its_answer(client: Client, changed: int) -> None:
+    client.told("create", A, b"a", 0o644, True, answer=file(10), errno=UNKNOWN)
+    client.told("chmod", changed, 0o600, answer=file(changed, mode=0o600))
+    assert client.holds == (changed == 10)
+
+
+def test_a_creation_in_doubt_is_never_seen_with_another_number(client: Client) -> None:
+    client.told("create", A, b"a", 0o644, True, answer=file(10), errno=UNKNOWN)
+    client.told("lookup", A, b"a", answer=file(11))
+    assert not client.holds
+
+
+def test_a_look_in_doubt_may_show_the_number_of_a_lost_creation(client: Client) -> None:
+    client.loses("create", A, b"a", 0o644, True)
+    client.told("lookup", A, b"a", answer=file(10, 2), errno=UNKNOWN)  # with a link that was lost
+    client.told("chmod", 10, 0o600, answer=file(10, mode=0o600))
+    assert client.holds
+    client.told("lookup", A, b"a", answer=file(11, mode=0o600))
+    assert not client.holds
+
+
+def test_a_look_in_doubt_may_have_seen_what_was_lost(client: Client) -> None:
+    client.loses("create", A, b"a", 0o644, True)
+    client.told("lookup", A, b"a", answer=file(10), errno=UNKNOWN)
+    client.told("lookup", A, b"a", answer=file(11))
+    assert client.holds
+    client.told("stat", 10, answer=file(10))
     assert not client.holds
 
 

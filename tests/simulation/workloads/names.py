@@ -179,7 +179,7 @@ class Recorder:
         """Everything recorded must be linearizable from empty directories."""
         for op in self.ops:
             self._doubt(op)
-        ops = [op for op in self.ops if not (op.action in READS and _is_unknown(op))]
+        ops = evidence(self.ops)
         verdict = linearize.check(ops, Names(tuple(roots)), namespace_model.step)
         reach = self._stage.reach
         reach["checked.names"] += len(ops)
@@ -209,8 +209,13 @@ def _described(state: Names) -> str:
     return "{" + "; ".join(shown) + "}"
 
 
-def _is_unknown(op: Op) -> bool:
-    return op.is_open or op.errno == UNKNOWN
+def evidence(ops: Iterable[Op]) -> list[Op]:
+    """All but the reads that say nothing. One in doubt may still show an inode's number."""
+
+    def is_silent(op: Op) -> bool:
+        return op.is_open or (op.errno == UNKNOWN and not op.answer)
+
+    return [op for op in ops if not (op.action in READS and is_silent(op))]
 
 
 def _shown(attributes: Attributes, name: bytes = b"") -> Shown:
