@@ -85,21 +85,33 @@ class Upgrade:
 
     def guarding(self, handlers: Handlers) -> Handlers:
         """Return the same handlers, but refuse registration to nodes that are too old."""
-        guarded = dict(handlers)
-        for message in (RegisterServer, OpenSession):
-            guarded[message] = partial(self._guarded, handlers[message])
-        return guarded
+        return {
+            **handlers,
+            RegisterServer: partial(self._register, handlers[RegisterServer]),
+            OpenSession: partial(self._open, handlers[OpenSession]),
+        }
 
-    def _guarded(self, handler: Callable[[Request], Any], request: Request) -> Any:
-        message: RegisterServer | OpenSession = request.message
-        if isinstance(message, RegisterServer):
-            who, needed = f"chunkserver {message.server}", self._needed
-        else:
-            who, needed = f"client {message.client}", LEVELS[self._needed].clients
-        reason = refusal(who, message.release, needed)
-        if reason:
-            raise Failure(Code.CONFIG, reason)
+    def _register(self, handler: Callable[[Request], Any], request: Request) -> Any:
+        message: RegisterServer = request.message
+        _admit(f"chunkserver {message.server}", message.release, self._needed)
         return handler(request)
+
+    async def _open(self, handler: Callable[[Request], Any], request: Request) -> Any:
+        """The level may begin to rise before the session counts, so this checks again after it.
+
+        A session that is refused then is never used, and expires.
+        """
+        message: OpenSession = request.message
+        who = f"client {message.client}"
+        _admit(who, message.release, LEVELS[self._needed].clients)
+        opened = await handler(request)
+        _admit(who, message.release, LEVELS[self._needed].clients)
+        return opened
+
+
+def _admit(who: str, release: Release, needed: int) -> None:
+    if reason := refusal(who, release, needed):
+        raise Failure(Code.CONFIG, reason)
 
 
 def _lags(who: str, release: Release | None, level: int) -> Iterator[str]:

@@ -19,7 +19,7 @@ all nodes know the next one (`master.upgrade`). The rules:
 - Take the last level of `LEVELS` if no release has had it yet; otherwise append one with the next
   release. If the feature concerns clients (a row that they cache, a message that they get), set
   `clients` to that level. Then the leader waits for them, too, and older clients cannot begin a
-  session.
+  session. Otherwise `clients` is that of the level before.
 - In masters, use the feature only where `level_at_least(tables, N)` is true. This works in the
   state machine as well, since the level is part of the state. Reading needs no check.
 - A client knows the level from its heartbeats (`Sessions.level`). Chunkservers know that level

@@ -30,6 +30,7 @@ from dfs.messages.recovery import GetRecovery
 from dfs.messages.rows import GetRows
 from dfs.rpc import Connection, Endpoint, Identity, connect
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import OURS
 from master.leadership import Leadership
 from master.server import MasterServer
 from tests.conftest import ExpectedLogs
@@ -145,7 +146,7 @@ def test_who_waits_for_a_chunk_to_be_settled_is_answered_when_the_leadership_end
             server.hanging.append(SettleChunk)
         answers: list[Submitted] = []
         async with line(cluster, leading(cluster)[0]) as connection:
-            session = (await ask(connection, OpenSession("asker"))).session
+            session = (await ask(connection, OpenSession("asker", OURS))).session
             drop = DropReplicas(writer.inode, 0, chunk.handle, chunk.version, (3,))
 
             async def submit() -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import HIGHEST, LEVELS, OURS, UNREPORTED, Level
-from master import upgrade
+from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, OURS, UNREPORTED, Release
+from master.clients.requests import Clients
 from master.state import queries
 from master.state.level import level_of
 from tests.master.chunks.fake_servers import FakeCluster
@@ -90,8 +90,6 @@ def test_clients_learn_the_level_while_their_session_goes_on(tmp_path: Path) -> 
 def test_clients_count_for_levels_that_concern_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with_clients = tuple(Level(level.release, number) for number, level in enumerate(LEVELS))
-    monkeypatch.setattr(upgrade, "LEVELS", with_clients)
     monkeypatch.setattr(sessions, "OURS", UNREPORTED)
 
     async def scenario(cluster: FakeCluster) -> None:
@@ -102,6 +100,7 @@ def test_clients_count_for_levels_that_concern_them(
             await cluster.world.clock.sleep(LONG_S)
             (awaited,) = cluster.leadership().upgrade.awaits()
             assert awaited.startswith("clients of an older release: 1 ")
+            assert level_of(cluster.leader().tables) == AT_REST - 1
         await cluster.until(lambda: has_risen(cluster))
         with pytest.raises(Failure, match=r"runs dfs 0\.1, which is too old") as caught:
             async with cluster.client():
@@ -109,3 +108,32 @@ def test_clients_count_for_levels_that_concern_them(
         assert caught.value.code is Code.CONFIG
 
     simulate(tmp_path, scenario)
+
+
+def test_an_older_client_is_refused_if_the_level_rises_while_its_session_begins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_session = Clients._open_session
+
+    async def late(clients: Clients, request):
+        await clients._env.clock.sleep(1.5)  # the leader looks at the level meanwhile
+        return await open_session(clients, request)
+
+    monkeypatch.setattr(Clients, "_open_session", late)
+    monkeypatch.setattr(sessions, "OURS", Release("0.4.0", AT_REST - 1))
+
+    async def scenario(cluster: FakeCluster) -> None:
+        cluster.servers[2].release = OURS
+        cluster.kill(2)
+        await cluster.back(2)
+        assert not has_risen(cluster)
+        with pytest.raises(Failure, match=r"runs dfs 0\.4\.0, which is too old"):
+            async with cluster.client():
+                pass
+
+    simulate(tmp_path, scenario)
+
+
+def test_no_level_lets_older_clients_in_again() -> None:
+    needed = [level.clients for level in LEVELS]
+    assert needed == sorted(needed)

@@ -16,7 +16,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
 from dfs.messages.snapshots import Snapshot
 from dfs.runtime import Env
-from dfs.upgrade.levels import OURS, UNREPORTED
+from dfs.upgrade.levels import AT_REST, OURS, UNREPORTED
+from master import upgrade
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC
@@ -147,6 +148,7 @@ def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
 ) -> None:
     """It would not forget where its chunks are, and write to them in place."""
     expected_logs("")
+    monkeypatch.setattr(upgrade, "HIGHEST", AT_REST - 1)  # later levels refuse such a client
 
     async def main(s: Scene) -> None:
         await s.clock.sleep(LEVEL_S)
