@@ -9,6 +9,7 @@ environment of its own:
 
     python -m tests.stored.cluster CHECKOUT/.venv/bin/dfs tests/stored/NAME.tar.xz [MASTERS]
 
+A version that has snapshots also stores two of them, and files that share a chunk.
 With several masters the last one is ended before there are any files, so it lacks all changes.
 """
 
@@ -24,6 +25,8 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +34,7 @@ from tests.local.ports import base_port
 
 HERE = Path(__file__).parent
 SERVERS = ("--masters", "1", "--chunkservers", "1")
+SNAPSHOTS = ("first", "second")
 DUMP, FACTS = "state.dump", "facts.json"
 
 
@@ -94,6 +98,26 @@ def fill(root: Path) -> None:
     os.chown(root / "small", 7, 8)
 
 
+def share(mount: Path, run: Callable[..., None]) -> None:
+    """Snapshots and clones, with chunks that are still shared and chunks that were changed."""
+    for name in ("clone", "changed clone"):
+        run("cp", "/d/e/large", f"/{name}")
+    for snapshot, changed in zip(SNAPSHOTS, ("changed clone", "cut"), strict=True):
+        run("snapshot", "create", snapshot)
+        with (mount / changed).open("r+b") as file:
+            file.write(b"after a snapshot")
+    (mount / "holes").rename(mount / "d" / "holes")
+
+
+def all_facts(mount: Path) -> dict[str, Any]:
+    """`facts` of the present, and of the snapshots that `share` takes."""
+    found = facts(mount)
+    for name in SNAPSHOTS:
+        below = facts(mount / ".snapshots" / name)
+        found |= {f".snapshots/{name}/{path}": about for path, about in below.items()}
+    return found
+
+
 def end_last(root: Path, masters: int) -> None:
     pid = json.loads((root / "run" / f"master-{masters}.json").read_text())["pid"]
     process = os.pidfd_open(pid)
@@ -117,7 +141,9 @@ def make(dfs: str, target: Path, masters: int = 1) -> None:
             if masters > 1:
                 end_last(root, masters)
             fill(mount)
-            (root / FACTS).write_text(json.dumps(facts(mount), indent=1))
+            if subprocess.run([dfs, "snapshot", "--help"], capture_output=True).returncode == 0:
+                share(mount, partial(run, "--config", root / "client.toml"))
+            (root / FACTS).write_text(json.dumps(all_facts(mount), indent=1))
             run("sync", mount)
             run("--config", root / "client.toml", "meta", "dump", root / DUMP)
         finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -22,11 +23,11 @@ from master.backup.dumps import reading
 from master.backup.opening import open_store
 from tests.chunkserver.cluster import chunkserver_config
 from tests.local.driver import Local
-from tests.stored.cluster import DUMP, FACTS, SERVERS, facts, unpack
+from tests.stored.cluster import DUMP, FACTS, SERVERS, all_facts, unpack
 from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
-KNOWN = ("a64cc6b",)
+KNOWN = ("a64cc6b", "d035de81")
 
 
 @pytest.fixture
@@ -109,9 +110,15 @@ def test_a_local_cluster_of_another_version_is_not_started(local: Local) -> None
 def test_what_an_earlier_release_wrote_is_read_as_it_was(local: Local, version: str) -> None:
     unpack(version, local.root)
     local.ok("up", *SERVERS, "--mount", local.mount)
-    assert facts(local.mount) == json.loads((local.root / FACTS).read_text())
+    stored = json.loads((local.root / FACTS).read_text())
+    assert all_facts(local.mount) == stored
     (local.mount / "small").write_bytes(b"changed")
     assert (local.mount / "small").read_bytes() == b"changed"
+    with (local.mount / "d/e/large").open("r+b") as file:  # clones and snapshots share its chunk
+        file.write(b"changed")
+        os.fsync(file.fileno())
+    changed = [path for path, about in all_facts(local.mount).items() if about != stored[path]]
+    assert changed == ["d/e/large", "second name", "small"]
     words = ("-m", "dfs.cli.main", "--config", str(local.root / "client.toml"), "fsck", "--deep")
     checked = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout + checked.stderr
