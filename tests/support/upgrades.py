@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.upgrade.levels import HIGHEST
+from dfs.upgrade.levels import AT_REST, HIGHEST
 from tests.whole.earlier import Cluster
 
 EARLIER, ITS_VERSION = "a64cc6b", "0.1"
@@ -11,6 +11,13 @@ LATER = "3aaf5fb"  # 0.2.0, the first release that knows levels
 
 def has_risen(cluster: Cluster) -> bool:
     return bool(cluster.overview()["leader"]["level"] == HIGHEST)
+
+
+def awaits_only_clients(cluster: Cluster) -> bool:
+    """Whether the level is as high as it gets while an older client has a session."""
+    told = cluster.overview()
+    notes = [note for note in told["notes"] if note["code"] == "UPGRADE"]
+    return told["leader"]["level"] == AT_REST - 1 and "waits for clients" in str(notes)
 
 
 def masters_agree(cluster: Cluster) -> bool:

@@ -10,7 +10,7 @@ import pytest
 
 from master.state.trash import LEAST_REMOVED_NS
 from tests.support.mounted_trash import described, dfs, until_kept
-from tests.support.upgrades import has_risen, masters_agree
+from tests.support.upgrades import awaits_only_clients, masters_agree
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
@@ -64,7 +64,7 @@ def test_trees_come_back_whichever_release_has_removed_them(
     cluster.replace("mount", 1, earlier)
     for role, id in (("master", 3), *(("chunkserver", id) for id in (1, 2, 3))):
         cluster.replace(role, id, None)
-    cluster.until(lambda: has_risen(cluster))
+    cluster.until(lambda: awaits_only_clients(cluster))
     run("echo new >$0/sub/new", "after")
     remove("after")
     restore("after", earlier)
