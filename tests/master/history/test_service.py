@@ -124,6 +124,7 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
     expected_logs(
         "No space left|the request names|is removed early: the chunkservers were nearly full"
     )
+    expected_logs("is yet to be resynced here")  # a write that is repeated after a full disk
     monkeypatch.setattr(retention, "PROTECTED_NS", 0)
     size = 4 * MIB
 
