@@ -18,6 +18,8 @@ PREFIX = "dfs_client_"
 COUNTERS = {
     "read_bytes": "Data given to programs.",
     "written_bytes": "Data taken from programs.",
+    "copied_bytes": "Data of shared or frozen chunks that was copied before a write.",
+    "borrowed_bytes": "Data of such chunks that new overlays borrowed, and did not copy.",
     "cache_hits": "Pieces of reads answered from read-ahead or unsent writes.",
     "cache_misses": "Pieces of reads that a chunkserver had to be asked for.",
     "row_hits": "Questions about names and attributes answered under leases.",

@@ -230,6 +230,10 @@ class CommitWrite(Message, tag=31):
     before. `open_ended` (from level 2 on, see `dfs.upgrade.levels`): until the next change of its
     data, the writer defers the size: it sends the file's end to the chunk in which the file ends
     now (`dfs.client.file.deferred_size`).
+
+    `taken` (from level 4 on) names blocks that overlays have stopped borrowing, and that are
+    durable there: index, handle and a bitmap for each overlay. An overlay in `cuts` stops borrowing
+    all blocks that are truncated; the writer has copied what stays of the first one.
     """
 
     inode: int
@@ -241,6 +245,7 @@ class CommitWrite(Message, tag=31):
     written_ns: int | None = None
     blocks: tuple[int, ...] = ()
     open_ended: bool = False
+    taken: tuple[tuple[int, int, bytes], ...] = ()
 
 
 class SetContents(Message, tag=34):
@@ -322,6 +327,10 @@ class ReplaceChunk(Message, tag=36):
     The copy exists and is durable. `handle` was reserved before (`metadata.TakeChunks`), and
     `blocks` is the number of its blocks with data. Nothing changes if the file has another chunk
     there by now, or was truncated there. Answers `ChunkMap` with the chunk as it is.
+
+    With `bases` (from level 4 on) the copy is an overlay. Each is the handle of a durable chunk
+    that nobody writes to, and a bitmap of the blocks that are borrowed from it. `blocks` does not
+    count these. Nothing changes if a base is gone.
     """
 
     inode: int
@@ -332,6 +341,7 @@ class ReplaceChunk(Message, tag=36):
     servers: tuple[int, ...]
     wanted: int
     blocks: int
+    bases: tuple[tuple[int, bytes], ...] = ()
 
 
 class QuotaState(enum.IntEnum):

@@ -43,6 +43,7 @@ from master.state.commands import EvictLost, ForgetLost
 from master.state.level import level_at_least
 from master.state.past import Past
 from master.state.recovery import recovering
+from master.state.references import freed_blocks
 from master.state.trash import TREES_LEVEL, Lost, expiry, records, trees
 from master.state.trash_usage import Load
 
@@ -293,13 +294,12 @@ class TrashLimits:
         rows = islice(self._tables.scan(EXTENTS, *range_of(file)), EXTENTS_SEEN)
         extents = [Extent.decode(value) for _, value in rows]
         frontier = Past(self._tables, snapshots.catalog(self._tables)).frontier_of(file)
-        own = (one for one in extents if one.handle >= frontier and self._is_alone(one.handle))
-        blocks = sum(max(1, one.blocks) for one in own)
+        blocks = sum(self._freed_blocks(one) for one in extents if one.handle >= frontier)
         return blocks * BLOCK_BYTES * inode.extents // max(1, len(extents))
 
-    def _is_alone(self, handle: int) -> bool:
-        chunk = queries.readable_chunk(self._tables, handle)
-        return chunk is not None and chunk.references == 1
+    def _freed_blocks(self, extent: Extent) -> int:
+        chunk = queries.readable_chunk(self._tables, extent.handle)
+        return 0 if chunk is None else freed_blocks(self._tables, chunk, extent.blocks)
 
     # -- choosing
 

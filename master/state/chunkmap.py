@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import errno
 
-from dfs.messages.metadata import ChunkLocation, ChunkMap, Replica
+from msgspec.structs import replace
+
+from dfs.chunk import bitmaps
+from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
 from dfs.namespace import extents
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key
 from dfs.namespace.refusals import refusal
@@ -51,8 +54,24 @@ def describe(tables: Readable, inode: Inode, first: int, count: int) -> ChunkMap
     for index, extent in extents.between(tables, inode.number, first, count):
         chunk = chunk_behind(tables, inode, index, extent)
         chunk.shared = chunk.shared or chunk.handle < frontier  # a snapshot may have it
-        locations.append(_location(tables, index, extent, chunk, addresses))
+        location = _location(tables, index, extent, chunk, addresses)
+        if chunk.bases:
+            location = replace(location, bases=_bases(tables, inode, index, chunk, addresses))
+        locations.append(location)
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(locations))
+
+
+def _bases(
+    tables: Readable, inode: Inode, index: int, overlay: Chunk, addresses: dict[int, str]
+) -> tuple[Borrowed, ...]:
+    found = []
+    for handle, blocks in overlay.bases:
+        extent = Extent(handle, blocks=blocks.bit_count())
+        base = chunk_behind(tables, inode, index, extent)
+        base.shared = True
+        location = _location(tables, index, extent, base, addresses)
+        found.append(Borrowed(bitmaps.encode(blocks), location))
+    return tuple(found)
 
 
 def _location(

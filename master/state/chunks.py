@@ -1,13 +1,14 @@
 """Operations on a file that also change its chunks: allocation, replacement and committed writes.
 
 The rules of `dfs.namespace` change the file's rows. This module adds what those rules do not know:
-handles, replicas, and whether a chunk was ever written.
+handles, replicas, the maps of overlays, and whether a chunk was ever written.
 """
 
 from __future__ import annotations
 
 import errno
 
+from dfs.chunk import bitmaps
 from dfs.chunk.redundancy import PIECES_MAX, Redundancy
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCKS_PER_CHUNK
@@ -18,9 +19,10 @@ from dfs.namespace import attributes, extents
 from dfs.namespace.records import Extent, key, key2
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
+from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import chunkmap, deferred_sizes, effects, replicas, snapshots
-from master.state.records import Chunk
+from master.state import chunkmap, deferred_sizes, effects, references, replicas, snapshots
+from master.state.records import Base, Chunk, is_possible_map
 from master.state.transaction import Transaction
 
 CHUNKS_PER_OPERATION = 4096
@@ -66,17 +68,46 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
     replicas.check_servers(operation.servers)
     if not 0 < operation.wanted <= PIECES_MAX or not 0 <= operation.blocks <= BLOCKS_PER_CHUNK:
         raise refusal(errno.EINVAL, f"a copy of chunk {operation.old_handle:x}")
+    bases = _checked_map(transaction, operation)
     for _, extent in extents.between(rows, inode.number, index, 1):
         if (extent.handle, extent.generation) != (operation.old_handle, operation.generation):
+            continue
+        if not _can_lend(transaction, bases):
             continue
         [handle] = _handles(transaction, operation.handle, 1)
         redundancy = Redundancy(max(operation.wanted, len(operation.servers)))
         fresh = not operation.blocks  # without data, no replica has been made yet
-        _new_chunk(transaction, handle, inode.number, index, redundancy, operation.servers, fresh)
-        copy = Extent(handle, extent.generation, None, operation.blocks)
+        about = handle, inode.number, index, redundancy, operation.servers
+        _new_chunk(transaction, *about, fresh, bases)
+        blocks = operation.blocks + sum(base.blocks.bit_count() for base in bases)
+        copy = Extent(handle, extent.generation, None, min(blocks, BLOCKS_PER_CHUNK))
         extents.replace(rows, inode, index, extent, copy)
     effects.carry_out(transaction, rows)
     return chunkmap.describe(transaction.tables, inode, index, 1)
+
+
+def _checked_map(transaction: Transaction, operation: ReplaceChunk) -> tuple[Base, ...]:
+    """Return the new chunk's map. Raises EINVAL for an impossible one."""
+    bases = tuple(Base(handle, bitmaps.decode(blocks)) for handle, blocks in operation.bases)
+    if bases and (transaction.level < AT_REST or not is_possible_map(bases)):
+        raise refusal(errno.EINVAL, f"the map of an overlay of chunk {operation.old_handle:x}")
+    return bases
+
+
+def _can_lend(transaction: Transaction, bases: tuple[Base, ...]) -> bool:
+    """Whether all bases still exist. Raises EINVAL for one that may change, or has no data."""
+    for handle, _ in bases:
+        base = chunkmap.find_chunk(transaction.tables, handle)
+        if base is None:
+            return False
+        if base.fresh or not _is_fixed(transaction, base):
+            raise refusal(errno.EINVAL, f"chunk {handle:x} as the base of an overlay")
+    return True
+
+
+def _is_fixed(transaction: Transaction, chunk: Chunk) -> bool:
+    """Whether the chunk is shared or frozen, so that its bytes must stay what they are."""
+    return chunk.shared or chunk.handle < snapshots.catalog(transaction.tables).frontier
 
 
 def _handles(transaction: Transaction, first: int, count: int) -> range:
@@ -104,10 +135,13 @@ def _new_chunk(
     redundancy: Redundancy,
     servers: tuple[int, ...],
     fresh: bool = True,
+    bases: tuple[Base, ...] = (),
 ) -> None:
     """Create a chunk to which no extent refers yet."""
     transaction.counters.chunks += 1
-    chunk = Chunk(handle, 1, 0, 0, inode, index, fresh, redundancy, servers)
+    chunk = Chunk(handle, 1, 0, 0, inode, index, fresh, redundancy, servers, bases=bases)
+    for base in bases:
+        references.borrow(transaction, base.handle, 1)
     transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
     transaction.count_replica_set(redundancy, servers, 1)
     for server in servers:  # a check may have ordered its early replicas to be deleted
@@ -117,13 +151,16 @@ def _new_chunk(
 def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -> Done:
     """Make written data part of the file.
 
-    The chunks that the client reports as written lose `fresh`.
+    The chunks that the client reports as written lose `fresh`. Overlays stop borrowing the blocks
+    that were written or truncated.
     """
     if len(operation.written) % 2:
         raise refusal(errno.EINVAL, f"commit of {len(operation.written)} numbers as written")
     answer = attributes.commit_write(rows, operation)
     inode = rows.inode(operation.inode)
-    extents.finish_truncations(rows, inode, operation.cuts)
+    for index, generation in zip(operation.cuts[::2], operation.cuts[1::2], strict=True):
+        if _truncate_map(transaction, inode.number, index, generation):
+            extents.finish_truncations(rows, inode, (index, generation))
     extents.note_blocks(rows, inode, operation.blocks)
     effects.carry_out(transaction, rows)
     deferred_sizes.note(transaction, inode, open_ended=operation.open_ended)
@@ -131,7 +168,37 @@ def commit_write(transaction: Transaction, rows: Rows, operation: CommitWrite) -
         for _, extent in extents.between(transaction.tables, operation.inode, index, 1):
             if extent.handle == handle:
                 _note_written(transaction, handle)
+    for index, handle, blocks in operation.taken:
+        for _, extent in extents.between(transaction.tables, operation.inode, index, 1):
+            if extent.handle == handle:
+                _note_taken(transaction, handle, bitmaps.decode(blocks))
     return answer
+
+
+def _truncate_map(transaction: Transaction, inode: int, index: int, generation: int) -> bool:
+    """Drop the borrowed blocks that a pending truncation removes. False: it has to stay pending."""
+    for _, extent in extents.between(transaction.tables, inode, index, 1):
+        if extent.generation != generation or extent.cut_bytes is None:
+            continue
+        chunk = chunkmap.find_chunk(transaction.tables, extent.handle)
+        if chunk is None or not chunk.borrowed & bitmaps.cut_off(extent.cut_bytes):
+            continue
+        if _is_fixed(transaction, chunk):
+            return False
+        if chunk.borrowed & bitmaps.split_at(extent.cut_bytes):
+            chunk.fresh = False  # the writer has copied that block
+        references.stop_borrowing(transaction, chunk, bitmaps.cut_off(extent.cut_bytes))
+        transaction.tables.put(names.CHUNKS, key(chunk.handle), chunk.encode())
+    return True
+
+
+def _note_taken(transaction: Transaction, handle: int, blocks: int) -> None:
+    """The map of a shared or frozen overlay stays: others read through it."""
+    chunk = chunkmap.find_chunk(transaction.tables, handle)
+    if chunk is not None and chunk.borrowed & blocks and not _is_fixed(transaction, chunk):
+        chunk.fresh = False
+        references.stop_borrowing(transaction, chunk, blocks)
+        transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
 
 
 def _note_written(transaction: Transaction, handle: int) -> None:

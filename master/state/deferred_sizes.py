@@ -20,13 +20,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Credentials, Done
 from dfs.namespace import attributes, extents
 from dfs.namespace.records import FORMAT, ID_END, Inode, check_format, key, key_number
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
-from master.state import effects
+from master.state import chunkmap, effects
 from master.state.commands import CloseEnd
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
@@ -86,7 +86,11 @@ def _take_end(transaction: Transaction, command: CloseEnd) -> None:
     rows: Rows = transaction.rows()
     inode = rows.inode(command.inode)
     for index, extent in extents.between(rows, inode.number, command.index, 1):
-        counts = index, command.blocks, extent.blocks
+        chunk = chunkmap.find_chunk(transaction.tables, extent.handle)
+        blocks = command.blocks
+        if chunk is not None and chunk.bases:  # its replicas do not count borrowed blocks
+            blocks = min(blocks + chunk.borrowed.bit_count(), BLOCKS_PER_CHUNK)
+        counts = index, blocks, extent.blocks
         extents.count_blocks(inode, counts)
         extents.note_blocks(rows, inode, counts)
     end = command.index * CHUNK_BYTES + command.end_bytes

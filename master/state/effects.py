@@ -6,8 +6,7 @@ same step, so they are the same on every master:
     an inode was created or removed          the count of inodes; the next inode number
     an inode has lost its last link          it becomes an orphan, freed once nobody has it open
     an orphan got a link                     it is no orphan any more
-    an extent refers to another chunk        the chunk's references; without any the chunk is
-                                             removed and its replicas are to be deleted
+    an extent refers to another chunk        the chunk's references (`references`)
     a small file has other bytes             the space that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
     a name leads to another inode            the index of names, if that is kept (`name_index`)
@@ -24,14 +23,15 @@ from itertools import islice
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
-from dfs.namespace.records import Extent, Inode, key, key2, key_number
+from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, name_index, quota_use, records, snapshots, trash
+from master.state import feed, name_index, quota_use, snapshots, trash
 from master.state.commands import SweepPast
 from master.state.past import Past
-from master.state.records import Chunk, Orphan, OrphanKind
+from master.state.records import Orphan, OrphanKind
+from master.state.references import refer
 from master.state.transaction import Transaction
 
 SWEPT_MAX = 65536  # records per command, whatever the command asks for
@@ -118,33 +118,4 @@ def _follow_extents(
             references[Extent.decode(after).handle] += 1
     for handle, change in references.items():
         if change:
-            _refer(transaction, handle, change)
-
-
-def _refer(transaction: Transaction, handle: int, change: int) -> None:
-    """Add `change` to the number of extents that refer to the chunk."""
-    stored = transaction.tables.get(names.CHUNKS, key(handle))
-    if stored is None:
-        return  # the state is damaged: fsck reports extents without a chunk
-    chunk = Chunk.decode(stored)
-    chunk.references += change
-    chunk.shared = chunk.shared or chunk.references > 1
-    if chunk.references > 0:
-        transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
-    else:
-        _drop(transaction, chunk)
-
-
-def _drop(transaction: Transaction, chunk: Chunk) -> None:
-    """Remove the chunk and record its replicas for deletion."""
-    transaction.tables.delete(names.CHUNKS, key(chunk.handle))
-    transaction.count_replica_set(chunk.redundancy, chunk.servers, -1)
-    transaction.counters.chunks -= 1
-    for server in chunk.servers:
-        note_deletion(transaction, server, chunk.handle)
-
-
-def note_deletion(transaction: Transaction, server: int, handle: int) -> None:
-    """Record that the server has to delete its replica."""
-    value = records.encode_deletion(transaction.now_ns)
-    transaction.tables.put(names.DELETIONS, key2(server, handle), value)
+            refer(transaction, handle, change)

@@ -35,6 +35,7 @@ import struct
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from dfs.chunk.bitmaps import ALL_BLOCKS, BASES_MAX
 from dfs.chunk.redundancy import Redundancy, from_code
 from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.namespace.records import FORMAT, check_format
@@ -66,6 +67,16 @@ class Base(NamedTuple):
 
     handle: int
     blocks: int
+
+
+def is_possible_map(bases: tuple[Base, ...]) -> bool:
+    """Whether there are few enough bases, each named once and lending blocks that no other does."""
+    seen = 0
+    for _, blocks in bases:
+        if not 0 < blocks <= ALL_BLOCKS or blocks & seen:
+            return False
+        seen |= blocks
+    return len(dict(bases)) == len(bases) <= BASES_MAX
 
 
 class Packing(NamedTuple):
@@ -118,6 +129,14 @@ class Chunk:
     borrowers: int = 0  # number of overlays that have it as a base; it stays while there are any
     bases: tuple[Base, ...] = ()  # the map of an overlay
     packing: Packing | None = None  # a packed chunk has no servers
+
+    @property
+    def borrowed(self) -> int:
+        """The blocks that it has from its bases."""
+        blocks = 0
+        for base in self.bases:
+            blocks |= base.blocks
+        return blocks
 
     def encode(self) -> bytes:
         count = len(self.servers)

@@ -19,8 +19,8 @@ from dfs.namespace.refusals import check_regular
 from master import tables as names
 from master.state import chunkmap, records
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
-from master.state.effects import note_deletion
 from master.state.records import Chunk
+from master.state.references import note_deletion
 from master.state.transaction import Transaction
 from master.tables import Tables
 

@@ -24,9 +24,9 @@ def test_a_writer_copies_a_chunk_that_a_snapshot_has(tmp_path: Path) -> None:
             taken = (await snapshots.create(operator, b"first")).snapshot
             assert taken is not None
             assert s.stored(synced=True) == [old]
-            await file.write(90_000, new)
+            await file.write(60_000, new)
             await file.close()
-            assert await s.content(file) == old[:90_000] + new
+            assert await s.content(file) == old[:60_000] + new
             assert s.stored()[0] == old
             tables = s.cluster.leading().tables
             then = AsOf(tables, taken.number)

@@ -1,7 +1,10 @@
-"""Copy-on-write: a chunk that several files share is copied before one of them changes it.
+"""Copy-on-write: a shared or frozen chunk is replaced by a new one before a file changes it.
 
-The copy is made in a preallocated chunk, and holds only blocks that have data. It is durable
-before the masters put it in the file. If this client dies before that, no file refers to the copy,
+From level 4 on the new chunk is an overlay: it borrows most blocks, and copies the others. Below
+that level it borrows nothing. Holes stay holes.
+
+The copy is made in a preallocated chunk. It is durable before the masters put it in the file, and
+so is every chunk that it borrows from. If this client dies before that, no file refers to the copy,
 and the masters have it deleted.
 """
 
@@ -11,20 +14,23 @@ import errno
 import logging
 from collections.abc import Callable
 
+from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums
-from dfs.client.chunks.holes import data_map, reported_data_map, runs
+from dfs.client.chunks import overlays
+from dfs.client.chunks.holes import ask_any, data_map, reported_data_map, stored_blocks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.masters.session import ClientSession, PreallocatedChunk
 from dfs.client.shared import Shared
 from dfs.errors import Failure
-from dfs.layout import BLOCK_BYTES
-from dfs.messages.chunks import ChunkChanged, SyncChunk, WriteChunk
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.messages.chunks import ChunkChanged, ReadTable, SyncChunk, WriteChunk
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
 from dfs.runtime.network import Buffer
+from dfs.upgrade.levels import AT_REST
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +77,8 @@ class Copies:
                 full.update(dict.fromkeys(await self._to_blame(target, failure)))
                 await self._until_others_have_space(full, failure)
             return False
+        finally:
+            self._reader.leave()
         return True
 
     async def _until_others_have_space(self, full: dict[int, None], failure: Failure) -> None:
@@ -90,31 +98,78 @@ class Copies:
     async def _copy(self, location: ChunkLocation, target: PreallocatedChunk) -> None:
         chain = tuple(replica.address for replica in target.replicas)
         blocks = 0  # of the copy, whose replicas are made by its first piece
-        for first, stop in runs(await self._data_map(location)):
-            for at in range(first * BLOCK_BYTES, stop * BLOCK_BYTES, PIECE_BYTES):
-                length = min(PIECE_BYTES, stop * BLOCK_BYTES - at)
-                data = await self._reader.read(location.index, at, length)
-                message = WriteChunk(
-                    target.handle,
-                    1,
-                    location.generation,
-                    at,
-                    piece_checksums(data, at),
-                    chain[1:],
-                    create=not blocks,
-                    session=self._session.number,
-                )
-                answer = await self._call(location.handle, target, message, data)
-                assert isinstance(answer, ChunkChanged)
-                blocks = answer.blocks
+        with_data = await self._data_map(location)
+        bases = await self._bases(await self._present(location), with_data)
+        for at, length in bitmaps.pieces(with_data & ~sum(bases.values()), PIECE_BYTES):
+            data = await self._reader.read(location.index, at, length)
+            message = WriteChunk(
+                target.handle,
+                1,
+                location.generation,
+                at,
+                piece_checksums(data, at),
+                chain[1:],
+                create=not blocks,
+                session=self._session.number,
+            )
+            answer = await self._call(location.handle, target, message, data)
+            assert isinstance(answer, ChunkChanged)
+            blocks = answer.blocks
+            self._shared.meter.copied_bytes += length
         if blocks:
             await self._call(location.handle, target, SyncChunk(target.handle, 1, chain[1:]))
         servers = tuple(replica.server for replica in target.replicas)
         about = self._locations.inode, location.index, location.handle, location.generation
-        operation = ReplaceChunk(*about, target.handle, servers, target.wanted, blocks)
+        lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())
+        operation = ReplaceChunk(*about, target.handle, servers, target.wanted, blocks, lent)
         source = await self._present(location)
         await self._locations.change(operation, self._session)
+        self._shared.meter.borrowed_bytes += sum(bases.values()).bit_count() * BLOCK_BYTES
         self._on_copied(source)
+
+    async def _bases(self, location: ChunkLocation, with_data: int) -> dict[int, int]:
+        """Return the blocks that the new chunk borrows, by the chunk that has them."""
+        if self._shared.sessions.level < AT_REST:
+            return {}
+        cut_bytes = CHUNK_BYTES if location.cut_bytes is None else location.cut_bytes
+        whole = with_data & bitmaps.covered(0, cut_bytes)
+        offered, sizes = dict[int, int](), dict[int, int]()
+        for source, blocks in overlays.sources(location):
+            lent = blocks & whole
+            if lent and source is location:
+                lent &= await self._lendable(location)
+            stored = await stored_blocks(self._shared, source) if lent else 0
+            offered[source.handle], sizes[source.handle] = lent, (stored or 0).bit_count()
+        return overlays.choose_bases(offered, sizes)
+
+    async def _lendable(self, location: ChunkLocation) -> int:
+        """Make the chunk durable, and return its whole blocks. None of them if that fails.
+
+        A snapshot lets writers go on before it has synced its chunks, and no later fsync looks at
+        a base. A chunk that cannot be synced at once is copied, which needs only one replica.
+        """
+        question = ReadTable(location.handle, location.version, location.recipe)
+        table = await ask_any(self._shared, location, question)
+        if table is None or (location.recipe is None and not await self._sync(location)):
+            return 0
+        return bitmaps.covered(0, table.message.length_bytes)
+
+    async def _sync(self, location: ChunkLocation) -> bool:
+        """Try once to sync all replicas; whether that succeeded."""
+        shared, chain = self._shared, tuple(replica.address for replica in location.replicas)
+        if not all(chain) or await find_silent(shared, location.handle, location.replicas):
+            return False
+        try:
+            await shared.pool.call(
+                chain[0],
+                SyncChunk(location.handle, location.version, chain[1:]),
+                timeout_s=shared.limits.slow_timeout_s,
+                silence_s=shared.limits.data_timeout_s,
+            )
+        except Failure as failure:
+            log.info("%s: not synced: %s", self._locations.about(location.index), failure.message)
+            return False
+        return True
 
     async def _data_map(self, location: ChunkLocation) -> int:
         """Return which blocks have data. An old location must not turn holes into zeros."""

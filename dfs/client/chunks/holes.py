@@ -2,7 +2,7 @@
 
 A chunk that does not exist is a hole. Inside a chunk the chunkservers know which blocks were never
 written, or were punched. If none of them answers, the chunk counts as full of data: that is never
-wrong.
+wrong. The blocks that an overlay borrows are data.
 """
 
 from __future__ import annotations
@@ -12,17 +12,22 @@ import logging
 import os
 from collections.abc import AsyncIterator, Collection
 
+from dfs.chunk import bitmaps
+from dfs.chunk.bitmaps import runs
+from dfs.client.chunks import overlays
 from dfs.client.chunks.probes import SILENT
 from dfs.client.shared import Shared
 from dfs.errors import Failure, os_failure
-from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
-from dfs.messages.chunks import DataMap, GetDataMap
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.messages.chunks import GetDataMap
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import CHUNKS_MAX, ChunkLocation, ChunkMap, GetChunks
+from dfs.rpc.calls import Received
+from dfs.rpc.codec import Message
 
 log = logging.getLogger(__name__)
 
-ALL_DATA = (1 << BLOCKS_PER_CHUNK) - 1
+ALL_DATA = bitmaps.ALL_BLOCKS
 
 Range = tuple[int, int]
 
@@ -39,32 +44,29 @@ def _before_truncation(chunk: ChunkLocation) -> int:
 
 async def reported_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
     """As `data_map`, but None if no replica answers."""
+    own = await stored_blocks(shared, chunk)
+    return None if own is None else (own | overlays.borrowed(chunk)) & _before_truncation(chunk)
+
+
+async def stored_blocks(shared: Shared, chunk: ChunkLocation) -> int | None:
+    """Return the blocks for which the chunk itself stores data; None if no replica answers."""
     if chunk.fresh:
         return 0
+    received = await ask_any(shared, chunk, GetDataMap(chunk.handle, chunk.version, chunk.recipe))
+    return None if received is None else bitmaps.decode(received.message.blocks)
+
+
+async def ask_any(shared: Shared, chunk: ChunkLocation, question: Message) -> Received | None:
+    """Return the answer of the first of the chunk's servers that has one."""
+    timeout_s = shared.limits.read_timeout_s
     for replica in shared.servers.order(chunk.replicas, chunk.handle):
-        message, timeout_s = GetDataMap(chunk.handle, chunk.version), shared.limits.read_timeout_s
         try:
-            received = await shared.pool.call(replica.address, message, timeout_s=timeout_s)
+            return await shared.pool.call(replica.address, question, timeout_s=timeout_s)
         except Failure as failure:
             log.debug("chunk %x: %s: %s", chunk.handle, replica.address, failure.message)
             if failure.code in SILENT:
                 shared.servers.failed(replica.server)
-            continue
-        answer: DataMap = received.message
-        return int.from_bytes(answer.blocks, "big") & _before_truncation(chunk)
     return None
-
-
-def runs(blocks: int) -> list[Range]:
-    """Return the ranges of set bits."""
-    found, at = list[Range](), 0
-    while blocks >> at:
-        at += ((blocks >> at) & -(blocks >> at)).bit_length() - 1
-        ones = ~(blocks >> at)
-        length = (ones & -ones).bit_length() - 1
-        found.append((at, at + length))
-        at += length
-    return found
 
 
 def seek(ranges: list[Range], offset: int, whence: int, size_bytes: int) -> int:

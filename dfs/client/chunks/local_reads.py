@@ -9,7 +9,8 @@ A server may move a replica, and then the old file stays as it was. So a file co
 nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for again when another
 client has changed the file, and it is given up with each change that this client makes. Asking pays
 only after some reads or for a large one, so a chunk that is read and written in small pieces by
-turns is read through its server.
+turns is read through its server. A file is also asked for again after half an hour, so that its
+server learns that the chunk is in use. Packed chunks have no such file.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ log = logging.getLogger(__name__)
 FROM_LEVEL = 2  # chunkservers know `FindReplica` and `LoadBlocks`
 READS_BEFORE = 3  # reads of a chunk through its server before its file is asked for
 LARGE_BYTES = 512 << 10  # a read of this size is worth asking for the file at once
+ASK_AGAIN_S = 1800.0
 _ENTRY_BYTES = 8
 
 
@@ -98,7 +100,7 @@ class LocalReplicas:
         self._servers = servers
         self._boot = 0
         self._elsewhere: dict[str, None] = {}  # addresses
-        self._open: OrderedDict[LocalReplica, None] = OrderedDict()
+        self._open: OrderedDict[LocalReplica, float] = OrderedDict()  # until when each is used
 
     @property
     def usable(self) -> bool:
@@ -160,14 +162,15 @@ class LocalReplicas:
 
     def _opened(self, about: ReplicaFile, server: Replica) -> LocalReplica:
         made = LocalReplica(self._env.disk.open(about.path), about, server)
-        self._open[made] = None
+        self._open[made] = self._env.clock.monotonic() + ASK_AGAIN_S
         while len(self._open) > self._limits.local_replicas:
             self.close(next(iter(self._open)))
         return made
 
     def is_open(self, replica: LocalReplica) -> bool:
-        """Whether the file was not closed in favour of others."""
-        if replica not in self._open:
+        """Whether the file was not closed in favour of others, and is not too old."""
+        until_s = self._open.get(replica)
+        if until_s is None or until_s < self._env.clock.monotonic():
             return False
         self._open.move_to_end(replica)
         return True
@@ -229,7 +232,8 @@ class LocalChunks:
 
     async def _replica(self, location: ChunkLocation, length_bytes: int) -> LocalReplica | None:
         """Return the chunk's file for a read of that length. Asks for it once that pays."""
-        if not self._local.usable:
+        if not self._local.usable or location.recipe is not None:
+            self._invalidate(location.index)
             return None
         chunk = self._chunks.get(location.index)
         if chunk is None or not self._is_valid(chunk, location):

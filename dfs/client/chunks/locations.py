@@ -3,7 +3,8 @@
 Also owns what this client has done to the chunks and the masters do not know yet: which fresh ones
 it has written, which truncations it has carried out, and how many blocks are allocated. The next
 commit reports that (`report`), except the truncations: the masters commit those before the client
-writes behind them.
+writes behind them. It reports as well which blocks overlays have stopped borrowing (`taken`). Every
+map that the masters send is corrected by those, since it may be older.
 
 As long as a chunk is fresh, nothing of it was acknowledged, and a write makes the replicas that are
 missing. No other replica is ever made by a write: it would hide lost data behind zeros.
@@ -17,10 +18,12 @@ from itertools import chain
 
 from msgspec.structs import replace
 
+from dfs.chunk import bitmaps
+from dfs.client.chunks import overlays
 from dfs.client.masters.session import ClientSession
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, ChunkMap, GetChunks, MoveAway
 from dfs.messages.operations import AllocateChunks, DropReplicas, ReplaceChunk
@@ -40,6 +43,7 @@ class _Count:
 
 
 Report = tuple[tuple[int, ...], tuple[int, ...]]
+Taken = tuple[tuple[int, int, bytes], ...]
 
 
 class ChunkLocations:
@@ -56,12 +60,15 @@ class ChunkLocations:
             int, tuple[int, int, int]
         ] = {}  # generation, handle and losses
         self._counts: dict[int, _Count] = {}
+        self._taken: dict[tuple[int, int], int] = {}  # and by handle: blocks not borrowed any more
+        self._cut_off: dict[int, int] = {}  # the same, by a truncation that is done
         self._speculative: set[int] = set()  # chunks with a truncation that may not be committed
         # What was reported to the masters, by handle. Their answers may be from before that.
         self._reported_blocks: dict[
             int, int
         ] = {}  # allocated blocks, while only we change the file
         self._filled: set[int] = set()  # no longer fresh
+        self._owned: dict[int, int] = {}  # blocks that are no longer borrowed
         self.changes = 0  # raised whenever this client begins or has made a change of a chunk
         self._invalidations = 0  # raised so that answers to earlier requests are ignored
         self._asking = Lock()
@@ -141,11 +148,13 @@ class ChunkLocations:
 
     def are_full(self, indexes: Iterable[int]) -> bool:
         """Whether writes to these chunks, within the file, leave the file's extents as they are."""
-        return not any(self.report()) and all(map(self._is_full, indexes))
+        return not self.has_news and all(map(self._is_full, indexes))
 
     def _is_full(self, index: int) -> bool:
         location = self._known.get(index)
         if location is None or location.shared or location.cut_bytes is not None:
+            return False
+        if location.bases:
             return False
         length_bytes = min(self.committed_bytes - index * CHUNK_BYTES, CHUNK_BYTES)
         return not self.is_fresh(location) and location.blocks * BLOCK_BYTES >= length_bytes
@@ -287,11 +296,19 @@ class ChunkLocations:
             if done is not None and not is_truncated:
                 del self._truncations_done[chunk.index]
             self._known[chunk.index] = replace(
-                chunk,
+                self._corrected(chunk, is_truncated=is_truncated) if chunk.bases else chunk,
                 cut_bytes=None if is_truncated else chunk.cut_bytes,
                 fresh=chunk.fresh and chunk.handle not in self._filled,
                 blocks=self._reported_blocks.get(chunk.handle, chunk.blocks),
             )
+
+    def _corrected(self, overlay: ChunkLocation, *, is_truncated: bool) -> ChunkLocation:
+        """Return the location without the blocks that this client knows not to be borrowed."""
+        blocks = self._owned.get(overlay.handle, 0)
+        blocks |= self._taken.get((overlay.index, overlay.handle), 0)
+        if is_truncated and overlay.cut_bytes is not None:
+            blocks |= bitmaps.cut_off(overlay.cut_bytes)
+        return overlays.without(overlay, blocks)
 
     # -- what this client has done to the chunks
 
@@ -299,10 +316,11 @@ class ChunkLocations:
         """The pending truncation has been carried out on every replica."""
         self.changes += 1
         done = self._truncations_done[old.index] = old.generation, old.handle, old.losses
+        gone = self._cut_off[old.index] = bitmaps.cut_off(old.cut_bytes or 0) if old.bases else 0
         known = self._known.get(old.index)  # perhaps in another version by now
         if known is not None and done == (known.generation, known.handle, known.losses):
-            self._known[old.index] = replace(known, cut_bytes=None)
-        return replace(old, cut_bytes=None)
+            self._known[old.index] = replace(overlays.without(known, gone), cut_bytes=None)
+        return replace(overlays.without(old, gone), cut_bytes=None)
 
     @property
     def truncations_done(self) -> tuple[int, ...]:
@@ -316,7 +334,41 @@ class ChunkLocations:
         """The masters have committed that these are done."""
         for index, generation in zip(truncations[::2], truncations[1::2], strict=True):
             if self._truncations_done.get(index, (-1,))[0] == generation:
-                del self._truncations_done[index]
+                _, handle, _ = self._truncations_done.pop(index)
+                if gone := self._cut_off.pop(index, 0):
+                    self._owned[handle] = self._owned.get(handle, 0) | gone
+
+    def took(self, overlay: ChunkLocation, blocks: int) -> None:
+        """These borrowed blocks are whole and durable on the overlay's replicas now."""
+        at = overlay.index, overlay.handle
+        self._taken[at] = self._taken.get(at, 0) | blocks
+        known = self._known.get(overlay.index)
+        if known is not None and known.handle == overlay.handle:
+            self._known[overlay.index] = overlays.without(known, blocks)
+
+    @property
+    def taken(self) -> Taken:
+        """The `taken` of the next `CommitWrite`."""
+        return tuple((*at, bitmaps.encode(blocks)) for at, blocks in sorted(self._taken.items()))
+
+    def taken_reported(self, taken: Taken) -> None:
+        """The masters know that now."""
+        for index, handle, bitmap in taken:
+            blocks = bitmaps.decode(bitmap)
+            self._owned[handle] = self._owned.get(handle, 0) | blocks
+            if left := self._taken.pop((index, handle), 0) & ~blocks:
+                self._taken[index, handle] = left
+
+    def forget_taken(self) -> None:
+        """Their commit has failed for good. The blocks are borrowed again, as for other clients."""
+        if self._taken:
+            self._taken.clear()
+            self.invalidate()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether the next commit has anything to report about chunks."""
+        return bool(self._taken) or any(self.report())
 
     def changed(self, location: ChunkLocation, blocks: int, *, clears: bool = False) -> None:
         """A change of the chunk was acknowledged; so many of its blocks are allocated now.
@@ -325,7 +377,7 @@ class ChunkLocations:
         can make the blocks fewer.
         """
         self.changes += 1
-        index, handle = location.index, location.handle
+        index, handle, blocks = location.index, location.handle, min(blocks, BLOCKS_PER_CHUNK)
         if location.fresh:
             self._written[index] = handle
         count = self._counts.get(index)
@@ -374,4 +426,5 @@ class ChunkLocations:
 
 
 def _identity(location: ChunkLocation) -> tuple[object, ...]:
-    return location.handle, location.version, location.generation, location.replicas
+    where = location.replicas, location.recipe, *(_identity(one.base) for one in location.bases)
+    return location.handle, location.version, location.generation, *where

@@ -3,15 +3,21 @@
 If a replica fails, stays silent or answers what does not match its checksums, the next one is
 asked. Zeros stand only for holes: chunks never written, and what lies beyond a replica's end or a
 pending truncation. Without any good replica the read fails with EIO.
+
+Each block of an overlay is read from the one chunk that its map names. A packed chunk is read like
+any other, from servers that are told its recipe.
 """
 
 from __future__ import annotations
 
 import errno
 import logging
+from collections import defaultdict
 from contextlib import suppress
+from functools import partial
 
 from dfs.chunk.checksums import verify
+from dfs.client.chunks import overlays
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.shared import Shared
@@ -31,7 +37,10 @@ class ChunkReader:
     def __init__(self, shared: Shared, locations: ChunkLocations) -> None:
         self._shared = shared
         self._locations = locations
-        self._local_chunks = LocalChunks(shared.local_replicas, locations)
+        # By `Part.number`: for the file's own chunks, for their first bases, and so on.
+        self._local = defaultdict[int, LocalChunks](
+            partial(LocalChunks, shared.local_replicas, locations)
+        )
         self.is_cached = False  # the last read needed no server: reading ahead would not help
 
     async def read(self, index: int, offset: int, length_bytes: int) -> Buffer:
@@ -39,65 +48,95 @@ class ChunkReader:
         backoff, lasting = None, 0
         while True:
             location = await self._locations.for_read(index)
-            if location is None or self._locations.is_fresh(location):
+            if location is None:
                 return bytes(length_bytes)
-            readable = length_bytes
-            if location.cut_bytes is not None:
-                readable = max(0, min(length_bytes, location.cut_bytes - offset))
-            if not readable:
-                return bytes(length_bytes)
-            if readable == length_bytes:
-                found = await self._local_chunks.read(location, offset, length_bytes)
-                self.is_cached = found is not None
-                if found is not None:
-                    return found
-            backoff = backoff or self._shared.backoff()
-            answer = await self._from_any(location, offset, readable, length_bytes)
+            answer = await self._read_once(location, offset, length_bytes)
             if not isinstance(answer, Failure):
                 return answer
+            backoff = backoff or self._shared.backoff()
             lasting += answer.code in _LASTING
-            if lasting > 1 or backoff.is_over:
+            is_new = not backoff.is_over and await self._locations.refetch(location)
+            if is_new and (answer.code is Code.NO_REPLICA or self._has_other_form(location)):
+                lasting = 0
+            if lasting > 1 or (backoff.is_over and not is_new):
                 raise self._unreadable(location, offset, length_bytes, answer)
-            if not await self._locations.refetch(location):
+            if not is_new:
                 await backoff.wait()
+
+    def _has_other_form(self, old: ChunkLocation) -> bool:
+        """Whether the bytes are now in other chunks or packs, not only in other replicas."""
+        new = self._locations.known(old.index)
+        return new is None or _form(new) != _form(old)
+
+    async def _read_once(
+        self, location: ChunkLocation, offset: int, length_bytes: int
+    ) -> Buffer | Failure:
+        stop = offset + length_bytes
+        if location.cut_bytes is not None:
+            stop = min(stop, location.cut_bytes)
+        found: list[Buffer] = []
+        for part in overlays.parts(location, offset, stop) if offset < stop else ():
+            answer = await self._read_part(part)
+            if isinstance(answer, Failure) or len(answer) == length_bytes:
+                return answer
+            found.append(answer)
+        return b"".join(found).ljust(length_bytes, b"\0")
+
+    async def _read_part(self, part: overlays.Part) -> Buffer | Failure:
+        start, stop, number, source = part
+        if self._locations.is_fresh(source):
+            return bytes(stop - start)
+        found = await self._local[number].read(source, start, stop - start)
+        self.is_cached = found is not None
+        return await self._from_any(source, start, stop - start) if found is None else found
 
     def read_at_once(self, index: int, offset: int, length_bytes: int) -> Buffer | None:
         """Like `read`, if a file on this machine has all of the range in the page cache."""
-        location = self._locations.known(index)
+        location, number = self._locations.known(index), 0
         if location is None or location.cut_bytes is not None:
             return None
-        return self._local_chunks.read_at_once(location, offset, length_bytes)
+        if location.bases:
+            parts = overlays.parts(location, offset, offset + length_bytes)
+            if len(parts) != 1:
+                return None
+            _, _, number, location = parts[0]
+        return self._local[number].read_at_once(location, offset, length_bytes)
 
     async def load(self, index: int, offset: int, length_bytes: int) -> None:
-        """Prepare a replica on this machine for reads of that range. This is a hint."""
+        """Prepare replicas on this machine for reads of that range. This is a hint."""
         with suppress(Failure):  # a read of the range will meet it, too
             location = await self._locations.for_read(index)
-            if location is not None and not self._locations.is_fresh(location):
-                await self._local_chunks.load(location, offset, length_bytes)
+            parts = overlays.parts(location, offset, offset + length_bytes) if location else []
+            for start, stop, number, source in parts:
+                if not self._locations.is_fresh(source):
+                    await self._local[number].load(source, start, stop - start)
 
     def leave(self) -> None:
         """Close the files of replicas on this machine. They are opened again when needed."""
-        self._local_chunks.invalidate()
+        for chunks in self._local.values():
+            chunks.invalidate()
 
     async def _from_any(
-        self, location: ChunkLocation, offset: int, readable: int, length_bytes: int
+        self, location: ChunkLocation, offset: int, length_bytes: int
     ) -> Buffer | Failure:
         """Return the bytes from the first good replica, or else the most hopeful failure."""
         salt = self._locations.inode + location.index
         replicas = self._shared.servers.order(location.replicas, salt)
-        message = ReadChunk(location.handle, location.version, offset, readable)
+        message = ReadChunk(
+            location.handle, location.version, offset, length_bytes, location.recipe
+        )
         failures: list[Failure] = []
         for replica in replicas:
             buffer = memoryview(bytearray(length_bytes))
             try:
                 is_last = replica is replicas[-1]
-                await self._fill(buffer[:readable], replica, message, is_last=is_last)
+                await self._fill(buffer, replica, message, is_last=is_last)
                 return buffer.toreadonly()
             except Failure as failure:
                 self._note(location, replica, failure)
                 failures.append(failure)
         hopeful = [f for f in failures if f.code not in _LASTING]
-        if len(replicas) < len(location.replicas) and not hopeful:
+        if not hopeful and (not replicas or len(replicas) < len(location.replicas)):
             text = f"no replica of chunk {location.handle:x} is reachable"
             return Failure(Code.UNAVAILABLE, text)
         return (hopeful or failures)[0]
@@ -119,7 +158,8 @@ class ChunkReader:
         try:
             verify(received.payload, message.offset, data.checksums, about)
         except Failure:
-            await self._report_damage(replica, message)
+            if message.recipe is None:
+                await self._report_damage(replica, message)
             raise
         shared.servers.gave_data(replica.server)
 
@@ -156,3 +196,7 @@ class ChunkReader:
         )
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
         return Failure(last.code, text, errno=errno.EIO)
+
+
+def _form(location: ChunkLocation) -> list[tuple[int, tuple[int, int] | None]]:
+    return [(source.handle, source.recipe) for source, _ in overlays.sources(location)]

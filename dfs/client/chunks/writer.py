@@ -18,6 +18,8 @@ How a failed link is distinguished from a slow one:
   version, and a part of it for later ones, so that it does not undo what repair has just done.
 - A server with a full disk leaves the set only while two replicas remain. Otherwise the masters
   replace it, and where no server has space the writer gets ENOSPC.
+
+A change of blocks that an overlay borrows is always synced (`first_writes`).
 """
 
 from __future__ import annotations
@@ -26,18 +28,22 @@ import errno
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 import trio
 
+from dfs.chunk import bitmaps
+from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
+from dfs.client.chunks.first_writes import PIECE_BYTES, Change, FirstWrites, split_block
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.probes import SILENT, find_silent, probe
+from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import (
     ChunkChanged,
     ClearBlocks,
@@ -79,6 +85,9 @@ class _Request:
     allocates: bool = False  # a chunk where there is none
     changes: bool = False  # the chunk's data: a chunk that other files share is copied first
     syncs: bool = False
+    describe: Callable[[], Change] | None = None  # what it changes; asked only for an overlay
+    change: Change | None = None
+    taken: int = 0  # borrowed blocks that the latest attempt changes
     location: ChunkLocation | None = None  # of the latest attempt; None while masters are asked
     redialled: bool = False
     timeouts: int = 0
@@ -111,6 +120,10 @@ class ChunkWriter:
         self._attempts: dict[trio.CancelScope, ChunkLocation] = {}
         self._hopeless: dict[int, float] = {}  # by chunk: until when the masters cannot help
 
+    @cached_property
+    def _first_writes(self) -> FirstWrites:
+        return FirstWrites(ChunkReader(self._shared, self._locations))
+
     def stop(self, reason: Failure) -> None:
         """Make no further attempts: what is being written fails with `reason`."""
         self._stopped = reason
@@ -133,12 +146,21 @@ class ChunkWriter:
         payload = [buffer for packet in packets for buffer in packet.buffers]
 
         async def send(location: ChunkLocation) -> None:
-            message = WriteChunk(**self._about(location), **what)
-            answer: ChunkChanged = await self._call(location, message, payload)
-            self._locations.changed(location, answer.blocks)
+            # The file's end must not count before the commit that the taken blocks need.
+            fields = what | {"sync": True, "note": 0, "end_bytes": 0} if request.taken else what
+            message = WriteChunk(**self._about(location), **fields)
+            self._changed(location, await self._call(location, message, payload))
 
-        backoff, syncs = self._shared.backoff(), first.sync
-        request = _Request(first.index, backoff, send, allocates=True, changes=True, syncs=syncs)
+        def describe() -> Change:
+            change = Change(first.index, 0, 0)
+            for packet in packets:
+                stop = packet.chunk_offset + packet.length_bytes
+                change.touched |= bitmaps.touched(packet.chunk_offset, stop)
+                change.replaced |= bitmaps.covered(packet.chunk_offset, stop)
+            return change
+
+        request = _Request(first.index, self._shared.backoff(), send, True, True, first.sync)
+        request.describe = describe
         location = await self._carry_out(request)
         assert location is not None, "a packet's chunk is allocated"
         return location
@@ -151,13 +173,22 @@ class ChunkWriter:
         async def send(location: ChunkLocation) -> None:
             about = self._about(location)
             message = ClearBlocks(**about, first=first, count=count, clearing=clearing)
-            answer: ChunkChanged = await self._call(location, message)
-            self._locations.changed(location, answer.blocks, clears=True)
+            answer = await self._call(location, message)
+            if request.taken:
+                await self._call(location, _sync_of(location))
+            self._changed(location, answer, clears=True)
 
-        backoff, allocates = self._shared.backoff(), clearing is not Clearing.HOLE
-        return await self._carry_out(
-            _Request(index, backoff, send, allocates=allocates, changes=True)
-        )
+        blocks = bitmaps.span(first, first + count)
+        allocates, replaced = clearing is not Clearing.HOLE, clearing is not Clearing.ROOM
+        request = _Request(index, self._shared.backoff(), send, allocates, changes=True)
+        request.describe = partial(Change, index, blocks, blocks * replaced)
+        return await self._carry_out(request)
+
+    def _changed(
+        self, location: ChunkLocation, answer: ChunkChanged, *, clears: bool = False
+    ) -> None:
+        borrowed = self._first_writes.untouched(location) if location.bases else 0
+        self._locations.changed(location, answer.blocks + borrowed, clears=clears)
 
     async def sync(self, index: int) -> ChunkLocation | None:
         """Make everything acknowledged of a chunk durable on every replica. Raises Failure.
@@ -167,8 +198,7 @@ class ChunkWriter:
 
         async def send(location: ChunkLocation) -> None:
             if not self._locations.is_fresh(location):  # a chunk never written has no replicas
-                message = SyncChunk(location.handle, location.version, _chain(location)[1:])
-                await self._call(location, message)
+                await self._call(location, _sync_of(location))
 
         return await self._carry_out(_Request(index, self._shared.backoff(), send, syncs=True))
 
@@ -192,19 +222,32 @@ class ChunkWriter:
         """Return the location that took the request; None for a hole, where nothing was sent."""
         try:
             location = await retry(partial(self._try, request), partial(self._recover, request))
+            if location is not None:
+                _check_syncs(location, request)
+                if request.taken:
+                    self._locations.took(location, request.taken)
+            return location
         finally:
             self._shared.stalls.over(request)
             self._hopeless.pop(request.index, None)
-        if location is not None:
-            _check_syncs(location, request)
-        return location
+            if request.change is not None:
+                self._first_writes.release(request.change)
 
     async def _try(self, request: _Request) -> ChunkLocation | None:
         while True:
-            request.location = None
+            request.location, request.taken = None, 0
             self._must_go_on()
-            location = request.location = await self._locate(request)
-            if location is None or await self._attempt(location, request):
+            location = await self._locate(request)
+            if location is None or location.recipe is not None:  # a packed chunk is durable
+                return location
+            if location.bases and request.describe is not None:
+                change = request.change = request.change or request.describe()
+                if not await self._first_writes.prepare(location, change):
+                    continue
+                request.taken = change.taken(location)
+                request.syncs |= bool(request.taken)
+            request.location = location
+            if await self._attempt(location, request):
                 return location
 
     async def _locate(self, request: _Request) -> ChunkLocation | None:
@@ -244,9 +287,11 @@ class ChunkWriter:
                 self._must_go_on()
                 await self._probe_suspects(location)
                 if location.cut_bytes is not None and not location.shared:
-                    location = await self._truncate(location)
+                    location = await self._truncate(location, request.change)
                     if request.changes:
                         return False  # the masters have to know of the truncation first
+                if request.taken and request.change is not None:
+                    await self._send_old_bytes(location, request.change)
                 await request.send(location)
             finally:
                 del self._attempts[scope]
@@ -255,6 +300,14 @@ class ChunkWriter:
         for replica in location.replicas:
             self._shared.servers.took_write(replica.server)
         return True
+
+    async def _send_old_bytes(self, location: ChunkLocation, change: Change) -> None:
+        """Copy the borrowed blocks to the overlay of which the change leaves some bytes."""
+        for offset, length in bitmaps.pieces(change.kept(location), PIECE_BYTES):
+            blocks = change.old_bytes(offset, length)
+            checksums = b"".join(piece_checksums(block, 0) for block in blocks)
+            message = WriteChunk(**self._about(location), offset=offset, checksums=checksums)
+            await self._call(location, message, blocks)
 
     def _about(self, location: ChunkLocation) -> dict[str, Any]:
         """Return the fields that all messages have that change a chunk."""
@@ -290,7 +343,12 @@ class ChunkWriter:
             if self._shared.servers.is_suspect(replica.server) and replica.address:
                 await probe(self._shared, location.handle, replica)
 
-    async def _truncate(self, location: ChunkLocation) -> ChunkLocation:
+    async def _truncate(self, location: ChunkLocation, change: Change | None) -> ChunkLocation:
+        """Carry out a pending truncation.
+
+        Inside a borrowed block it stays pending until a `change` brings that block's bytes. Only
+        such a request is sure to own the file: a late copy would undo the next owner's writes.
+        """
         async with self._truncating:
             # The truncation must be in the log first. Else a crash could leave the file at its old
             # length, with something else at its end.
@@ -301,7 +359,18 @@ class ChunkWriter:
             message = CutChunk(**self._about(location), length_bytes=location.cut_bytes)
             # The replicas answer once it is durable, so the masters may then mark it as done.
             await self._call(location, message)
-            return self._locations.truncation_done(location)
+            if not split_block(location):
+                return self._locations.truncation_done(location)
+            block, within = divmod(location.cut_bytes, BLOCK_BYTES)
+            if change is None or block not in change.old:
+                return location
+            rest, about = memoryview(change.old[block])[:within], self._about(location)
+            where: dict[str, Any] = {"offset": block * BLOCK_BYTES, "sync": True}
+            copy = WriteChunk(**about, **where, checksums=piece_checksums(rest, 0))
+            answer = await self._call(location, copy, (rest,))
+            location = self._locations.truncation_done(location)
+            self._changed(location, answer, clears=True)
+            return location
 
     # -- recovery
 
@@ -496,6 +565,10 @@ def _chain(location: ChunkLocation) -> tuple[str, ...]:
         text = f"chunk {location.handle:x}: a replica's server has no known address"
         raise Failure(Code.CHAIN_BROKEN, text)
     return chain
+
+
+def _sync_of(location: ChunkLocation) -> SyncChunk:
+    return SyncChunk(location.handle, location.version, _chain(location)[1:])
 
 
 def _check_syncs(location: ChunkLocation, request: _Request) -> None:

@@ -14,7 +14,8 @@ The rules:
 2. An end is sent to one chunk only: that in which the file ended with the note. It is sent with a
    message that is synced at once, and only if all earlier writes are on their replicas.
 3. While the size is deferred, the masters lack nothing but the size, the times and the number of
-   blocks. A chunk that is new to them, and a truncation, need a commit.
+   blocks. A chunk that is new to them, a truncation, and the first write into a borrowed block need
+   a commit.
 4. A deferred size stays uncommitted here. It is committed a moment later, or before anybody else
    gets the file.
 5. If this client dies, the leader asks the chunk (`master.leases.size_recovery`).
@@ -102,7 +103,7 @@ class DeferredSize:
         if not self.is_noted or session is None or session.is_over or self._unreported:
             return False
         written, _ = self._locations.report()
-        needs_commit = written or self._locations.truncations_done
+        needs_commit = written or self._locations.truncations_done or self._locations.taken
         return session.commits.done >= self._mark and not needs_commit
 
     def attach_end(self, message: Sequence[Packet]) -> None:

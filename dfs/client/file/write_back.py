@@ -344,7 +344,10 @@ class WriteBack:
             self._failed(Failure(Code.DISK, text, errno=errno.EIO))
 
     def _copied(self, source: ChunkLocation) -> None:
-        """A copy is durable, so it counts as a sync. It lacks what its source had lost."""
+        """A copy is durable, with all that it borrows, so it counts as a sync.
+
+        It lacks what its source had lost.
+        """
         self._synced(source.index, self._unsynced.acknowledged, source)
 
     def _failed(self, failure: Failure) -> None:
@@ -436,9 +439,7 @@ class WriteBack:
         `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
-            end = self._uncommitted.take(
-                0 if any(self._locations.report()) else self._time_committed
-            )
+            end = self._uncommitted.take(0 if self._locations.has_news else self._time_committed)
             if end is None:
                 self._deferred_size.known(has_all=not self._uncommitted)
                 return
@@ -451,21 +452,25 @@ class WriteBack:
                     return
                 if self._abandoned:
                     return
-                report = self._locations.report()
+                report, own = self._locations.report(), self._locations.taken
                 open_ended = open_ended and self._deferred_size.may_note()
                 written, blocks = report
                 about = self.inode, end, self.caller, self.mtime_ns
-                operation = CommitWrite(*about, (), written, self.written_ns, blocks, open_ended)
+                news = written, self.written_ns, blocks, open_ended, own
+                operation = CommitWrite(*about, (), *news)
 
                 def taken() -> None:
                     self._on_committed()
                     self._locations.reported(report)
+                    self._locations.taken_reported(own)
 
                 await self._shared.patiently(partial(self.make_part, operation, taken))
             except Failure as failure:
                 self._committing_end = 0
                 if failure.retryable:
                     self._uncommitted.put_back(end)
+                else:
+                    self._locations.forget_taken()
                 self._failed(failure)
             except BaseException:
                 self._uncommitted.put_back(end)

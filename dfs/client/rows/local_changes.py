@@ -292,7 +292,7 @@ class LocalChanges:
 
 def _changes_times(commit: CommitWrite, held: HeldRows, touched: list[Inode]) -> bool:
     """Whether the commit changes only times: bytes were written in place of others."""
-    if commit.cuts or commit.written:
+    if commit.cuts or commit.written or commit.taken:
         return False
     (after,) = touched
     before = held.inode(after.number)

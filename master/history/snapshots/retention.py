@@ -20,6 +20,7 @@ from dfs.namespace.tables import EXTENTS
 from master.history.trash_limits import TrashLimits
 from master.shared import Shared
 from master.state import past, queries, snapshots
+from master.state.references import freed_blocks
 from master.state.snapshots import Record
 
 FREED_S = 15.0  # until deleted replicas show as free space
@@ -105,6 +106,6 @@ class Retention:
             value = past.AsOf(self._tables, old.number).get(EXTENTS, old.row_key)
             handle = 0 if value is None else Extent.decode(value).handle
             chunk = queries.readable_chunk(self._tables, handle) if handle >= frontier else None
-            if chunk is not None and chunk.references == 1:
+            if chunk is not None and freed_blocks(self._tables, chunk, 0):
                 return True
         return False

@@ -17,7 +17,7 @@ from dfs.namespace.rows import Rows
 from dfs.runtime.current import current_env
 from master.chunks import deletions
 from master.clients.sessions import LiveSessions
-from master.state import effects, machine, replicas, sessions
+from master.state import machine, references, replicas, sessions
 from master.state.transaction import Transaction
 from master.tables import CHUNKS
 from tests.simulation.mutants.kinds import mutant
@@ -138,4 +138,4 @@ def delete_without_grace(taps: Taps) -> None:
 @mutant("turns", "what is due is done", "liveness", seeds=3)
 def forget_to_delete(taps: Taps) -> None:
     """Nobody notes that the replicas of what was deleted are to go."""
-    taps.replace(effects, "note_deletion", lambda transaction, server, handle: None)
+    taps.replace(references, "note_deletion", lambda transaction, server, handle: None)

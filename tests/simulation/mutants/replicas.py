@@ -21,7 +21,7 @@ from dfs.runtime.current import current_env
 from master.chunks import reports
 from master.chunks.deletions import Deletions
 from master.chunks.resync import PendingResync, Resync
-from master.state import effects, replicas
+from master.state import references, replicas
 from master.state.commands import ReplicaChange
 from master.state.transaction import Transaction
 from tests.simulation.mutants.kinds import mutant
@@ -95,7 +95,7 @@ def delete_what_is_referenced(taps: Taps) -> None:
 
     def change(transaction: Transaction, chunk: Any, servers: Any) -> None:
         original(transaction, chunk, servers)
-        effects.note_deletion(transaction, servers[0], chunk.handle)
+        references.note_deletion(transaction, servers[0], chunk.handle)
 
     original = replicas._change
     taps.replace(replicas, "_change", change)
