@@ -28,6 +28,7 @@ from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.daemon.setup_report import loopback_address, setup_of
 from dfs.errors import Code, Failure, ignoring
+from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
     AcceptDisk,
     CountMissingDisks,
@@ -117,6 +118,8 @@ class ControlConnection:
         self._other_handlers, self._copying = orders, copying
         self._limits = config.limits
         self.on_drained: Callable[[Collection[str]], None] = lambda _: None
+        self.on_registered: Callable[[Registered], None] = lambda _: None
+        self.storage: Callable[[], Storage | None] = lambda: None
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
@@ -195,6 +198,12 @@ class ControlConnection:
         if not self._has_had_disk:  # a new server ends if it cannot use any of its directories
             self._store.must_be_usable()
         return registered
+
+    async def ask(self, message: Message) -> Any:
+        """Return the leader's answer to a request. Raises Failure."""
+        if self._connection is None:
+            raise Failure(Code.UNAVAILABLE, f"{self._env.name} is not registered with a leader")
+        return await self._call(self._connection, message)
 
     async def _call(self, connection: Connection, message: Message) -> Any:
         return (await connection.call(message, timeout_s=self._limits.control_timeout_s)).message
@@ -328,6 +337,7 @@ class ControlConnection:
         await self._env.run_blocking(belong, "masters")
         await self._epochs.judged(answer.old, directories)
         self._board.heartbeat_s = answer.heartbeat_s
+        self.on_registered(answer)
 
     async def _report_all(self, connection: Connection, address: str) -> None:
         """Report all replicas. Heartbeats begin first, since this may take a while."""
@@ -501,7 +511,7 @@ class ControlConnection:
             await self._env.clock.sleep(self._env.clock.about(self._board.heartbeat_s))
 
     async def _look_at_self(self) -> None:
-        self._board.setup = setup_of(self._endpoint.keyring, self._loopback)
+        self._board.setup = setup_of(self._endpoint.keyring, self._loopback, self.storage())
         self._board.disks = await self._store.measure()
 
 

@@ -11,6 +11,7 @@ from prometheus_client.core import Metric
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
 from chunkserver.leader import ControlConnection
+from chunkserver.packs.service import PackService
 from dfs.messages.chunks import CutChunk, ReadChunk, SyncChunk, WriteChunk
 from dfs.messages.scrubbing import DiskScrub
 from dfs.metrics.families import Number, counter, gauge, histogram
@@ -32,6 +33,7 @@ class ChunkserverMetrics:
     def __init__(self, env: Env, meter: Meter, store: Store) -> None:
         self._env, self._meter, self._store = env, meter, store
         self.control: ControlConnection | None = None  # None until the server serves
+        self.packs: PackService | None = None
         self.scrub: Scrub = tuple
 
     def reasons(self) -> list[str]:

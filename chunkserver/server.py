@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
+from typing import Any
 
 import trio
 
@@ -19,6 +20,7 @@ from chunkserver.leader import ControlConnection
 from chunkserver.listing import Listing
 from chunkserver.local_reads import LocalReads
 from chunkserver.metrics import ChunkserverMetrics
+from chunkserver.packs.service import PackService
 from chunkserver.resync.copy import Copier
 from chunkserver.resync.member import ResyncMember
 from chunkserver.resync.source import ResyncSource
@@ -32,6 +34,7 @@ from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handlers, Identity, Pool, serve
+from dfs.rpc.codec import Message
 from dfs.rpc.key_report import key_handlers
 from dfs.runtime import Env
 
@@ -86,7 +89,10 @@ class ChunkServer:
                 **LocalReads(self._env, self.store).handlers(),
                 **key_handlers(self._endpoint),
             }
-            address = await self._listen(nursery, handlers)
+            about = self.store, Pool(self._endpoint, nursery), self._address, self._ask_leader
+            packs = self.metrics.packs = PackService(self._env, self._config, *about)
+            await packs.storage.load()
+            address = await self._listen(nursery, packs.around(handlers))
             source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)
             control = ControlConnection(
@@ -100,11 +106,13 @@ class ChunkServer:
                     FetchReplica: copier.handle,
                     SyncFrozen: partial(sync_frozen, self.store, data_path.fence),
                     **data_path.fence.handlers(),
+                    **packs.orders(copier),
                 },
                 copier.busy,
             )
             moving = ReplicaMover(self._env, self._config.limits, self.store)
             control.on_drained = moving.drain
+            control.on_registered, control.storage = packs.registered, packs.storage.report
             self.metrics.control = control
             data_path.fence.confirmed_at = control.confirmed_at
             data_path.fence.returned_at = control.returned_at
@@ -116,12 +124,18 @@ class ChunkServer:
             nursery.start_soon(fence_while_away, self._env, self.store, data_path.fence)
             nursery.start_soon(scrub.run)
             nursery.start_soon(moving.run)
+            nursery.start_soon(packs.run)
             log.info("%s: serving on %s", self._env.name, address)
             task_status.started(address)
             await stop.wait()
             nursery.cancel_scope.cancel()
         await scrub.stop()
         await self.store.stop()
+
+    async def _ask_leader(self, message: Message) -> Any:
+        if self.metrics.control is None:
+            raise Failure(Code.UNAVAILABLE, f"{self._env.name} is starting")
+        return await self.metrics.control.ask(message)
 
     async def _listen(self, nursery: trio.Nursery, handlers: Handlers) -> str:
         listening = partial(serve, self._endpoint, self._config.listen, handlers)

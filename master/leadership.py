@@ -15,6 +15,7 @@ are:
     replica audit asks for replicas that a server should have and has not reported
     drain         has repair move all replicas off disks
     deletions     has servers delete replicas that no chunk needs
+    packs         packs cold chunks, compacts packs, and rebuilds their pieces
     trash         brings lost names back, and purges them in time
     names         lists the names of an inode
     feed          lists what has changed
@@ -91,6 +92,7 @@ from master.locks.overview import LocksOverview
 from master.locks.service import LockService
 from master.locks.table import LockTable
 from master.operators import Maintenance
+from master.packs.service import PackService
 from master.shared import Shared
 from master.state import queries
 from master.timekeeping import Timekeeping
@@ -127,6 +129,8 @@ class Leadership:
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions
         )
+        self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
+        self._connect_packs()
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
         self._reach = ServerReachability(shared, self.chunkservers)
@@ -136,6 +140,13 @@ class Leadership:
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
+
+    def _connect_packs(self) -> None:
+        packs, limits = self.packs, self.trash.limits
+        self.maintenance.check_drain = packs.check_drain
+        self.snapshots.on_frozen = packs.wake
+        packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
+        limits.freeable_bytes = packs.upkeep.freeable_bytes
 
     def _made_handlers(self, shared: Shared) -> Handlers:
         recovery = Recovery(shared, self.chunkservers)
@@ -156,6 +167,7 @@ class Leadership:
             **self.maintenance.handlers(),
             **self.checking.handlers(),
             **self.locks.handlers(),
+            **self.packs.handlers(),
             **self._names.handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
@@ -191,6 +203,7 @@ class Leadership:
                 nursery.start_soon(self.resync.run, pool)
                 nursery.start_soon(self.repair.run)
                 nursery.start_soon(self.deletions.run)
+                nursery.start_soon(self.packs.run)
                 nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)
@@ -212,6 +225,7 @@ class Leadership:
     def _reported(self, server: int, handles: array[int]) -> None:
         self.resync.server_reported(server)
         self.repair.wake()
+        self.packs.wake()
         self._replica_audit.reported(server, handles)
 
     def _returned(self, server: int) -> None:

@@ -1,4 +1,4 @@
-"""The leader's counters of clients' operations, for `master.metrics`."""
+"""The leader's counters of clients' operations and of its own work, for `master.metrics`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ class MasterMeter:
         self.refused = CountsByName()
         self.recalls = Timings()  # from the recall until the client has invalidated the rows
         self.schedule_problem = ""  # why a scheduled snapshot that is due has failed
+        self.packed_bytes = self.unpacked_bytes = 0  # of chunks
+        self.rewritten_bytes = 0  # of new bodies
+        self.rebuilt_pieces = 0
 
     def answered(self, operation: Operation, answer: Answer) -> None:
         """Count one answer."""

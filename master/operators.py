@@ -14,6 +14,7 @@ import msgspec
 
 from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure
+from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
     AddMaster,
     ClusterStatus,
@@ -74,12 +75,14 @@ class Operators:
         shared: Shared,
         chunkservers: Callable[[], Chunkservers | None],
         level_awaits: Callable[[], tuple[str, ...]],
+        pack_status: Callable[[], PackStatus | None] = lambda: None,
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._data_dir, self._store = shared.config.data_dir, shared.store
         self._keyring, self._meter = shared.endpoint.keyring, shared.meter
         self._chunkservers, self._level_awaits = chunkservers, level_awaits
+        self._pack_status = pack_status
 
     def handlers(self) -> Handlers:
         return {
@@ -135,6 +138,7 @@ class Operators:
             min_copies=self._limits.min_replicas,
             max_sessions=self._limits.max_sessions,
             lacks_lease=raft.is_leader() and not raft.may_read(),
+            packs=self._pack_status(),
         )
 
     def _born_ns(self) -> int:
@@ -227,6 +231,7 @@ class Maintenance:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._chunkservers = shared.limits, chunkservers
         self._resync, self._repair, self._deletions = resync, repair, deletions
+        self.check_drain: Callable[[int], None] = lambda _: None  # raises if packs need the server
 
     def handlers(self) -> Handlers:
         return {
@@ -267,6 +272,8 @@ class Maintenance:
         if message.mode not in tuple(ServerMode) or not 0 <= message.seconds < 1e9:
             raise Failure(Code.CONFIG, f"mode {message.mode} for {message.seconds} s is impossible")
         if not message.disk:
+            if message.mode == ServerMode.DRAINING:
+                self.check_drain(message.server)
             return
         if message.mode == ServerMode.MAINTENANCE:
             raise Failure(Code.CONFIG, "maintenance is of a whole server")
@@ -324,7 +331,8 @@ class Maintenance:
     def _why_stuck(self, fleet: Fleet) -> str:
         if self._repair.running:
             return ""
-        return why_stuck(self._repair.assessment, fleet, self._repair.stranded())
+        stranded = self._repair.stranded() + self._repair.stranded_pieces
+        return why_stuck(self._repair.assessment, fleet, stranded)
 
     def _classes(self, fleet: Fleet) -> tuple[RepairClass, ...]:
         resync, resyncing_now = self._resync.counts()
@@ -338,7 +346,7 @@ class Maintenance:
     def _class(self, kind: Kind, fleet: Fleet) -> RepairClass:
         running = self._resync.queue.running(WorkKind(kind))
         mean = self._repair.mean_size_bytes()
-        chunks = self._repair.assessment.counts.get(kind, 0)
+        chunks = self._repair.assessment.counts.get(kind, 0) + self._repair.pieces[WorkKind(kind)]
         if kind == Kind.REBALANCING:
             chunks = max(running, excess_bytes(fleet, self._limits.rebalance_band) // mean)
         elif kind == Kind.DRAINING:

@@ -15,6 +15,7 @@ import trio
 
 from dfs.config import Master
 from dfs.config.key_file import Keyring
+from dfs.messages.classes import PackStatus
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
@@ -51,7 +52,8 @@ class MasterServer:
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
         self._dumps = Dumps(env, self.raft, store, config)
-        self._operators = Operators(self._shared, self._chunkservers, self._level_awaits)
+        of_leader = self._chunkservers, self._level_awaits, self._pack_status
+        self._operators = Operators(self._shared, *of_leader)
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
             env,
@@ -68,6 +70,9 @@ class MasterServer:
 
     def _level_awaits(self) -> tuple[str, ...]:
         return () if self.leadership is None else self.leadership.upgrade.awaits()
+
+    def _pack_status(self) -> PackStatus | None:
+        return None if self.leadership is None else self.leadership.packs.status()
 
     def handlers(self) -> Handlers:
         """Return the handlers that every master has. The leadership answers all other messages."""

@@ -28,6 +28,7 @@ from master.shared import Shared
 from master.state import queries
 from master.state.commands import CommandBatch, RaiseLevel
 from master.state.level import level_of
+from master.state.snapshots import NEW_NS
 
 log = logging.getLogger(__name__)
 
@@ -41,6 +42,7 @@ class Upgrade:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._sessions = chunkservers, sessions
         self._needed = level_of(shared.tables)  # the level of the state, or the one it rises to
+        self._began_at = self._needed
 
     async def run(self) -> None:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""
@@ -53,7 +55,8 @@ class Upgrade:
         """Returns whether the level has risen."""
         level = self._needed = level_of(self._tables) + 1
         now_ns = self._raft.clock.now_ns()
-        batch = CommandBatch(now_ns, (encode(RaiseLevel(level)),))
+        is_new = self._began_at == 0 and now_ns - queries.born_ns(self._tables) < NEW_NS
+        batch = CommandBatch(now_ns, (encode(RaiseLevel(level, is_new)),))
         try:
             await self._raft.commit(formats.pack_raise(encode(batch)))
         except Failure as failure:

@@ -51,6 +51,7 @@ from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.replica import Replica
+from dfs.chunk.handles import BODY, is_of_pack
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure, unknown_format
 from dfs.messages.chunks import ReplicaState
@@ -309,7 +310,7 @@ class DataDir:
         So after a power loss a missing replica means a loss. A replica that has lost data shows
         that in its header: data that was never synced may be old, but this must not be an error.
         """
-        self.take(DATA_OFFSET)
+        self.take(DATA_OFFSET, handle)
         path = self.replica_path(handle)
         with self._must_be_permitted():
             self.free_space_for_name(handle)
@@ -435,8 +436,14 @@ class DataDir:
 
     @property
     def free_bytes(self) -> int:
-        """The estimated free space for new data, without the reserve."""
+        """The estimated free space for new data, without the reserves."""
+        return self.free_for(0)
+
+    def free_for(self, handle: int) -> int:
+        """The same for one chunk. Those of packs have a reserve, or nothing could be compacted."""
         free = self._space.free_bytes - self._written_bytes - self._limits.reserve_bytes
+        if not is_of_pack(handle):
+            free -= min(self._limits.pack_reserve_bytes, self._space.total_bytes // 50)
         return max(0, free)
 
     def used_fraction(self, more_bytes: int = 0) -> float:
@@ -517,11 +524,11 @@ class DataDir:
             return False
         return True
 
-    def take(self, length_bytes: int) -> None:
-        """Count new data. Raises OSError ENOSPC if it would need the reserve."""
-        if self.free_bytes < length_bytes:
+    def take(self, length_bytes: int, handle: int = 0) -> None:
+        """Count new data of a chunk. Raises OSError ENOSPC if it would need a reserve."""
+        if self.free_for(handle) < length_bytes:
             self.measure()
-        if self.free_bytes < length_bytes:
+        if self.free_for(handle) < length_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), self.path)
         self._written_bytes += length_bytes
 
@@ -571,6 +578,7 @@ class DataDir:
     def report(self) -> DiskReport:
         """The report for the master. Call `measure` first for current figures."""
         free = self.free_bytes if self.takes_replicas else 0
+        is_usable = self.writable and not (self.is_missing or self._space.lacks_inodes)
         return DiskReport(
             self.path,
             self._space.total_bytes,
@@ -586,6 +594,7 @@ class DataDir:
             emptying=self.emptying,
             missing=self.is_missing,
             slow_sync_s=self.slow_sync_s,
+            pack_reserve_bytes=self.free_for(BODY) - free if is_usable else 0,
         )
 
 

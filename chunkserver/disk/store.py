@@ -38,6 +38,7 @@ from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.handles import number_of
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
@@ -196,8 +197,8 @@ class Store:
         return sorted(self._index)
 
     def top_handle(self) -> int:
-        """Return the highest handle of a replica; 0 if there is none."""
-        return max(self._index, default=0)
+        """Return the highest handle of a replica, without the marks of packs; 0 for none."""
+        return max(map(number_of, self._index), default=0)
 
     def version_of(self, handle: int) -> int | None:
         """Return the version of the replica, or None if there is none."""
@@ -447,7 +448,7 @@ class Store:
     ) -> ReplicaEntry:
         """Create a replica on the emptiest working disk, if possible on none that is drained or
         slow."""
-        directory = self._place()
+        directory = self._place(handle)
         work = partial(directory.create, handle, version, generation, state)
         replica = await directory.run(work, waits=True)
         entry = ReplicaEntry(handle, directory, version, generation, 0, state, recovered=True)
@@ -468,8 +469,8 @@ class Store:
         taken, self._unreported, self.has_unreported = list(self._unreported), {}, trio.Event()
         return taken
 
-    def _place(self) -> DataDir:
-        best = max(self.directories, key=DataDir.worth)
+    def _place(self, handle: int) -> DataDir:
+        best = max(self.directories, key=lambda disk: (disk.worth(), disk.free_for(handle)))
         best.must_be_writable()
         return best
 
@@ -788,7 +789,7 @@ def _write(directory: DataDir, parts: Sequence[Part], end: End, replica: Replica
     for offset, data, checksums in parts:
         more = offset + len(data) - replica.length_bytes
         if more > 0:
-            directory.take(min(more, len(data)))
+            directory.take(min(more, len(data)), replica.handle)
         replica.write(offset, data, checksums)
     if end.note:
         replica.store_deferred_size(end)

@@ -1,1 +1,10 @@
-"""Packs: data at rest, on this server's disks or in an outside bucket."""
+"""A chunkserver's part in packs. `dfs.chunk` has the formats, and `master.packs` gives the orders.
+
+- `stored` reads and writes the bodies and pieces on this server's disks.
+- `storage` has its keys and its outside buckets; `bucket` talks to one of those.
+- `access` reads and writes bodies wherever they are, and decodes what is missing.
+- `reader` turns recipes into verified bytes, with a `cache`.
+- `sources`, `packing`, `rewriting` and `verifying` are the jobs.
+- `busy` finds the chunks that are in constant use.
+- `service` puts these together, and answers clients and the leader.
+"""

@@ -69,7 +69,7 @@ class Copier:
     async def _copy_from(self, source: str, request: Request) -> None:
         message: FetchReplica = request.message
         handle, version = message.handle, message.version
-        wanted = await self._peers.table(source, ReadTable(handle, version))
+        wanted = await self._peers.table(source, ReadTable(handle, version, message.recipe))
         self._refuse_member(handle, version)
         reply = await self._member.fence(handle, version, joining=True)
         mine = Table.of("", reply.message, b"".join(reply.payload))
@@ -115,7 +115,7 @@ class Copier:
     async def _copy_range(
         self, source: str, message: FetchReplica, entry: ReplicaEntry, offset: int, length: int
     ) -> None:
-        asked = ReadChunk(message.handle, message.version, offset, length)
+        asked = ReadChunk(message.handle, message.version, offset, length, message.recipe)
         answer, data = await self._peers.ask(source, asked)
         verify(data, offset, answer.checksums, f"chunk {message.handle:x} from {source}")
         if not data:

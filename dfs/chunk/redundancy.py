@@ -1,7 +1,7 @@
 """How a chunk is stored: the number of its pieces, and how many of them are enough.
 
-Only this module decides that. Today there are only whole copies. Another kind, such as erasure
-coding, would be added here, with its own code.
+A chunk has whole copies, with two exceptions. A packed chunk has none. A piece of an erasure-coded
+pack has one replica, and is judged together with the other pieces (`master.packs.rebuilding`).
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 PIECES_MAX = 16
+_PIECE = 0x80  # a bit of the code
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,15 +17,16 @@ class Redundancy:
     """`copies` whole copies, each on another server."""
 
     copies: int
+    is_piece: bool = False
 
     @property
     def code(self) -> int:
         """The byte that stands for it in the replicated state."""
-        return self.copies
+        return self.copies | _PIECE * self.is_piece
 
     def raised(self, copies: int) -> Redundancy:
-        """A redundancy with at least so many copies."""
-        return self if self.copies >= copies else Redundancy(copies)
+        """A redundancy with at least so many copies, unless this is one of the exceptions."""
+        return Redundancy(copies) if 0 < self.copies < copies and not self.is_piece else self
 
     def lacks(self, pieces: int) -> int:
         """How many pieces are missing."""
@@ -47,5 +49,8 @@ class Redundancy:
         return max(1, min(min_replicas, self.copies))
 
 
+NO_COPIES, ONE_PIECE = Redundancy(0), Redundancy(1, is_piece=True)
+
+
 def from_code(code: int) -> Redundancy:
-    return Redundancy(code)
+    return ONE_PIECE if code == ONE_PIECE.code else Redundancy(code)

@@ -216,6 +216,16 @@ class MasterLimits:
     # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
     clock_doubt_s: float = 86_400.0
     pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
+    pack_job_timeout_s: float = 1800.0  # time for one job on packs
+    pack_interval_s: float = (
+        600.0  # longest time between two searches for chunks and packs that are due
+    )
+    pack_bytes: int = 64 << 20  # size of a full pack; 64 MiB at most
+    coded_pack_bytes: int = 1 << 20  # smaller packs are replicated, whatever their class's code
+    dead_fraction: float = (
+        0.05  # share of a class's packs that may be dead before some are rewritten
+    )
+    quiet_s: float = 7 * 86_400.0  # a busy chunk is packed once it has been quiet for this long
 
 
 @dataclass(frozen=True)
@@ -300,6 +310,14 @@ class ChunkserverLimits:
     even_band: float = 0.1  # difference in the used fraction of a server's disks that is tolerated
     disk_probe_s: float = 10.0  # interval at which a small sync is timed on each disk
     slow_sync_s: float = 0.25  # a disk on which a small sync takes longer gets new chunks last
+    # Further free space on each disk that only packs use, so that a full cluster can compact them;
+    # at most a fiftieth of the disk.
+    pack_reserve_bytes: int = 1 << 30
+    pack_cache_bytes: int = 64 << 20  # memory for recipes, indexes and segments that clients read
+    pack_timeout_s: float = 30.0  # time for one request to another server during a job on packs
+    storage_probe_s: float = 10.0  # interval at which keys are read again, and buckets are tried
+    # A chunk that clients use in four of 24 such periods counts as busy, and is not packed.
+    busy_hour_s: float = 3600.0
 
 
 @dataclass(frozen=True)
@@ -327,6 +345,11 @@ class Chunkserver:
     encrypt: bool = True  # encrypt the connections that this process makes to other machines
     # Use an empty data directory in place of a missing disk, without `dfs disk accept`.
     accept_empty_disks: bool = False
+    # A label such as "hdd" for the servers that get the packs of storage classes with that tier.
+    tier: str = ""
+    keys_dir: str = ""  # directory of the keys of storage classes; "": `keys` beside `key_file`
+    # Directory of the settings of outside buckets; "": `buckets` beside `key_file`.
+    buckets_dir: str = ""
 
 
 @dataclass(frozen=True)

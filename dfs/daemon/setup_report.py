@@ -7,16 +7,17 @@ import logging
 
 from dfs.config import WILDCARD_HOSTS
 from dfs.config.key_file import Keyring
+from dfs.messages.classes import Storage
 from dfs.messages.cluster import Setup
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
 
-def setup_of(keyring: Keyring, loopback: str) -> Setup:
+def setup_of(keyring: Keyring, loopback: str, storage: Storage | None = None) -> Setup:
     """Return the server's setup, with its key file as it is now."""
     keyring.refresh()
-    return Setup(keyring.fingerprints, keyring.problem, loopback)
+    return Setup(keyring.fingerprints, keyring.problem, loopback, storage)
 
 
 async def loopback_address(env: Env, listen: str, advertise: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages.classes import PackStatus, Storage
 from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -42,6 +43,7 @@ class DiskReport(Message, tag=140):
     emptying: int = 0  # an `Emptying`
     missing: bool = False  # the directory is empty, and is not used in place of a missing disk
     slow_sync_s: float = 0.0  # how long a small sync takes, if that is too long; otherwise 0
+    pack_reserve_bytes: int = 0  # free space beyond `free_bytes` that only packs may use
 
 
 class Setup(Message, tag=453):
@@ -50,6 +52,7 @@ class Setup(Message, tag=453):
     keys: tuple[str, ...]  # fingerprints of the keys that it accepts; it proves the first
     key_problem: str = ""  # why it has not taken its key file as it is now
     loopback: str = ""  # its configured address, if only its own machine can connect there
+    storage: Storage | None = None  # of a chunkserver, from release 0.5.0 on
 
 
 class CountMissingDisks(Message, tag=450):
@@ -238,6 +241,7 @@ class FetchReplica(Message, tag=152):
     version: int
     sources: tuple[str, ...]
     bytes_per_s: int = 0
+    recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
 
 
 class Suspicion(Message, tag=153):
@@ -414,6 +418,7 @@ class ClusterStatus(Message, tag=173):
     min_copies: int = 0  # how many chunkservers a write needs
     max_sessions: int = 0
     lacks_lease: bool = False  # it leads, but a majority has not confirmed that recently
+    packs: PackStatus | None = None  # from the leader, from release 0.5.0 on
 
 
 class GetStateDigest(Message, tag=174):

@@ -71,6 +71,12 @@ def between(tables: Readable | Rows, inode: int, first: int, count: int) -> Foun
     return [(index, Extent.decode(value)) for index, value in stored if value is not None]
 
 
+def some(tables: Readable | Rows, inode: int, first: int, limit: int) -> Found:
+    """At most `limit` extents, from the index `first` on."""
+    found = islice(tables.scan(EXTENTS, key2(inode, first), key2(inode, INDEX_END)), limit)
+    return [(key_number(k, 8), Extent.decode(value)) for k, value in found]
+
+
 def allocate(rows: Rows, operation: AllocateChunks) -> Done:
     """Give the file chunks where it has none, with the handles from the operation.
 

@@ -16,7 +16,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 
@@ -24,6 +24,7 @@ from dfs.errors import Code, Failure
 from dfs.rpc.codec import Message
 from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.meter import Kind
+from dfs.runtime.clock import Clock
 from dfs.runtime.network import Buffer
 
 if TYPE_CHECKING:
@@ -31,8 +32,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+
 _TOGETHER = 3  # from so many running handlers on, small answers are sent together
 
+AT_WORK_S = 0.25
 NOTICE_ID = 0  # the request id of requests without an answer
 
 
@@ -67,6 +71,25 @@ class Reply:
 # A handler returns a message, a Reply, or an awaitable of either; None for a notice.
 Handler = Callable[[Request], Any]
 Handlers = Mapping[type, Handler]
+
+
+async def at_work(clock: Clock, request: Request, work: Awaitable[T]) -> T:
+    """Do work whose waits all have limits, and keep its caller waiting meanwhile."""
+
+    async def report() -> None:
+        while True:
+            await clock.sleep(AT_WORK_S)
+            request.is_at_work()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(report)
+        try:
+            return await work
+        except Failure as error:
+            failure = error  # raised outside of the nursery, so that it is in no group
+        finally:
+            nursery.cancel_scope.cancel()
+    raise failure
 
 
 class Service:

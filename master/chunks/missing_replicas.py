@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 
 from dfs.chunk.redundancy import Redundancy
 from master.chunks.replica_notes import Note
@@ -42,6 +42,7 @@ class MissingReplicas:
     def __init__(self) -> None:
         self._counted: Counter[Holders] = Counter()  # from the last complete round
         self._counting: Counter[Holders] = Counter()
+        self.packs = Lacks(0, 0, 0)  # of coded packs, from the last walk through them
 
     def see(self, chunk: Chunk, notes: Mapping[int, Note]) -> None:
         """Count this chunk in the present round, if a member is absent."""
@@ -78,9 +79,15 @@ class MissingReplicas:
     def lacks(
         self, sets: Iterable[tuple[Redundancy, tuple[int, ...], int]], alive: Collection[int]
     ) -> Lacks:
-        """How many chunks of these sets have too few copies if only these servers are alive."""
-        lacking, endangered, unreadable, living = 0, 0, 0, frozenset(alive)
+        """How many chunks of these sets have too few copies if only these servers are alive.
+
+        A coded pack counts as one chunk.
+        """
+        (lacking, endangered, unreadable), living = astuple(self.packs), frozenset(alive)
         for holders, chunks in self.apply(sets):
+            if holders.redundancy.is_piece:  # the next walk through the packs counts them
+                lacking = lacking or int(holders.servers[0] not in living)
+                continue
             copies = sum(s in living and s not in holders.absent for s in holders.servers)
             is_last = not copies and any(s in living for s in holders.readable)
             lacking += chunks * (holders.redundancy.lacks(copies) > 0)

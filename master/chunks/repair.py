@@ -12,14 +12,15 @@ limits their rate. All this is in memory: a new leader starts from the replicate
 from __future__ import annotations
 
 import logging
-from collections import deque
-from collections.abc import Iterable, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 
 import trio
 
+from dfs.chunk.handles import is_of_pack, is_piece
 from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -55,7 +56,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import BUSY, Answer, Group, Start, WorkKind
 from master.shared import Shared
-from master.state import queries
+from master.state import packs, queries
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -104,6 +105,10 @@ class Repair:
         # whether work was begun; walks in a row without any
         self._found, self._fruitless = False, 0
         self._wake = trio.Event()
+        # Pieces of coded packs are left to `master.packs.rebuilding`, which sets these.
+        self.move_piece: Callable[[int, int], bool] = lambda _handle, _target: False
+        self.pieces = Counter[WorkKind]()
+        self.stranded_pieces = 0
         resync.on_changed = self.look_at
 
     # -- events and queries from the rest of the leader
@@ -122,10 +127,18 @@ class Repair:
 
     def move_away(self, handle: int, servers: tuple[int, ...], *, hurried: bool = False) -> bool:
         """Ask to move the chunk off these servers. Returns False if too many such requests wait."""
+        if is_piece(handle):
+            return self.move_piece(handle, 0)
         noted = self._leaving.note(handle, servers, self._now(), hurried=hurried)
         if noted:
             self._enqueue(handle, self.views())
         return noted
+
+    def moved(self, handle: int, servers: tuple[int, ...], size_bytes: int) -> None:
+        """Count a piece that has left these servers, and was written elsewhere."""
+        self._fleet.outflows.note(handle, servers, size_bytes)
+        self.throttle.copied(self._now(), size_bytes)
+        self._wake.set()
 
     def cancel_moves(self, server: int) -> None:
         """Cancel the moves off that server, whose disks are no longer drained."""
@@ -289,8 +302,12 @@ class Repair:
         chunk = queries.readable_chunk(self._tables, handle)
         if chunk is None or not is_repairable(chunk):
             return None
-        inode = namespace.find_inode(self._tables, chunk.inode)
-        end = inode.size_bytes if inode is not None else 0
+        if is_of_pack(handle):
+            pack = packs.find(self._tables, chunk.inode)
+            end = pack.body.length_bytes if pack is not None else 0
+        else:
+            inode = namespace.find_inode(self._tables, chunk.inode)
+            end = inode.size_bytes if inode is not None else 0
         size = max(BLOCK_BYTES, min(CHUNK_BYTES, end - chunk.index * CHUNK_BYTES))
         self._sizes = (self._sizes[0] + 1, self._sizes[1] + size)
         return chunk, size
@@ -474,10 +491,16 @@ class Repair:
             return
         fleet = self.views(self.copies())
         if shift := self._find_shift(fleet):
-            for chunk in filter(is_repairable, self._chunks.next_page(limits.repair_scan_chunks)):
-                needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
-                if may_shift(shift, needs, fleet) and self._work.add(kind, chunk.handle):
+            for chunk in self._chunks.next_page(limits.repair_scan_chunks):
+                if self._queue_shift(chunk, shift, fleet):
                     return
+
+    def _queue_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
+        if chunk.redundancy.is_piece:
+            return shift.source in chunk.servers and self.move_piece(chunk.handle, shift.target)
+        needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
+        may_move = is_repairable(chunk) and may_shift(shift, needs, fleet)
+        return may_move and self._work.add(WorkKind.REBALANCING, chunk.handle)
 
     def _find_shift(self, fleet: Fleet) -> Shift | None:
         if self.assessment.possible:

@@ -26,7 +26,7 @@ SetKey = tuple[Redundancy, tuple[int, ...]]  # with sorted servers
 
 def is_repairable_set(redundancy: Redundancy, servers: tuple[int, ...]) -> bool:
     """Whether repair looks after the chunks with this replica set."""
-    return bool(servers)
+    return bool(servers) and not redundancy.is_piece
 
 
 def is_repairable(chunk: Chunk) -> bool:

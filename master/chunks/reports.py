@@ -87,6 +87,7 @@ class Reports:
     def _judge(self, live: LiveServer, replica: ReplicaReport) -> bool:
         """Check a replica, and note if it is not in order. Returns whether it may stay."""
         server = live.id
+        live.faults += replica.disk != DiskState.WORKS
         try:
             chunk = queries.chunk_by_handle(self._tables, replica.handle)
         except Failure:

@@ -219,6 +219,9 @@ class Resync:
             self._notes.drop_chunk(handle)
             self._finish(entry)
             return None
+        if chunk.redundancy.is_piece:  # its note stays until `master.packs.rebuilding` replaces it
+            self._finish(entry)
+            return None
         self._drop_non_members(chunk)
         decision = decide(
             self._members(entry, chunk),

@@ -21,6 +21,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FenceSession
+from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
     AcceptDisk,
     CountMissingDisks,
@@ -94,6 +95,19 @@ class LiveServer:
     # From its reports.
     setup: Setup | None = None
     clock_ahead_s: float = 0.0
+    faults: int = 0  # replicas that it has reported on failed disks
+
+    @property
+    def storage(self) -> Storage:
+        return (self.setup and self.setup.storage) or Storage()
+
+    def bucket_problem(self, name: str) -> str:
+        return self.storage.bucket_problem(name)
+
+    @property
+    def pack_free_bytes(self) -> int:
+        """Packs may also use the space that servers reserve for compaction."""
+        return sum(d.free_bytes + d.pack_reserve_bytes for d in self._in_use())
 
     @property
     def is_slow(self) -> bool:

@@ -8,7 +8,8 @@
 Each time those go first that would have ended next, of the user who has most. Every such eviction
 is logged, and recorded for `dfs status`. If the trash cannot free enough, old scheduled snapshots
 go (`master.history.snapshots.retention`). While either can free space, a full cluster is only busy:
-clients are asked to wait (OVERLOADED) and get no ENOSPC.
+clients are asked to wait (OVERLOADED) and get no ENOSPC. Dead items of packs count as free space,
+since compaction frees it without removing anything.
 """
 
 from __future__ import annotations
@@ -96,6 +97,7 @@ class TrashLimits:
         self._useless_bytes = -1  # the bytes in the trash when it last could free no chunks at all
         self.snapshots_can_free_space: Callable[[Eviction], bool] = lambda _: False
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
+        self.freeable_bytes: Callable[[], int] = int  # by the compaction of packs
 
     # -- questions
 
@@ -113,7 +115,7 @@ class TrashLimits:
         if not self.lacks_space():
             return self._now() < self._space_until
         self._asked_at = self._now()
-        if self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
+        if self.freeable_bytes() or self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
             self._space_until = self._shown_at()
         has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
         return has_chunks or self._now() < self._space_until
@@ -128,7 +130,8 @@ class TrashLimits:
         """Return which space writers lack that the trash cannot free, if any."""
         if self._is_spent and not self._disk_space.has_for_names():
             return Eviction.MASTERS_FULL
-        return Eviction.CHUNKSERVERS_FULL if self._is_spent and self._is_asked() else None
+        is_short = self._is_spent and self._is_asked() and not self.freeable_bytes()
+        return Eviction.CHUNKSERVERS_FULL if is_short else None
 
     def _now(self) -> float:
         return self._env.clock.monotonic()
@@ -256,7 +259,7 @@ class TrashLimits:
             missing = max(missing, FREED_LEAST * total, 1)
         elif now < self._short_since + SHORT_S or self._awaits_servers():
             return 0
-        return missing - sum(freed for _, freed in self._freed)
+        return missing - max(sum(freed for _, freed in self._freed), self.freeable_bytes())
 
     def _is_asked(self) -> bool:
         return self._now() < self._asked_at + 2 * LOOK_S

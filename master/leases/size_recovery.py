@@ -172,7 +172,7 @@ class SizeRecovery:
         """Have the chunk resynced under its next version. Raises UNAVAILABLE if that takes long."""
         may_ask = kept.handle != handle and await resyncer.until_resynced((handle,), AGAIN_S)
         chunk = chunkmap.find_chunk(self._tables, handle)
-        if chunk is None or chunk.fresh:
+        if chunk is None or chunk.fresh or chunk.packing is not None:
             return Settled(0, 0, 0)  # no size was ever stored in it
         if may_ask:
             kept.handle, kept.after, kept.answer = handle, chunk.version, None

@@ -7,18 +7,19 @@ by the operations and the queries.
 from __future__ import annotations
 
 import errno
-
-from msgspec.structs import replace
+from itertools import chain
 
 from dfs.chunk import bitmaps
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
 from dfs.namespace import extents
-from dfs.namespace.records import NUMBER_END, Extent, Inode, key
+from dfs.namespace.records import NUMBER_END, Extent, Inode, key, key_number
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.state import records, snapshots
+from master.state import packs, records, snapshots
 from master.state.records import Chunk
+
+READERS_MAX = 8  # for a pack in a bucket, which any server can read
 
 
 def find_chunk(tables: Readable, handle: int) -> Chunk | None:
@@ -54,20 +55,25 @@ def describe(tables: Readable, inode: Inode, first: int, count: int) -> ChunkMap
     for index, extent in extents.between(tables, inode.number, first, count):
         chunk = chunk_behind(tables, inode, index, extent)
         chunk.shared = chunk.shared or chunk.handle < frontier  # a snapshot may have it
-        location = _location(tables, index, extent, chunk, addresses)
-        if chunk.bases:
-            location = replace(location, bases=_bases(tables, inode, index, chunk, addresses))
-        locations.append(location)
+        locations.append(_location(tables, index, extent, chunk, addresses))
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(locations))
 
 
+def locate(tables: Readable, chunk: Chunk) -> ChunkLocation:
+    """Return the location of a chunk as it is stored, without what any file's extent says."""
+    return _location(tables, chunk.index, Extent(chunk.handle), chunk, {})
+
+
 def _bases(
-    tables: Readable, inode: Inode, index: int, overlay: Chunk, addresses: dict[int, str]
+    tables: Readable, index: int, overlay: Chunk, addresses: dict[int, str]
 ) -> tuple[Borrowed, ...]:
     found = []
     for handle, blocks in overlay.bases:
         extent = Extent(handle, blocks=blocks.bit_count())
-        base = chunk_behind(tables, inode, index, extent)
+        base = find_chunk(tables, handle)
+        if base is None:
+            text = f"base {handle:x} of chunk {overlay.handle:x} is not in the chunk map"
+            raise refusal(errno.EIO, text)
         base.shared = True
         location = _location(tables, index, extent, base, addresses)
         found.append(Borrowed(bitmaps.encode(blocks), location))
@@ -77,7 +83,8 @@ def _bases(
 def _location(
     tables: Readable, index: int, extent: Extent, chunk: Chunk, addresses: dict[int, str]
 ) -> ChunkLocation:
-    for server in chunk.servers:
+    servers = chunk.servers if chunk.packing is None else _readers(tables, chunk.packing.pack)
+    for server in servers:
         if server not in addresses:
             entry = server_entry(tables, server)
             addresses[server] = "" if entry is None else entry[0]
@@ -86,10 +93,24 @@ def _location(
         chunk.handle,
         chunk.version,
         extent.generation,
-        tuple(Replica(server, addresses[server]) for server in chunk.servers),
+        tuple(Replica(server, addresses[server]) for server in servers),
         extent.cut_bytes,
         chunk.fresh,
         chunk.losses,
         extent.blocks,
         chunk.shared,
+        _bases(tables, index, chunk, addresses) if chunk.bases else (),
+        None if chunk.packing is None else chunk.packing[:2],
     )
+
+
+def _readers(tables: Readable, number: int) -> tuple[int, ...]:
+    """Return servers that a client asks for a chunk whose recipe is in that pack."""
+    pack = packs.find(tables, number)
+    if pack is None:
+        raise refusal(errno.EIO, f"pack {number:x} is not in the chunk map")
+    if not pack.body.bucket:
+        return tuple(dict.fromkeys(chain(*packs.servers_of(tables, pack.body))))
+    everybody = [key_number(at) for at, _ in tables.scan(names.SERVERS)]
+    first = number % max(1, len(everybody))
+    return tuple((everybody[first:] + everybody[:first])[:READERS_MAX])

@@ -140,6 +140,8 @@ def _new_chunk(
     """Create a chunk to which no extent refers yet."""
     transaction.counters.chunks += 1
     chunk = Chunk(handle, 1, 0, 0, inode, index, fresh, redundancy, servers, bases=bases)
+    if transaction.level >= AT_REST:
+        chunk.made_s = transaction.now_ns // 10**9
     for base in bases:
         references.borrow(transaction, base.handle, 1)
     transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())

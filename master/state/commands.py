@@ -272,10 +272,11 @@ class RaiseLevel(Message, tag=211):
     """Raise the state to that level (`dfs.upgrade.levels`). Answers Done.
 
     The command has a log entry of its own. Masters that know no levels cannot read that entry
-    (`formats.RAISE`).
+    (`formats.RAISE`). `is_new`: the cluster was not upgraded, but began with this release.
     """
 
     level: int
+    is_new: bool = False
 
 
 class CloseEnd(Message, tag=212):

@@ -23,6 +23,7 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
+from dfs.upgrade.levels import AT_REST
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     access_times,
@@ -35,6 +36,8 @@ from master.state import (
     name_index,
     numbers,
     orphans,
+    pack_commands,
+    packing,
     quotas,
     recovery,
     registry,
@@ -43,6 +46,7 @@ from master.state import (
     restoring,
     sessions,
     snapshots,
+    storage_classes,
     trash,
 )
 from master.state.commands import (
@@ -136,10 +140,12 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
 
 
 def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
-    had_snapshots = transaction.level >= snapshots.LEVEL
+    before = transaction.level
     answer = level.raise_level(transaction, command)
-    if not had_snapshots and command.level >= snapshots.LEVEL:
+    if before < snapshots.LEVEL <= command.level:
         snapshots.begin(transaction)
+    if before < AT_REST <= command.level:
+        storage_classes.begin(transaction.tables, is_new=command.is_new)
     return answer
 
 
@@ -182,6 +188,16 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     SetAccess: snapshots.set_access,
     NoteTime: clock_jumps.note_time,
     ResetTime: clock_jumps.reset_time,
+    pack_commands.PutClass: storage_classes.put_class,
+    pack_commands.PlanReplicas: packing.plan_replicas,
+    pack_commands.CommitPacked: packing.commit_packed,
+    pack_commands.ReplaceBody: packing.replace_body,
+    pack_commands.ReplacePiece: packing.replace_piece,
+    pack_commands.CountDead: packing.count_dead,
+    pack_commands.BeginUnpacking: packing.begin_unpacking,
+    pack_commands.CommitUnpacked: packing.commit_unpacked,
+    pack_commands.NoteBusy: packing.note_busy,
+    pack_commands.ForgetObjects: packing.forget_objects,
 }
 
 

@@ -10,10 +10,11 @@ Invariants:
 
 from __future__ import annotations
 
+from dfs.messages.packs import Body
 from dfs.namespace.records import key, key2
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.state import records
+from master.state import packs, records
 from master.state.chunkmap import find_chunk
 from master.state.records import Base, Chunk
 from master.state.transaction import Transaction
@@ -64,10 +65,32 @@ def _store_or_remove(transaction: Transaction, chunk: Chunk) -> None:
 def remove_chunk(transaction: Transaction, chunk: Chunk) -> None:
     """Remove the row of a chunk that has no map, and record its replicas for deletion."""
     transaction.tables.delete(names.CHUNKS, key(chunk.handle))
-    transaction.count_replica_set(chunk.redundancy, chunk.servers, -1)
     transaction.counters.chunks -= 1
+    drop_replicas(transaction, chunk)
+    release_packs(transaction, chunk)
+
+
+def drop_replicas(transaction: Transaction, chunk: Chunk) -> None:
+    """Record the chunk's replicas for deletion. The caller stores or removes `chunk`."""
+    transaction.count_replica_set(chunk.redundancy, chunk.servers, -1)
     for server in chunk.servers:
         note_deletion(transaction, server, chunk.handle)
+    chunk.servers = ()
+
+
+def release_packs(transaction: Transaction, chunk: Chunk) -> None:
+    """Drop the chunk's recipe, if it has one. The caller stores or removes `chunk`."""
+    packing, chunk.packing = chunk.packing, None
+    for body in packs.release(transaction, chunk.handle, packing) if packing else ():
+        drop_body(transaction, body)
+
+
+def drop_body(transaction: Transaction, body: Body) -> None:
+    """Remove the rows of a body that no pack has any more, and record it for deletion."""
+    if body.bucket:
+        packs.note_object(transaction, body.bucket, body.number)
+    for handle in body.handles:
+        refer(transaction, handle, -1)
 
 
 def note_deletion(transaction: Transaction, server: int, handle: int) -> None:

@@ -91,7 +91,7 @@ def raise_copies(transaction: Transaction, command: RaiseCopies) -> Done:
 
 def _apply(transaction: Transaction, change: ReplicaChange) -> None:
     chunk = chunkmap.find_chunk(transaction.tables, change.handle)
-    if chunk is not None and chunk.version == change.version:
+    if chunk is not None and chunk.version == change.version and chunk.packing is None:
         chunk.losses = min(chunk.losses + change.lost, LOSSES_MAX)
         _change(transaction, chunk, change.servers)
 

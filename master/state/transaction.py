@@ -112,8 +112,9 @@ class Transaction:
     def count_replica_set(
         self, redundancy: Redundancy, servers: tuple[int, ...], change: int
     ) -> None:
-        """Add `change` to the number of chunks with this replica set."""
-        self.adjust_replica_set(records.replica_set_key(redundancy, servers), change)
+        """Add `change` to the number of chunks with this replica set. Packed chunks have none."""
+        if servers:
+            self.adjust_replica_set(records.replica_set_key(redundancy, servers), change)
 
     def adjust_replica_set(self, set_key: bytes, change: int) -> None:
         """Like `count_replica_set`, for a key of the table."""

@@ -31,6 +31,7 @@ from tests.simulation.world import World
 
 KEY = b"the key of a simulated cluster"
 PORT = 7000
+KEYS_DIR, BUCKETS_DIR = "/keys", "/buckets"  # on each chunkserver
 
 
 @dataclass(frozen=True)
@@ -58,6 +59,11 @@ class Knobs:
     sync: bool = False  # whether clients commit each change before they answer it
     max_leases: int = 1_000_000
     accept_empty_disks: bool = False  # whether a disk can be replaced without an operator
+    pack_bytes: int = 1 << 20  # of a full pack
+    coded_pack_bytes: int = 32 << 10  # smaller packs are replicated
+    pack_interval_s: float = 600.0
+    busy_hour_s: float = 3600.0
+    quiet_s: float = 7 * 86_400.0
 
     @property
     def raft(self) -> Raft:
@@ -100,6 +106,7 @@ class SimCluster:
         self._configured: dict[int, tuple[str, ...]] = {}  # the masters in their configurations
         # Of chunkservers with a changed configuration.
         self.data_dirs: dict[int, tuple[str, ...]] = {}
+        self.tiers: dict[int, str] = {}
         self._last_master = masters
         self.running: dict[str, MasterServer] = {}
         self.storing: dict[str, ChunkServer] = {}
@@ -220,6 +227,10 @@ class SimCluster:
                 chunk_replicas=self.knobs.chunk_replicas,
                 contents_bytes=(1 << 30) * self.knobs.small_files,
                 max_leases=self.knobs.max_leases,
+                pack_bytes=self.knobs.pack_bytes,
+                coded_pack_bytes=self.knobs.coded_pack_bytes,
+                pack_interval_s=self.knobs.pack_interval_s,
+                quiet_s=self.knobs.quiet_s,
             ),
         )
 
@@ -231,7 +242,12 @@ class SimCluster:
             data_dirs=self.data_dirs.get(n, ("/disk-a", "/disk-b")),
             key_file=str(self._key_file),
             masters=self._configured[n],
-            limits=ChunkserverLimits(unknown_grace_s=self.knobs.unknown_grace_s),
+            limits=ChunkserverLimits(
+                unknown_grace_s=self.knobs.unknown_grace_s, busy_hour_s=self.knobs.busy_hour_s
+            ),
+            tier=self.tiers.get(n, ""),
+            keys_dir=KEYS_DIR,
+            buckets_dir=BUCKETS_DIR,
             accept_empty_disks=self.knobs.accept_empty_disks,
         )
 

@@ -87,6 +87,7 @@ class SnapshotService:
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
         self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
+        self.on_frozen: Callable[[], None] = lambda: None  # a snapshot is shown
 
     def handlers(self) -> Handlers:
         return {
@@ -178,6 +179,7 @@ class SnapshotService:
             log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
         self._changed.notify_all()
         self.on_change()
+        self.on_frozen()
         return snapshot
 
     def _check_name(self, name: bytes) -> None:

@@ -259,7 +259,9 @@ class Taking:
 
     def _must_reach_all_chunks(self, servers: Servers) -> None:
         """Raise EBUSY if a chunk may have data that is not synced, and no server to sync it."""
-        for _, members, _ in queries.replica_sets(self._tables):
+        for redundancy, members, _ in queries.replica_sets(self._tables):
+            if redundancy.is_piece:  # it was synced when it was made
+                continue
             is_recent = any(self._chunkservers.dead_for_s(id) < AT_REST_S for id in members)
             if is_recent and not any(id in servers for id in members):
                 raise busy("all servers of a chunk are away; see `dfs status`")

@@ -1,0 +1,216 @@
+"""Reads packed chunks: finds their packs, fetches and decodes the items, and verifies the result.
+
+An item never changes, so items and recipes are cached without limit in time. A pack's place does
+change. It is asked for again after a while, and after any failure.
+
+Every block is compared with its writer's checksum after decompression (C5). An item or a pack that
+is gone is STALE_VERSION, so the client asks the leader again. Nothing is ever read as zeros but a
+hole of the recipe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from chunkserver.packs.access import BodyAccess
+from chunkserver.packs.cache import Cache
+from chunkserver.packs.storage import PackStorage
+from dfs.chunk.bodies import Index
+from dfs.chunk.checksums import verify
+from dfs.chunk.recipes import Part, Recipe
+from dfs.chunk.segments import Cipher, decompress
+from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.packs import LocatePacks, Place
+from dfs.rpc.codec import Message
+from dfs.runtime import Buffer, Env
+
+PLACE_S = 30.0  # for so long a place is used without asking again
+GAP_BYTES = 32 << 10  # between two items, up to which they are fetched together
+RUN_BYTES = 2 << 20  # fetched at once, and one item more
+INLINE_BYTES = 256 << 10  # less is decompressed in the event loop
+PART_BYTES = 256  # of memory, for each segment of a recipe
+
+Ask = Callable[[Message], Awaitable[Any]]  # a request to the leader
+Key = tuple[int, int]  # pack and item
+
+
+class Parts(NamedTuple):
+    """What all readers and jobs of one server use."""
+
+    env: Env
+    ask: Ask
+    access: BodyAccess
+    storage: PackStorage
+
+
+class _Item(NamedTuple):
+    """An item as it is stored."""
+
+    cipher: Cipher
+    number: int
+    data: Buffer
+
+    def decode(self) -> Buffer:
+        return decompress(self.cipher.decrypt(self.number, self.data))
+
+
+class PackReader:
+    """A reader with a cache of its own.
+
+    It reads `ahead_bytes` beyond the items that it needs. `new` are packs that the leader does not
+    know yet.
+    """
+
+    def __init__(
+        self, parts: Parts, cache_bytes: int, ahead_bytes: int = 0, new: Iterable[Place] = ()
+    ) -> None:
+        self._env, self._ask, self._access, self._storage = parts
+        self.cache, self._ahead_bytes = Cache(cache_bytes), ahead_bytes
+        self._new = {place.body.pack: place for place in new}
+
+    async def recipe(self, handle: int, at: Key) -> Recipe:
+        """Return the recipe of a chunk."""
+
+        async def load() -> tuple[Recipe, int]:
+            found = Recipe.decode((await self._items([at]))[at].decode())
+            return found, PART_BYTES * len(found.parts) + len(found.shape.checksums)
+
+        recipe = await self.cache.load(("recipe", at), load)
+        if recipe.handle != handle:
+            text = f"item {at[1]} of pack {at[0]:x} is not the recipe of chunk {handle:x}"
+            raise Failure(Code.STALE_VERSION, text)
+        return recipe
+
+    async def read(self, recipe: Recipe, offset: int, length_bytes: int) -> memoryview:
+        """Return a range of the chunk; less where it ends."""
+        end = min(offset + length_bytes, recipe.shape.length_bytes)
+        if end <= offset:
+            return memoryview(b"")
+        start = offset - offset % BLOCK_BYTES
+        stop = min(end + -end % BLOCK_BYTES, recipe.shape.length_bytes)
+        parts, skipped = recipe.covering(start, stop)
+        keys = [(part.pack, part.item) for part in parts]
+        segments = {key: found for key in keys if (found := self.cache.get(("segment", key)))}
+        items = await self._items(key for key in keys if key not in segments)
+        work = partial(_assemble, recipe, start, stop, parts, skipped, segments, items)
+        is_long = stop - start > INLINE_BYTES
+        data = await self._env.run_blocking(work, "packs") if is_long else work()
+        for key in keys[:1] + keys[-1:]:  # the next read is likely to need one of these
+            self.cache.put(("segment", key), bytes(segments[key]), len(segments[key]))
+        return data[offset - start : end - start]
+
+    async def _items(self, keys: Iterable[Key]) -> dict[Key, _Item]:
+        found, missing = dict[Key, _Item](), dict[int, dict[int, None]]()
+        for key in keys:
+            if item := self.cache.get(("item", key)):
+                found[key] = item
+            else:
+                missing.setdefault(key[0], {})[key[1]] = None
+        for pack, numbers in missing.items():
+            place = await self._place(pack)
+            try:
+                found |= await self._fetch(place, sorted(numbers))
+            except Failure:
+                newer = await self._place(pack, again=True)
+                if newer == place:
+                    raise
+                found |= await self._fetch(newer, sorted(numbers))
+        return found
+
+    async def _place(self, pack: int, *, again: bool = False) -> Place:
+        if pack in self._new:
+            return self._new[pack]
+        known: tuple[Place, float] | None = self.cache.get(("place", pack))
+        now = self._env.clock.monotonic()
+        if known is not None and not again and now < known[1]:
+            return known[0]
+        try:
+            places: Sequence[Place] = (await self._ask(LocatePacks((pack,)))).places
+        except Failure as failure:
+            if known is None:
+                text = f"the place of pack {pack:x} is not known: {failure.message}"
+                raise Failure(Code.UNAVAILABLE, text) from None
+            places = (known[0],)
+        if not places:
+            raise Failure(Code.STALE_VERSION, f"pack {pack:x} does not exist any more")
+        self.cache.put(("place", pack), (places[0], now + PLACE_S), 512 * len(places[0].replicas))
+        return places[0]
+
+    async def _fetch(self, place: Place, numbers: Sequence[int]) -> dict[Key, _Item]:
+        async def load() -> tuple[tuple[Index, Cipher], int]:
+            index = await self._access.index(place)
+            cipher = Cipher(self._storage.key(index.key_digest), index.salt)
+            return (index, cipher), 16 * len(index.numbers)
+
+        index, cipher = await self.cache.load(("index", place.body.number), load)
+        found, pack = {}, place.body.pack
+        for first, stop in runs(index, [index.position(number) for number in numbers]):
+            for at, data in enumerate(await self._run(place, index, first, stop), first):
+                key, item = (pack, index.numbers[at]), _Item(cipher, index.numbers[at], data)
+                found[key] = item
+                if self._ahead_bytes:
+                    self.cache.put(("item", key), item._replace(data=bytes(data)), len(data))
+        return found
+
+    async def _run(self, place: Place, index: Index, first: int, stop: int) -> list[memoryview]:
+        """Return the items at these places, and perhaps some more."""
+        offsets, more = index.offsets, stop
+        while more < len(index.numbers) and offsets[more + 1] - offsets[first] <= self._ahead_bytes:
+            more += 1
+        try:
+            return await read_run(self._access, place, index, first, more)
+        except Failure:
+            if more == stop:
+                raise
+            return await read_run(self._access, place, index, first, stop)
+
+
+def runs(index: Index, positions: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yield ranges of places in the index that cover these, each to be fetched at once."""
+    if not positions:
+        return
+    offsets, first, stop = index.offsets, positions[0], positions[0] + 1
+    for at in positions[1:]:
+        if offsets[at] - offsets[stop] > GAP_BYTES or offsets[at] - offsets[first] > RUN_BYTES:
+            yield first, stop
+            first = at
+        stop = at + 1
+    yield first, stop
+
+
+async def read_run(
+    access: BodyAccess, place: Place, index: Index, first: int, stop: int
+) -> list[memoryview]:
+    """Return the verified items at the places [first, stop) of the index."""
+    split = partial(index.split, first, stop)
+    return await access.read(place, index.offsets[first], index.offsets[stop], split)
+
+
+def _assemble(
+    recipe: Recipe,
+    start: int,
+    stop: int,
+    parts: Sequence[Part],
+    skipped: int,
+    segments: dict[Key, Buffer],
+    items: Mapping[Key, _Item],
+) -> memoryview:
+    """Return whole blocks, verified. Adds the segments that it decodes."""
+    shape = recipe.shape
+    for part in parts:
+        if (key := (part.pack, part.item)) not in segments:
+            segments[key] = items[key].decode()
+    length = shape.data_before(stop) - shape.data_before(start)
+    data = memoryview(b"".join(segments[p.pack, p.item] for p in parts))[skipped:][:length]
+    if len(data) != length:
+        raise Failure(Code.CORRUPT, f"packed chunk {recipe.handle:x}: its segments are too short")
+    if length < stop - start:
+        spread, blocks = bytearray(stop - start), -(-stop // BLOCK_BYTES)
+        for begin, end in shape.ranges((1 << blocks) - (1 << start // BLOCK_BYTES)):
+            spread[begin - start : end - start], data = data[: end - begin], data[end - begin :]
+        data = memoryview(spread)
+    verify(data, start, shape.checksums_of(start, stop), f"packed chunk {recipe.handle:x}")
+    return data

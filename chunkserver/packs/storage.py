@@ -1,0 +1,160 @@
+"""The keys and the outside buckets that this server has for packs.
+
+Both are files in directories of this machine, and are read again every few seconds. Masters learn
+only names, digests, and whether a bucket works.
+
+    keys_dir/NAME.key         64 hexadecimal digits
+    buckets_dir/NAME.toml     `bucket.BucketSettings`
+
+In a bucket everything of one cluster has a common prefix:
+
+    CLUSTER-BORN/cluster      a marker; without it the bucket was emptied or replaced
+    CLUSTER-BORN/BODY         a body, named by its number in 16 hexadecimal digits
+    CLUSTER-BORN/BODY.label   its label (`dfs.chunk.bodies`)
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import posixpath
+import re
+from collections.abc import Callable
+from functools import partial
+
+from chunkserver.packs.bucket import Bucket, BucketSettings, parse_settings
+from dfs.chunk.segments import key_digest
+from dfs.config import Chunkserver
+from dfs.errors import Code, Failure
+from dfs.messages.classes import BucketState, Storage
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+LABEL = ".label"
+_MARKER = b"This prefix has packs of a dfs cluster. Do not change or delete anything in it.\n"
+_KEY = re.compile(rb"[0-9a-fA-F]{64}")
+
+
+class PackStorage:
+    """What this server has. `born_ns` identifies the cluster; 0 until a leader has said it."""
+
+    def __init__(self, env: Env, config: Chunkserver) -> None:
+        self._env, self._config = env, config
+        beside = partial(posixpath.join, posixpath.dirname(config.key_file))
+        self._keys_dir = config.keys_dir or beside("keys")
+        self._buckets_dir = config.buckets_dir or beside("buckets")
+        self._keys: dict[bytes, bytes] = {}  # by digest
+        self._names: tuple[tuple[str, bytes], ...] = ()
+        self._buckets: dict[str, tuple[BucketSettings, Bucket]] = {}
+        self._problems: dict[str, str] = {}  # of every bucket with a file; "" if it works
+        self.born_ns = 0
+        self.on_key_removed: Callable[[], None] = lambda: None
+
+    def report(self) -> Storage:
+        buckets = tuple(BucketState(*one) for one in sorted(self._problems.items()))
+        return Storage(self._config.tier, self._names, buckets)
+
+    def key(self, digest: bytes) -> bytes:
+        """Return the key with that digest; b"" for none. Raises Failure DISK if it is missing."""
+        if any(digest) and digest not in self._keys:
+            text = f"{self._env.name} lacks the key {digest.hex()[:8]}: put its file back"
+            raise Failure(Code.DISK, f"{text} into {self._keys_dir}", errno=errno.EIO)
+        return self._keys.get(digest, b"")
+
+    def bucket(self, name: str) -> Bucket:
+        """Raises Failure DISK if this server has no valid settings for it."""
+        if name not in self._buckets:
+            why = self._problems.get(name) or f"{self._buckets_dir}/{name}.toml is missing"
+            raise Failure(Code.DISK, f"{self._env.name} cannot use bucket {name}: {why}")
+        return self._buckets[name][1]
+
+    def prefix(self) -> str:
+        if not self.born_ns:
+            raise Failure(Code.UNAVAILABLE, f"{self._env.name} has not reached a leader yet")
+        return f"{self._config.cluster}-{self.born_ns:x}/"
+
+    def object_name(self, body: int) -> str:
+        return f"{self.prefix()}{body:016x}"
+
+    async def run(self) -> None:
+        """Follow the files, and watch the buckets, until cancelled."""
+        try:
+            while True:
+                await self._env.clock.sleep(self._config.limits.storage_probe_s)
+                await self.load()
+                for name in list(self._buckets) if self.born_ns else ():
+                    await self.probe(name)
+        finally:
+            for _, bucket in self._buckets.values():
+                bucket.close()
+
+    async def load(self) -> None:
+        """Read both directories."""
+        try:
+            keys, buckets = await self._env.run_blocking(self._read_files, "storage")
+        except OSError as error:
+            log.warning("%s: keys and buckets are not read: %s", self._env.name, error)
+            return
+        self._take_keys({name: text.strip() for name, text in keys.items()})
+        self._take_buckets(buckets)
+
+    def _read_files(self) -> tuple[dict[str, bytes], dict[str, bytes]]:
+        return self._files(self._keys_dir, ".key"), self._files(self._buckets_dir, ".toml")
+
+    def _files(self, directory: str, suffix: str) -> dict[str, bytes]:
+        disk, found = self._env.disk, {}
+        for name in sorted(disk.list_directory(directory)) if disk.exists(directory) else ():
+            if name.endswith(suffix):
+                try:
+                    found[name.removesuffix(suffix)] = disk.read_file(f"{directory}/{name}")
+                except (PermissionError, IsADirectoryError, FileNotFoundError) as error:
+                    log.warning("%s: %s/%s: %s", self._env.name, directory, name, error.strerror)
+        return found
+
+    def _take_keys(self, files: dict[str, bytes]) -> None:
+        keys = {}
+        for name, text in files.items():
+            if _KEY.fullmatch(text):
+                keys[name] = bytes.fromhex(text.decode())
+            else:
+                warning = "%s: %s/%s.key is no key: a key has 64 hexadecimal digits"
+                log.warning(warning, self._env.name, self._keys_dir, name)
+        before, self._keys = self._keys, {key_digest(key): key for key in keys.values()}
+        self._names = tuple((name, key_digest(key)) for name, key in keys.items())
+        if any(digest not in self._keys for digest in before):
+            self.on_key_removed()
+
+    def _take_buckets(self, files: dict[str, bytes]) -> None:
+        before, problems, self._buckets = self._buckets, {}, {}
+        for name, text in files.items():
+            try:
+                settings = parse_settings(name, text)
+            except Failure as error:
+                problems[name] = error.message
+                continue
+            if name in before and before[name][0] == settings:
+                self._buckets[name], problems[name] = before.pop(name), self._problems[name]
+            else:
+                self._buckets[name] = settings, Bucket(self._env, name, settings)
+                problems[name] = ""
+        self._problems = problems
+        for _, bucket in before.values():
+            bucket.close()
+
+    async def probe(self, name: str, *, writes: bool = False) -> None:
+        """Find out whether a bucket works. With `writes`, also try that, and leave the marker."""
+        if name not in self._buckets:
+            return
+        bucket, marker, problem = self.bucket(name), self.prefix() + "cluster", ""
+        try:
+            if writes:
+                await bucket.put(marker, _MARKER)
+                await bucket.delete(f"{marker}-{self._config.id}")
+            await bucket.get(marker, 0, 1)
+        except Failure as error:
+            problem = error.message
+            if error.code is Code.NO_REPLICA:
+                problem = f"bucket {name} lacks {marker}: it was emptied, or is another one"
+        if name in self._problems:
+            self._problems[name] = problem

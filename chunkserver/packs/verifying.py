@@ -1,0 +1,109 @@
+"""Reads back what another server has written, before it replaces anything.
+
+Bad memory on the server of a job, or an old segment that has rotted, would otherwise replace three
+good replicas. So this server checks, with nothing cached from before:
+
+- every copy and piece against its digest, and every item against the index;
+- that the parity gives the data back;
+- every chunk through its stored recipe, old segments included, against its source's checksums;
+- that a rewritten body has the items of the old one.
+
+Only then does it write the labels. A chunk whose source or old pack is gone meanwhile is left out,
+and does not hold up the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+import xxhash
+
+from chunkserver.packs.access import STEP_BYTES, BodyAccess
+from chunkserver.packs.packing import GROUP_CHUNKS
+from chunkserver.packs.reader import PackReader, read_run, runs
+from chunkserver.packs.sources import Sources
+from dfs.chunk import codes
+from dfs.chunk.bodies import Index
+from dfs.chunk.recipes import Shape
+from dfs.errors import Code, Failure
+from dfs.messages.packs import LeftOut, Place, Verified, VerifyBodies
+
+READ_BYTES = 4 * STEP_BYTES  # of a chunk, at a time
+
+
+async def verify(
+    access: BodyAccess, order: VerifyBodies, sources: Sources, reader: PackReader
+) -> Verified:
+    """See `VerifyBodies`. Raises Failure if a body is wrong."""
+    for place in order.places:
+        await check_pieces(access, place)
+        index = await access.index(place)
+        await access.read(place, *index.trailer_range, index.trailer)
+        if order.old is not None:
+            await _check_items(access, place, index, await access.index(order.old))
+    left_out = []
+    for at in range(0, len(order.chunks), GROUP_CHUNKS):
+        some = order.chunks[at : at + GROUP_CHUNKS]
+        shapes = await sources.shapes([location for location, _, _ in some])
+        for (location, pack, item), shape in zip(some, shapes, strict=True):
+            try:
+                await _check_chunk(reader, location.handle, (pack, item), shape)
+            except Failure as failure:
+                left_out.append(LeftOut(location.handle, failure.code, failure.message))
+    is_right = not any(one.code == Code.CORRUPT for one in left_out)
+    for place in order.places if is_right else ():
+        await access.seal(place)
+    return Verified(is_right, tuple(left_out))
+
+
+async def check_pieces(access: BodyAccess, place: Place) -> None:
+    """Raise Failure CORRUPT unless every copy or piece has its digest, and the parity decodes."""
+    body = place.body
+    stored = [
+        (number, partial(access.fetch, replica, body.handles[number]), xxhash.xxh3_64())
+        for number, replicas in enumerate(place.replicas)
+        for replica in replicas
+    ]
+    for at in range(0, body.piece_bytes if stored else 0, STEP_BYTES):
+        parts = []
+        for _, fetch, digest in stored:
+            parts.append(await fetch(at, min(body.piece_bytes, at + STEP_BYTES)))
+            digest.update(parts[-1])
+        if body.m:
+            _check_parity(place, parts)
+    for number, _, digest in stored:
+        if digest.intdigest() != body.digests[number]:
+            raise Failure(Code.CORRUPT, f"pack {body.pack:x}: piece {number} has another digest")
+
+
+def _check_parity(place: Place, parts: Sequence[memoryview]) -> None:
+    """Decode the first piece of data once with each piece of parity."""
+    k, m = place.body.k, place.body.m
+    for number in range(k, k + m):
+        known = {n: parts[n] for n in (*range(1, k), number)}
+        if codes.rebuild(k, m, known, 0) != parts[0].tobytes():
+            raise Failure(Code.CORRUPT, f"pack {place.body.pack:x}: piece {number} is wrong parity")
+
+
+async def _check_items(access: BodyAccess, place: Place, index: Index, old: Index) -> None:
+    """The items of a new pack need no such check, since its chunks are read."""
+    for first, stop in runs(index, range(len(index.numbers))):
+        await read_run(access, place, index, first, stop)
+    is_same = (index.key_digest, index.salt) == (old.key_digest, old.salt)
+    pairs = zip(index.numbers, index.checksums, strict=True)
+    if not is_same or any(old.checksums[old.position(n)] != found for n, found in pairs):
+        raise Failure(Code.CORRUPT, f"pack {index.pack:x}: rewriting has changed an item")
+
+
+async def _check_chunk(
+    reader: PackReader, handle: int, at: tuple[int, int], source: Shape | Failure
+) -> None:
+    recipe = await reader.recipe(handle, at)
+    for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
+        await reader.read(recipe, offset, READ_BYTES)
+    if isinstance(source, Failure):
+        raise source
+    found = recipe.shape
+    if (found.length_bytes, found.checksums) != (source.length_bytes, source.checksums):
+        raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} differs from its replicas")

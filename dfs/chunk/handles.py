@@ -1,0 +1,29 @@
+"""The kinds of handles. All numbers come from one counter of the masters.
+
+A chunk of a file has a plain number. Two high bits mark the chunks that hold packs, so no file can
+be mistaken for a pack in a recovery, whatever it contains.
+"""
+
+from __future__ import annotations
+
+BODY = 1 << 62  # a whole body of a pack, replicated like any chunk
+PIECE = 1 << 61  # one piece of an erasure-coded body, with one replica
+FILES_END = PIECE  # the handles of files' chunks are lower
+
+# The generation of replicas that were made from a recipe. They have all blocks of their chunk, even
+# if an old dump calls it an overlay.
+UNPACKED_GENERATION = 1 << 62
+
+
+def number_of(handle: int) -> int:
+    """Return the number that the counter gave out for this handle."""
+    return handle & ~(BODY | PIECE)
+
+
+def is_of_pack(handle: int) -> bool:
+    """Whether the handle is that of a body or of a piece."""
+    return handle >= FILES_END
+
+
+def is_piece(handle: int) -> bool:
+    return bool(handle & PIECE)

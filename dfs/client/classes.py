@@ -1,0 +1,86 @@
+"""Storage classes as a client manages them: it lists and defines them, and has packing done now.
+
+Applying and compacting are requests that the client repeats until nothing is left. So they go on
+under a new leader, and end with the client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from dfs.client import snapshots
+from dfs.client.client import Client
+from dfs.errors import Code, Failure
+from dfs.messages.classes import (
+    ApplyClasses,
+    ClassDefined,
+    Classes,
+    CompactClasses,
+    DefineClass,
+    ListClasses,
+    Remaining,
+    StorageClass,
+)
+from dfs.messages.common import Credentials
+from dfs.rpc.codec import Message
+
+AGAIN_S = 0.25
+STUCK_S = 60.0  # without progress, while jobs fail
+
+Progress = Callable[[Remaining], None]
+
+
+async def listed(client: Client, *, counts: bool = False) -> Classes:
+    found: Classes = await _call(client, ListClasses(counts))
+    return found
+
+
+async def define(
+    client: Client, one: StorageClass, caller: Credentials, *, creates: bool, force: bool = False
+) -> ClassDefined:
+    defined: ClassDefined = await _call(client, DefineClass(one, creates, caller, force))
+    return defined
+
+
+async def freeze(client: Client) -> None:
+    """Make all present chunks ready for packing, by a snapshot that is removed at once."""
+    name = b"class-apply-" + client.shared.env.random.token(4).hex().encode()
+    taken = (await snapshots.create(client, name)).snapshot
+    assert taken is not None
+    await snapshots.remove(client, taken)
+
+
+async def apply(
+    client: Client, inodes: Sequence[int] | None, on_progress: Progress = lambda _: None
+) -> None:
+    """Return when the frozen chunks of these files, or with None all, have their classes' form."""
+    some = tuple(inodes or ())
+    await _repeat(client, lambda below: ApplyClasses(some, inodes is None, below), on_progress)
+
+
+async def compact(
+    client: Client, numbers: Sequence[int], on_progress: Progress = lambda _: None
+) -> None:
+    """Return when the packs of these classes have no dead items, and their present code."""
+    await _repeat(client, lambda below: CompactClasses(tuple(numbers), below), on_progress)
+
+
+async def _repeat(client: Client, ask: Callable[[int], Message], on_progress: Progress) -> None:
+    """Raises Failure UNAVAILABLE if jobs fail and nothing moves."""
+    clock = client.shared.env.clock
+    left, since = Remaining(-1, 0, 0), clock.monotonic()
+    while True:
+        before, left = left, await _call(client, ask(left.below))
+        on_progress(left)
+        if not left.count:
+            return
+        if left.count != before.count or not left.problem:
+            since = clock.monotonic()
+        elif clock.monotonic() > since + STUCK_S:
+            raise Failure(Code.UNAVAILABLE, left.problem)
+        await clock.sleep(AGAIN_S)
+
+
+async def _call(client: Client, message: Message) -> Any:
+    return await client.cluster_call(message, may_last=True)

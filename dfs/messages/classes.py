@@ -1,0 +1,161 @@
+"""Requests of operators about storage classes, from level 4 on. Wire ids 510 to 529."""
+
+from __future__ import annotations
+
+from dfs.messages.common import Credentials
+from dfs.rpc.codec import Message
+
+NEVER = -1  # as `after_s` and `then`
+INODES_MAX = 4096  # of one ApplyClasses
+
+
+class StorageClass(Message, tag=510):
+    """How the chunks of some files are stored once nobody changes them any more.
+
+    `number` is what inodes and chunks have (`dfs.namespace.storage_classes`). A frozen chunk is
+    packed when it is `after_s` old. `k` and `m` are the code; 0 and 0 let the leader choose. Packs
+    go to servers of that `tier`, or to an outside `bucket`. Files that nobody has read or written
+    for `idle_s` get the class `then`. Deleted data leaves the packs within `erase_within_s`; 0: no
+    promise. `key` is the name of a key file on the chunkservers, and never changes.
+    """
+
+    number: int
+    name: str
+    after_s: int = NEVER
+    k: int = 0
+    m: int = 0
+    tier: str = ""
+    then: int = NEVER
+    idle_s: int = 0
+    erase_within_s: int = 0
+    bucket: str = ""
+    key: str = ""
+    key_digest: bytes = b""
+
+
+class DefineClass(Message, tag=511):
+    """Create a class, or change the one with that name. Answers ClassDefined.
+
+    The leader fills in `number` and `key_digest`. `force` allows a code with one piece of parity.
+    Errors: EPERM unless the caller is root; CONFIG, with the cause and the remedy.
+    """
+
+    storage_class: StorageClass
+    creates: bool
+    caller: Credentials
+    force: bool = False
+
+
+class ClassDefined(Message, tag=512):
+    storage_class: StorageClass
+    warnings: tuple[str, ...] = ()
+
+
+class ListClasses(Message, tag=513):
+    """Answers Classes. Without `counts` it is quick, and `uses` is empty."""
+
+    counts: bool = False
+
+
+class ClassUse(Message, tag=514):
+    """What one class holds.
+
+    `plain_bytes` are those of its packed chunks, and `waiting_bytes` those of the others, which are
+    replicated. Its packs have `packed_bytes`, and take `stored_bytes` of disks or buckets, of which
+    `dead_bytes` belong to no chunk any more. `code` is what a new pack would get now, as text.
+    `problem`: why the last job has failed.
+    """
+
+    number: int
+    plain_bytes: int = 0
+    waiting_bytes: int = 0
+    packed_bytes: int = 0
+    stored_bytes: int = 0
+    dead_bytes: int = 0
+    packs: int = 0
+    code: str = ""
+    problem: str = ""
+
+
+class Classes(Message, tag=515):
+    """`has_schedule`: snapshots are taken regularly, so chunks are frozen and can be packed."""
+
+    classes: tuple[StorageClass, ...]
+    uses: tuple[ClassUse, ...] = ()
+    has_schedule: bool = False
+
+
+class ApplyClasses(Message, tag=516):
+    """Bring frozen chunks into the form of their classes now, whatever their age.
+
+    This concerns the chunks of these files, or with `everything` all chunks. It concerns only
+    handles below `below`; with 0 the leader takes all that are frozen now. The client repeats the
+    request, with the `below` of the answer, until nothing is left. Answers Remaining.
+    """
+
+    inodes: tuple[int, ...]
+    everything: bool = False
+    below: int = 0
+
+
+class CompactClasses(Message, tag=517):
+    """Rewrite all packs of these classes that have a dead item, or not the present code.
+
+    It concerns bodies with numbers below `below`, and is repeated like ApplyClasses.
+    """
+
+    numbers: tuple[int, ...]
+    below: int = 0
+
+
+class Remaining(Message, tag=518):
+    """How many chunks or packs are left. `problem`: why the last job for them has failed."""
+
+    count: int
+    bytes: int
+    below: int
+    problem: str = ""
+
+
+class BucketState(Message, tag=519):
+    """An outside bucket of which a chunkserver has the settings. `problem`: why it is unusable."""
+
+    name: str
+    problem: str = ""
+
+
+class Storage(Message, tag=520):
+    """What a chunkserver has for packs. `keys` are names and digests."""
+
+    tier: str = ""
+    keys: tuple[tuple[str, bytes], ...] = ()
+    buckets: tuple[BucketState, ...] = ()
+
+    def bucket_problem(self, name: str) -> str:
+        """Return why the server cannot use that bucket, or ""."""
+        missing = f"bucket {name} is not known there: put {name}.toml into its `buckets_dir`"
+        return next((one.problem for one in self.buckets if one.name == name), missing)
+
+
+class ClassProblem(Message, tag=521):
+    """Something that an operator has to mend. `kind`: "key", "bucket" or "jobs".
+
+    `is_unreadable`: the class has packs, and no server can read them.
+    """
+
+    name: str  # of the class
+    kind: str
+    text: str
+    is_unreadable: bool = False
+
+
+class PackStatus(Message, tag=522):
+    """The part of the cluster's status about packs. The counts are those of coded packs.
+
+    `lacking` have lost a piece, and include the others. `endangered` have only k pieces left.
+    """
+
+    lacking: int = 0
+    endangered: int = 0
+    unreadable: int = 0
+    problems: tuple[ClassProblem, ...] = ()

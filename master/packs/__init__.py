@@ -1,0 +1,12 @@
+"""The leader's part in packs: it decides what is packed, where it goes, and when it is rewritten.
+
+`master.state.packs` has the rows, and `chunkserver.packs` does the work.
+
+- `classes` defines storage classes, and `service` answers operators and connects the parts.
+- `layouts` chooses codes and servers, without I/O; `placing` applies that to the live servers.
+- `jobs` gives new bodies their places, and commits them.
+- `packer` packs and unpacks chunks; `similar` finds what they can share.
+- `upkeep` walks through the packs, and has them rewritten; `rebuilding` replaces lost pieces.
+- `census` counts what each class holds, and `walks` paces the walks.
+- `objects` deletes bodies from outside buckets.
+"""

@@ -1,0 +1,108 @@
+"""Says which form a chunk should have, and counts what each class holds.
+
+Only frozen chunks are packed, so no writer is in the way. A chunk is due once it is as old as its
+class says, unless it is busy. A packed chunk is unpacked if it is busy, or if its class never
+packs. It is packed again if its class has changed. A chunk without extents is left alone: it is
+only a base, and goes when its overlays are packed.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from dfs.chunk.handles import FILES_END
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.messages.classes import NEVER
+from dfs.namespace import extents
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import key, key_number
+from master.packs.walks import walk
+from master.shared import Shared
+from master.state import packing, queries, snapshots, storage_classes
+from master.state.records import Chunk
+from master.tables import CHUNKS, Tables
+
+NS = 10**9
+
+
+class Goal(enum.Enum):
+    PACK = 1
+    UNPACK = 2
+
+
+class Rules:
+    """The classes, the frontier and the time, as they are at one moment."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._tables, self._quiet_s = shared.tables, shared.limits.quiet_s
+        self.classes = storage_classes.by_number(shared.tables)
+        self.frontier = snapshots.catalog(shared.tables).frontier
+        self.now_s = shared.raft.clock.now_ns() // NS
+        self._born_s = queries.born_ns(shared.tables) // NS
+
+    def goal(self, chunk: Chunk, *, is_asked: bool) -> Goal | None:
+        """Return what has to happen to a chunk. If it `is_asked` for, age and use do not count."""
+        one = self.classes.get(chunk.storage_class)
+        if one is None or chunk.handle >= self.frontier:
+            return None
+        is_busy = not is_asked and chunk.busy_s and self.now_s < chunk.busy_s + self._quiet_s
+        if one.after_s == NEVER or is_busy:
+            return Goal.UNPACK if chunk.packing else None
+        is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
+        is_due = (is_old or is_asked) and packing.may_pack(self._tables, chunk, one.number)
+        return Goal.PACK if is_due else None
+
+
+def chunks_after(tables: Tables, after: int) -> Iterator[tuple[int, bytes]]:
+    """Yield handle and row of the files' chunks above a handle."""
+    found = tables.scan(CHUNKS, key(after + 1), key(FILES_END))
+    return ((key_number(at), value) for at, value in found)
+
+
+def plain_bytes(tables: Tables, chunk: Chunk) -> int:
+    """Estimate the bytes of a chunk's own data, from the file for which it was made."""
+    if chunk.packing is not None:
+        return chunk.packing.plain_bytes
+    inode = find_inode(tables, chunk.inode)
+    size = 0 if inode is None else min(CHUNK_BYTES, inode.size_bytes - chunk.index * CHUNK_BYTES)
+    for _, extent in extents.between(tables, chunk.inode, chunk.index, 1):
+        size = min(size, extent.blocks * BLOCK_BYTES)
+    size -= chunk.borrowed.bit_count() * BLOCK_BYTES
+    return 0 if chunk.fresh else size if size > 0 else BLOCK_BYTES
+
+
+@dataclass(slots=True)
+class Census:
+    """By class: the bytes of packed chunks, and of the others.
+
+    `left` and `left_bytes` are the chunks below the handle `below` that lack their form.
+    """
+
+    below: int
+    plain: Counter[int] = field(default_factory=Counter)
+    waiting: Counter[int] = field(default_factory=Counter)
+    left: Counter[int] = field(default_factory=Counter)
+    left_bytes: int = 0
+
+
+async def take(shared: Shared, below: int) -> Census:
+    """Walk through all chunks."""
+    tables, rules, census = shared.tables, Rules(shared), Census(below)
+
+    async def visit(value: bytes) -> None:
+        chunk = Chunk.decode(value)
+        size = plain_bytes(tables, chunk)
+        if chunk.packing is None:
+            census.waiting[chunk.storage_class] += size
+        else:
+            census.plain[chunk.packing.storage_class] += size
+        if chunk.handle < below and rules.goal(chunk, is_asked=True):
+            census.left[chunk.storage_class] += 1
+            census.left_bytes += size
+
+    await walk(shared.env, partial(chunks_after, tables), visit)
+    return census

@@ -1,0 +1,215 @@
+"""Creates and changes storage classes, once it is sure that the servers can carry them.
+
+Whatever is refused changes nothing, and gets one line with the cause and the remedy. A class's key
+never changes: its place among the keys is part of the class's number, by which clients decide
+whether a file may move (`dfs.namespace.storage_classes`).
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+
+from msgspec.structs import replace
+
+from dfs.chunk.redundancy import PIECES_MAX
+from dfs.errors import Code, Failure
+from dfs.messages.classes import NEVER, ClassDefined, DefineClass, Storage, StorageClass
+from dfs.messages.cluster import ServerMode
+from dfs.messages.packs import InspectStorage
+from dfs.namespace.storage_classes import KEY_SHIFT, key_of
+from dfs.runtime.lock import Lock
+from master.chunks.servers import Chunkservers
+from master.packs import layouts
+from master.packs.jobs import Jobs
+from master.shared import Shared
+from master.state import queries, storage_classes
+from master.state.pack_commands import PutClass
+
+CLASSES_MAX = 4096
+SECONDS_MAX = 100 * 366 * 86_400
+INSPECT_S = 10.0  # for one server to try a bucket
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+
+Known = dict[int, StorageClass]
+
+
+def refused(text: str) -> Failure:
+    return Failure(Code.CONFIG, text)
+
+
+class ClassDefinitions:
+    """The changes of classes, one at a time."""
+
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, jobs: Jobs) -> None:
+        self._env, self._tables = shared.env, shared.tables
+        self._chunkservers, self._jobs, self._turn = chunkservers, jobs, Lock()
+
+    async def define(self, message: DefineClass) -> ClassDefined:
+        """See `DefineClass`. A repeated request gets the same answer."""
+        if message.caller.uid:
+            raise Failure(Code.ERRNO, "only root defines storage classes", errno=errno.EPERM)
+        async with self._turn:
+            known, one = storage_classes.by_number(self._tables), message.storage_class
+            old = next((c for c in known.values() if c.name.lower() == one.name.lower()), None)
+            if old is not None:
+                one = replace(one, number=old.number, key_digest=old.key_digest)
+            _check_name(one, old, known, creates=message.creates)
+            _check_fields(one, known)
+            warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
+            digest = await self._check_servers(one, old)
+            if old is None:
+                one = replace(one, number=_next_number(known, digest), key_digest=digest)
+            await self._jobs.propose(PutClass(one))
+        return ClassDefined(one, warnings)
+
+    async def _check_servers(self, one: StorageClass, old: StorageClass | None) -> bytes:
+        """Raise Failure CONFIG unless the servers have all that the class needs.
+
+        Returns the digest of its key.
+        """
+        placing = self._jobs.placing
+        if self._chunkservers.gathering():
+            raise Failure(Code.OVERLOADED, "the chunkservers are registering with a new leader")
+        tiers = sorted({live.storage.tier for live in placing.ready()} - {""})
+        if _differs(one, old, "tier") and one.tier and one.tier not in tiers:
+            text = f"no chunkserver has the tier {one.tier}: set `tier` in their configuration"
+            raise refused(text + (f", or choose one of {', '.join(tiers)}" if tiers else ""))
+        if (one.k or one.tier) and _differs(one, old, "k", "m", "tier", "bucket"):
+            try:
+                placing.must_carry(one)
+            except Failure as failure:
+                raise refused(f"{failure.message}: add servers, or choose a smaller code") from None
+        if not (one.key and _differs(one, old, "key", "bucket")):
+            return one.key_digest
+        found = await self._storages("")
+        digest = _common_digest(one.key, found)
+        for server, storage in (await self._storages(one.bucket)).items() if one.bucket else ():
+            if problem := storage.bucket_problem(one.bucket):
+                raise refused(f"chunkserver {server}: {problem}")
+        return digest
+
+    async def _storages(self, bucket: str) -> dict[int, Storage]:
+        """Have each server read its files now, and try the bucket. Stops at the first problem."""
+        found: dict[int, Storage] = {}
+        for live in self._jobs.placing.ready():
+            with self._env.clock.move_on_after(INSPECT_S):
+                found[live.id] = await self._jobs.order(live.id, InspectStorage(bucket))
+            if live.id not in found:
+                text = f"chunkserver {live.id} gets no answer from bucket {bucket}"
+                raise refused(f"{text}: check the endpoint in its {bucket}.toml, and the network")
+            if live.setup is not None:
+                live.setup = replace(live.setup, storage=found[live.id])
+            if bucket and found[live.id].bucket_problem(bucket):
+                break
+        return found
+
+    def check_drain(self, server: int, with_packs: list[StorageClass]) -> None:
+        """Raise Failure CONFIG if a chosen code would lack servers without that one."""
+        modes, servers = self._chunkservers.modes(), queries.servers(self._tables)
+        leaving = {
+            s for (s, disk), m in modes.items() if not disk and m.mode == ServerMode.DRAINING
+        }
+        for one in (one for one in with_packs if one.k and not one.bucket):
+            form = layouts.Form(one.k, one.m)
+            zones = {id: zone for id, _, zone in servers if self._may_be_in(id, one.tier)}
+            staying = [zone for id, zone in zones.items() if id != server and id not in leaving]
+            if server in zones and not layouts.fits(form, staying):
+                text = f"class {one.name} needs {form.servers} chunkservers for {form}"
+                remedy = f"add one first, or run `dfs class change {one.name} --code auto`"
+                raise refused(f"{text}, and {len(staying)} would be left: {remedy}")
+
+    def _may_be_in(self, server: int, tier: str) -> bool:
+        live = self._chunkservers.find(server)
+        return not tier or live is None or live.storage.tier == tier
+
+
+def _differs(one: StorageClass, old: StorageClass | None, *fields: str) -> bool:
+    return old is None or any(getattr(one, name) != getattr(old, name) for name in fields)
+
+
+def _check_name(
+    one: StorageClass, old: StorageClass | None, known: Known, *, creates: bool
+) -> None:
+    for what, name in (
+        ("class", one.name),
+        ("tier", one.tier),
+        ("key", one.key),
+        ("bucket", one.bucket),
+    ):
+        if (name or what == "class") and not _NAME.fullmatch(name):
+            rule = "use up to 63 letters, digits, '.', '_' and '-'"
+            raise refused(f"{name[:80]!r} cannot be the name of a {what}: {rule}")
+    if old is None and not creates:
+        raise refused(f"there is no class {one.name}: see `dfs class list`")
+    if old is not None and creates and one != old:
+        raise refused(f"class {old.name} exists already: use `dfs class change`, or another name")
+    if old is None and len(known) >= CLASSES_MAX:
+        raise refused(f"there are {CLASSES_MAX} classes, and there can be no more")
+    if old is not None and one.key != old.key:
+        raise refused("a class keeps its key: create another class, and give the files that one")
+    if old is not None and old.name == "hot" and one.after_s != NEVER:
+        raise refused("class hot never packs: give the files another class with `dfs class set`")
+
+
+def _check_fields(one: StorageClass, known: Known) -> None:
+    times = one.after_s - NEVER, one.idle_s, one.erase_within_s
+    if not all(0 <= seconds <= SECONDS_MAX for seconds in times):
+        raise refused("the times of a class are between 0 and 100 years")
+    if one.bucket and not one.key:
+        raise refused("packs in an outside bucket have to be encrypted: add --key")
+    if one.bucket and (one.k or one.tier):
+        raise refused("packs in an outside bucket have no code and no tier: leave those out")
+    if one.key and one.after_s == NEVER:
+        raise refused("only packs are encrypted, and this class never packs: give --after a time")
+    if (one.then == NEVER) != (not one.idle_s):
+        raise refused("--then and --idle belong together: give both, or neither")
+    following, seen = (
+        one.then,
+        {one.number} if one.name in [c.name for c in known.values()] else set(),
+    )
+    while following != NEVER:
+        if following not in known:
+            raise refused("the class after --then does not exist: see `dfs class list`")
+        if following in seen:
+            raise refused(f"--then would lead back to class {one.name}: choose another class")
+        seen.add(following)
+        following = known[following].then
+
+
+def _check_code(one: StorageClass, *, force: bool) -> tuple[str, ...]:
+    """Return the warnings."""
+    code = f"{one.k}+{one.m}"
+    if (one.k, one.m) != (0, 0) and not (one.k >= 2 and one.m >= 1 and one.k + one.m <= PIECES_MAX):
+        raise refused(
+            f"{code} is no code: K is at least 2, M at least 1, both {PIECES_MAX} at most"
+        )
+    if one.m == 1 and not force:
+        raise refused(f"{code} loses data when two disks fail: take M of 2 or 3, or add --force")
+    if one.m == 1:
+        return (f"{code} loses data when a second disk fails during a repair",)
+    if one.m == 2:
+        return (
+            f"{code} survives two failures, but is less safe than three copies; M = 3 is safer",
+        )
+    return ()
+
+
+def _common_digest(name: str, storages: dict[int, Storage]) -> bytes:
+    digests = {server: dict(storage.keys).get(name) for server, storage in storages.items()}
+    first = next(iter(digests.values()), None)
+    for server, digest in digests.items():
+        if digest is None:
+            text = f"chunkserver {server} has no key {name}: make it with `dfs class key {name}`"
+            raise refused(f"{text}, and copy {name}.key into `keys_dir` of every chunkserver")
+        if digest != first:
+            text = f"chunkserver {server} has another key {name} than chunkserver {min(digests)}"
+            raise refused(f"{text}: copy the same file to all")
+    if first is None:
+        raise refused(f"no chunkserver is alive to show the key {name}: see `dfs status`")
+    return first
+
+
+def _next_number(known: Known, digest: bytes) -> int:
+    keys = {one.key_digest: key_of(number) for number, one in known.items()}
+    return keys.get(digest, max(keys.values()) + 1) << KEY_SHIFT | len(known)

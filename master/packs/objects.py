@@ -1,0 +1,58 @@
+"""Deletes bodies that no pack needs from outside buckets, after a grace period.
+
+The grace period counts from when this leader first sees a record and no job writes the body. So no
+clock matters, readers have time to learn the new place, and an upload that was given up has ended.
+"""
+
+from __future__ import annotations
+
+import logging
+from itertools import islice
+
+from dfs.errors import Failure
+from dfs.messages.packs import DeleteBodies
+from master.packs.jobs import Jobs
+from master.shared import Shared
+from master.state import packs
+from master.state.pack_commands import ForgetObjects
+
+log = logging.getLogger(__name__)
+
+SEEN_MAX = 16_384  # records of one bucket whose grace periods run at a time
+LOOK_TIMES = 4  # looks within a grace period
+
+
+class ObjectDeletions:
+    """A task of the leader."""
+
+    def __init__(self, shared: Shared, jobs: Jobs) -> None:
+        self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
+        self._jobs = jobs
+        self._seen: dict[str, dict[int, float]] = {}  # by bucket and body: since when
+
+    async def run(self) -> None:
+        """Look at each bucket in turn, until cancelled."""
+        while True:
+            limits, bucket = self._limits, ""
+            await self._env.clock.sleep(
+                max(limits.reap_interval_s, limits.deletion_grace_s / LOOK_TIMES)
+            )
+            while bucket := packs.next_bucket(self._tables, bucket):
+                try:
+                    await self._delete_due(bucket)
+                except Failure as error:
+                    text = "%s: deletions in bucket %s wait: %s"
+                    log.info(text, self._env.name, bucket, error.message)
+
+    async def _delete_due(self, bucket: str) -> None:
+        jobs, now, before = self._jobs, self._env.clock.monotonic(), self._seen.get(bucket, {})
+        numbers = islice(packs.unneeded_in(self._tables, bucket), SEEN_MAX)
+        seen = {n: before.get(n, now) for n in numbers if not jobs.writes_object(bucket, n)}
+        self._seen[bucket] = seen
+        due = [n for n, since in seen.items() if now - since >= self._limits.deletion_grace_s]
+        for at in range(0, len(due), self._limits.reap_batch):
+            some = due[at : at + self._limits.reap_batch]
+            still = tuple(n for n in some if packs.is_unneeded(self._tables, bucket, n))
+            if still and jobs.queue.may_work():
+                await jobs.order(jobs.worker((bucket,)), DeleteBodies(bucket, still))
+                await jobs.propose(ForgetObjects(bucket, still))

@@ -1,0 +1,320 @@
+"""Finds the chunks that are due, and has them packed or unpacked.
+
+A walk through the chunks fills a bounded list for each class, and waits while that is full. A job
+takes chunks from the list, in the order of their files. A class has one job at a time, which
+deduplicates best; a long list gets more. A chunk that fails is tried again a few times, at last
+without sharing any segment, and then left to the next walk.
+
+Unpacking makes ordinary replicas from the recipe, and then drops the recipe.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+
+from dfs.errors import Code, Failure
+from dfs.messages.classes import NEVER, StorageClass
+from dfs.messages.common import Done
+from dfs.messages.packs import (
+    PACKS_PER_JOB,
+    FindSimilar,
+    LeftOut,
+    PackChunks,
+    Packed,
+    PackedChunk,
+    ReportBusy,
+    UnpackChunk,
+    VerifyBodies,
+)
+from dfs.rpc import Handlers, Request
+from dfs.rpc.codec import encode
+from master.chunks.resync import Resync
+from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import Start, WorkKind
+from master.packs.census import Goal, Rules, chunks_after, plain_bytes
+from master.packs.jobs import Job, Jobs
+from master.packs.similar import Similar
+from master.packs.walks import Repeated, walk
+from master.shared import Shared
+from master.state import chunkmap, queries, storage_classes
+from master.state.pack_commands import BeginUnpacking, CommitPacked, CommitUnpacked, NoteBusy
+from master.state.records import Chunk
+
+log = logging.getLogger(__name__)
+
+JOB_CHUNKS, JOB_BYTES = 1024, 1 << 30
+DUE_MAX = 8 * JOB_CHUNKS  # of one class
+MORE_JOBS_BYTES = 4 * JOB_BYTES  # in a class's list, from which on it gets more jobs
+COMMITTED_AT_ONCE = 128  # chunks
+ALONE_AFTER, GIVEN_UP_AFTER = 2, 4  # failures of a chunk
+ASKED_S = 10.0  # for so long a request to pack everything holds, unless it is repeated
+WAIT_S = 0.25
+
+
+@dataclass(slots=True)
+class _Due:
+    size_bytes: int
+    is_asked: bool
+    failures: int = 0
+    at: float = 0.0  # monotonic; not before
+    is_running: bool = False
+
+
+class Packer:
+    """The packing of one leadership."""
+
+    def __init__(
+        self, shared: Shared, chunkservers: Chunkservers, resync: Resync, jobs: Jobs
+    ) -> None:
+        self._shared, self._env, self._tables = shared, shared.env, shared.tables
+        self._limits, self._meter = shared.limits, shared.meter
+        self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
+        self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
+        self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
+        self._unpacking = jobs.queue.owner(self._turn_to_unpack)
+        self._similar = Similar(shared.tables, jobs, self._is_alone)
+        self.finding = Repeated(shared.env, self._find, lambda: self._limits.pack_interval_s)
+        self._asked = 0, 0.0  # all chunks below a handle, until a time
+        self.on_committed: Callable[[], None] = lambda: None
+
+    def handlers(self) -> Handlers:
+        return {FindSimilar: self._similar.find, ReportBusy: self._busy}
+
+    # -- finding chunks
+
+    def ask_for_all(self, below: int) -> None:
+        """An operator wants all chunks below that handle in their form now."""
+        self._asked = max(below, self.asked_below()), self._now() + ASKED_S
+        self.finding.wake()
+
+    def asked_below(self) -> int:
+        return self._asked[0] if self._now() < self._asked[1] else 0
+
+    def ask_for(self, chunks: Iterable[Chunk]) -> list[Chunk]:
+        """An operator wants these chunks in their form now. Returns those that lack it."""
+        rules = Rules(self._shared)
+        lacking = [chunk for chunk in chunks if self._consider(rules, chunk, is_asked=True)]
+        self._queue_jobs()
+        return lacking
+
+    async def _find(self) -> None:
+        rules = Rules(self._shared)
+
+        async def visit(value: bytes) -> None:
+            chunk = Chunk.decode(value)
+            goal = self._consider(rules, chunk, is_asked=chunk.handle < self.asked_below())
+            while goal and self._is_full(goal, chunk.storage_class):
+                self._queue_jobs()
+                await self._env.clock.sleep(WAIT_S)
+
+        if rules.classes and rules.frontier:
+            await walk(self._env, partial(chunks_after, self._tables), visit)
+            self._queue_jobs()
+
+    def _consider(self, rules: Rules, chunk: Chunk, *, is_asked: bool) -> Goal | None:
+        goal = rules.goal(chunk, is_asked=is_asked)
+        if goal is Goal.UNPACK:
+            self._unpacking.add(WorkKind.UNPACKING, chunk.handle)
+        elif goal is Goal.PACK:
+            due = self._due.setdefault(chunk.storage_class, {})
+            if chunk.handle not in due and len(due) < DUE_MAX:
+                due[chunk.handle] = _Due(plain_bytes(self._tables, chunk), is_asked)
+        return goal
+
+    def _is_full(self, goal: Goal, number: int) -> bool:
+        """Whether the walk has to wait. It does not wait for a class whose jobs fail."""
+        if goal is Goal.UNPACK:
+            is_full = self._jobs.queue.is_full(WorkKind.UNPACKING)
+        else:
+            is_full = len(self._due.get(number, ())) >= DUE_MAX
+        return is_full and not self._jobs.problem(number, goal.name)
+
+    def _queue_jobs(self) -> None:
+        unqueued = 0
+        for number, due in self._due.items():
+            size = sum(one.size_bytes for one in due.values())
+            is_long = len(due) > DUE_MAX - 2 * JOB_CHUNKS or size >= MORE_JOBS_BYTES
+            for which in range(self._limits.pack_jobs_at_once if is_long else bool(due)):
+                self._packing.add(WorkKind.PACKING, (number, which))
+            unqueued += max(len(due) // JOB_CHUNKS, size // JOB_BYTES)
+        self._packing.report(WorkKind.PACKING, unqueued)
+
+    async def _busy(self, request: Request) -> Done:
+        """Note each busy chunk a few times within `quiet_s`, if its class would pack it."""
+        rules, busy = Rules(self._shared), []
+        for handle in request.message.handles:
+            chunk = queries.readable_chunk(self._tables, handle)
+            one = None if chunk is None else rules.classes.get(chunk.storage_class)
+            is_noted = chunk is None or rules.now_s < chunk.busy_s + self._limits.quiet_s / 8
+            if one is not None and one.after_s != NEVER and not is_noted:
+                busy.append(handle)
+        if busy and self._jobs.queue.may_work():
+            await self._jobs.propose(NoteBusy(tuple(busy)))
+            for handle in busy:
+                if chunk := queries.readable_chunk(self._tables, handle):
+                    self._consider(rules, chunk, is_asked=False)
+            self._queue_jobs()
+        return Done()
+
+    # -- packing
+
+    def _ready(self, number: int) -> Iterator[Chunk]:
+        """Yield the chunks of a class that a job can take now, and drop those that need none."""
+        rules, due, now = Rules(self._shared), self._due.get(number, {}), self._now()
+        for handle, one in list(due.items()):
+            if one.is_running or now < one.at:
+                continue
+            chunk = queries.readable_chunk(self._tables, handle)
+            is_ours = chunk is not None and chunk.storage_class == number
+            if chunk and is_ours and rules.goal(chunk, is_asked=one.is_asked) is Goal.PACK:
+                yield chunk
+            else:
+                del due[handle]
+
+    def _turn_to_pack(self, _: WorkKind, key: tuple[int, int]) -> Start | None:
+        number = key[0]
+        one, first = storage_classes.find(self._tables, number), next(self._ready(number), None)
+        if one is None or first is None:
+            self._go_on(key)
+            return None
+        with self._jobs.noting(number, Goal.PACK.name):
+            if lacking := self._jobs.placing.lacking_key(one):
+                text = f"chunkserver {lacking[0]} lacks the key {one.key} of class {one.name}"
+                raise Failure(Code.UNAVAILABLE, text)
+            self._jobs.placing.must_carry(one)
+            worker = self._jobs.worker((one.bucket,), first.servers)
+        return Start((worker,), partial(self._pack, key, one, worker))
+
+    def _go_on(self, key: tuple[int, int]) -> None:
+        """Plan the next turn of a class's first job. `_queue_jobs` adds the others."""
+        due = self._due.get(key[0], {})
+        times = [one.at for one in due.values() if not one.is_running]
+        if not due:
+            self._jobs.succeeded(key[0], Goal.PACK.name)
+        if times and not key[1]:
+            self._packing.schedule(WorkKind.PACKING, key, min(times) - self._now())
+
+    async def _pack(self, key: tuple[int, int], one: StorageClass, worker: int) -> None:
+        due, batch, size = self._due[one.number], list[Chunk](), 0
+        for chunk in islice(self._ready(one.number), JOB_CHUNKS):
+            size += due[chunk.handle].size_bytes
+            if batch and size > JOB_BYTES:
+                break
+            batch.append(chunk)
+            due[chunk.handle].is_running = True
+        batch.sort(key=lambda chunk: (chunk.inode, chunk.index, chunk.handle))
+        try:
+            with (
+                self._jobs.noting(one.number, Goal.PACK.name),
+                self._jobs.begin(one) as job,
+                self._similar.claiming(job),
+            ):
+                await self._pack_batch(job, worker, batch)
+        finally:
+            for chunk in batch:
+                if chunk.handle in due:
+                    due[chunk.handle].is_running = False
+                    due[chunk.handle].at = max(due[chunk.handle].at, self._now() + WAIT_S)
+        self._packing.forget_failures(key)
+        self._go_on(key)
+        self._queue_jobs()
+
+    async def _pack_batch(self, job: Job, worker: int, batch: Sequence[Chunk]) -> None:
+        jobs, one = self._jobs, job.storage_class
+        locations = {chunk.handle: chunkmap.locate(self._tables, chunk) for chunk in batch}
+        about = job.number, one.number, one.key_digest, await jobs.numbers(PACKS_PER_JOB)
+        order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes)
+        packed: Packed = await jobs.order(worker, order)
+        left_out, chunks = packed.left_out, packed.chunks
+        if chunks:
+            recipes = tuple((locations[c.handle], c.pack, c.item) for c in chunks)
+            check = VerifyBodies(tuple(new.place for new in packed.bodies), recipes)
+            verified = await jobs.verify(check, worker, (one.bucket,))
+            left_out += verified.left_out
+            failed = {failure.handle for failure in left_out}
+            chunks = tuple(c for c in chunks if verified.is_sealed and c.handle not in failed)
+        new = {body.place.body.pack for body in packed.bodies}
+        for some in self._commands(chunks):
+            older = {pack for chunk in some for pack, _ in chunk.uses} - new
+            degraded = {pack for pack in sorted(older) if not jobs.placing.is_whole(pack)}
+            some = [c for c in some if degraded.isdisjoint(pack for pack, _ in c.uses)]
+            await jobs.commit(job, CommitPacked(one.number, packed.bodies, tuple(some)))
+        self._count(one.number, chunks)
+        for failure in left_out:
+            self._left_out(one.number, locations[failure.handle].version, failure)
+        if left_out:
+            jobs.failed(one.number, Goal.PACK.name, left_out[0].message)
+
+    def _commands(self, chunks: Sequence[PackedChunk]) -> Iterator[list[PackedChunk]]:
+        """Divide the chunks, so that each part is quick to apply and fits into a log entry."""
+        some, size = list[PackedChunk](), 0
+        for chunk in chunks:
+            some.append(chunk)
+            size += len(encode(chunk))
+            if (
+                len(some) >= COMMITTED_AT_ONCE
+                or size > self._shared.config.raft.max_command_bytes // 4
+            ):
+                yield some
+                some, size = [], 0
+        if some:
+            yield some
+
+    def _count(self, number: int, chunks: Sequence[PackedChunk]) -> None:
+        """Take the chunks that the commit has not skipped off the list."""
+        for chunk in chunks:
+            now = queries.readable_chunk(self._tables, chunk.handle)
+            if now is not None and now.packing is not None and now.packing.pack == chunk.pack:
+                del self._due[number][chunk.handle]
+                self._chunkservers.notes.drop_chunk(chunk.handle)
+                self._meter.packed_bytes += chunk.plain_bytes
+                self._jobs.succeeded(number, Goal.PACK.name)
+        self.on_committed()
+
+    def _left_out(self, number: int, version: int, why: LeftOut) -> None:
+        level = logging.WARNING if why.code == Code.CORRUPT else logging.INFO
+        log.log(level, "%s: chunk %x is not packed: %s", self._env.name, why.handle, why.message)
+        due = self._due[number][why.handle]
+        due.failures += 1
+        due.at = self._now() + self._jobs.queue.backoff_s(WorkKind.PACKING, due.failures)
+        if due.failures >= GIVEN_UP_AFTER:
+            del self._due[number][why.handle]
+        if why.code == Code.STALE_VERSION:
+            self._resync.suspect(why.handle, version)
+
+    def _is_alone(self, number: int, handle: int) -> bool:
+        due = self._due.get(number, {}).get(handle)
+        return due is not None and due.failures >= ALONE_AFTER
+
+    # -- unpacking
+
+    def _turn_to_unpack(self, _: WorkKind, handle: int) -> Start | None:
+        chunk, rules = queries.readable_chunk(self._tables, handle), Rules(self._shared)
+        if chunk is None or rules.goal(chunk, is_asked=False) is not Goal.UNPACK:
+            return None
+        return Start((), partial(self._unpack, chunk, rules.classes[chunk.storage_class]))
+
+    async def _unpack(self, chunk: Chunk, one: StorageClass) -> None:
+        jobs, handle, packing = self._jobs, chunk.handle, chunk.packing
+        assert packing is not None
+        with jobs.noting(one.number, Goal.UNPACK.name), jobs.begin(one) as job:
+            [servers] = self._chunkservers.place(1, ())
+            wanted = self._limits.chunk_replicas
+            if len(servers) < min(wanted, len(queries.servers(self._tables))):
+                text = f"too few chunkservers can take the {wanted} replicas of a packed chunk"
+                raise Failure(Code.UNAVAILABLE, text)
+            jobs.hold(job, [(server, handle) for server in servers])
+            version = (await jobs.propose(BeginUnpacking(handle, chunk.version, servers))).version
+            for server in servers:
+                await jobs.order(server, UnpackChunk(handle, version, packing[:2]))
+            await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted))
+        self._meter.unpacked_bytes += packing.plain_bytes
+        jobs.succeeded(one.number, Goal.UNPACK.name)
+        self.on_committed()
+
+    def _now(self) -> float:
+        return self._env.clock.monotonic()

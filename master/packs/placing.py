@@ -1,0 +1,155 @@
+"""Applies `layouts` to the live chunkservers: where a body is, may go, and who can work on it.
+
+Tiers, keys and buckets are known from the servers' heartbeats alone. A class with a tier uses only
+servers of that tier. Any other prefers the servers without one.
+
+A new body gets its full redundancy or no place at all, so an outage never lowers the safety of data
+that is packed meanwhile.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import Counter
+from collections.abc import Collection, Sequence
+
+from dfs.errors import Code, Failure
+from dfs.layout import CHUNK_BYTES
+from dfs.messages.classes import StorageClass
+from dfs.messages.metadata import Replica
+from dfs.messages.packs import Body, Place
+from master.chunks import placement
+from master.chunks.servers import STALLED_S, Chunkservers, LiveServer
+from master.packs import layouts
+from master.packs.layouts import Form
+from master.shared import Shared
+from master.state import packs, queries
+
+FILE_BYTES = 128 << 10  # that a server needs for a body besides its bytes
+
+
+class Placing:
+    """The servers as packs see them."""
+
+    def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:
+        self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
+        self._chunkservers = chunkservers
+
+    # -- existing bodies
+
+    def place_of(self, body: Body) -> Place:
+        return Place(body, tuple(map(self.replicas, packs.servers_of(self._tables, body))))
+
+    def replicas(self, servers: Sequence[int]) -> tuple[Replica, ...]:
+        entries = ((server, queries.server_entry(self._tables, server)) for server in servers)
+        return tuple(Replica(server, entry[0]) for server, entry in entries if entry)
+
+    def is_whole(self, number: int) -> bool:
+        """Whether the pack exists, with all its copies or pieces in order and on live servers."""
+        pack, known = packs.find(self._tables, number), self._chunkservers
+        if pack is None:
+            return False
+        if pack.body.bucket:
+            return any(not live.bucket_problem(pack.body.bucket) for live in self.ready())
+        for handle in pack.body.handles:
+            part = queries.chunk_by_handle(self._tables, handle)
+            if part is None or part.redundancy.lacks(len(part.servers)) or known.notes.of(handle):
+                return False
+            if not all((live := known.connected(s)) and live.reported for s in part.servers):
+                return False
+        return True
+
+    def is_misformed(self, body: Body, one: StorageClass, *, follows_auto: bool) -> bool:
+        """Whether the body is not where its class wants it, or not in its code.
+
+        The form that `auto` would choose now counts only with `follows_auto`.
+        """
+        if body.bucket or one.bucket:
+            return body.bucket != one.bucket
+        parts = [queries.chunk_by_handle(self._tables, handle) for handle in body.handles]
+        holders = (self._chunkservers.find(s) for part in parts if part for s in part.servers)
+        if one.tier and any(live and live.storage.tier != one.tier for live in holders):
+            return True
+        if not (one.k or follows_auto):
+            return False
+        form, copies = self.form(one, body.length_bytes), parts[0] and parts[0].redundancy.copies
+        return (body.k, body.m) != form[:2] or (copies or 0) < form.copies
+
+    # -- new bodies
+
+    def ready(self) -> list[LiveServer]:
+        """The servers that can get orders."""
+        known = self._chunkservers
+        return [live for live in known.alive() if live.reported and known.connected(live.id)]
+
+    def members(self, one: StorageClass) -> list[LiveServer]:
+        """The servers that get the packs of a class."""
+        spared = self._chunkservers.spared()
+        takers = [live for live in self.ready() if live.id not in spared]
+        found = [live for live in takers if live.storage.tier == one.tier]
+        zones = [live.zone for live in found]
+        is_enough = layouts.fits(self._form(one, zones, CHUNK_BYTES), zones)
+        return found if one.tier or is_enough else takers
+
+    def form(self, one: StorageClass, length_bytes: int = CHUNK_BYTES) -> Form:
+        return self._form(one, [live.zone for live in self.members(one)], length_bytes)
+
+    def _form(self, one: StorageClass, zones: Sequence[str], length_bytes: int) -> Form:
+        copies = min(self._limits.chunk_replicas, max(1, len(queries.servers(self._tables))))
+        is_small = length_bytes < self._limits.coded_pack_bytes
+        return layouts.form_for(one, zones, copies, is_small=is_small)
+
+    def must_carry(self, one: StorageClass) -> None:
+        """Raise Failure UNAVAILABLE unless there are enough servers for the class's packs."""
+        form, zones = self.form(one), [live.zone for live in self.members(one)]
+        if not one.bucket and not layouts.fits(form, zones):
+            tier = f" of tier {one.tier}" if one.tier else ""
+            spread = f", at most {form.m} of them in one zone" if form.m else ""
+            text = f"class {one.name} needs {form.servers} chunkservers{tier} for {form}{spread}"
+            raise Failure(
+                Code.UNAVAILABLE, f"{text}; {len(zones)} in {len(set(zones))} zones serve"
+            )
+
+    def choose(self, one: StorageClass, length_bytes: int) -> tuple[Form, tuple[int, ...]]:
+        """Return form and servers of a new body. Raises Failure UNAVAILABLE, or DISK if full."""
+        self.must_carry(one)
+        form = self.form(one, length_bytes)
+        ranked = self.ranked(self.members(one), -(-length_bytes // form.k))
+        chosen = layouts.spread(ranked, form.servers, form.per_zone)
+        if len(chosen) < form.servers:
+            text = f"too few chunkservers have space for a pack of class {one.name} ({form})"
+            raise Failure(Code.DISK, text, errno=errno.ENOSPC)
+        for server in chosen:
+            self._chunkservers.registered(server).recent += 1
+        return form, chosen
+
+    def ranked(self, servers: Sequence[LiveServer], size_bytes: int) -> list[placement.Candidate]:
+        """Return those that have space for a body or piece, the best first."""
+        found = [
+            placement.Candidate(live.id, live.zone, live.pack_free_bytes, live.recent)
+            for live in servers
+            if live.pack_free_bytes >= size_bytes + FILE_BYTES and live.stalled_s < STALLED_S
+        ]
+        scores = {one: placement.score(one, self._env.random.random()) for one in found}
+        return sorted(found, key=scores.__getitem__, reverse=True)
+
+    # -- who works
+
+    def lacking_key(self, one: StorageClass) -> list[int]:
+        """Return the live servers that do not have the class's key."""
+        if not one.key:
+            return []
+        keys = ((live.id, [digest for _, digest in live.storage.keys]) for live in self.ready())
+        return [server for server, digests in keys if one.key_digest not in digests]
+
+    def workers(self, buckets: Collection[str], load: Counter[int]) -> list[int]:
+        """Return the servers that can use these buckets, the least busy first. Raises Failure."""
+        ready = [live for live in self.ready() if live.stalled_s < STALLED_S]
+        problems = {
+            live.id: next(filter(None, map(live.bucket_problem, buckets)), "") for live in ready
+        }
+        able = self._env.random.shuffled([id for id, problem in problems.items() if not problem])
+        if not able:
+            why = next(iter(problems.values()), "no chunkserver is ready")
+            raise Failure(Code.UNAVAILABLE, why)
+        return sorted(able, key=load.__getitem__)

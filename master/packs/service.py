@@ -1,0 +1,227 @@
+"""Connects the leader's parts for packs, and answers operators.
+
+A request to apply or compact keeps no state that matters: the client repeats it until nothing is
+left, so it goes on under a new leader.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+from collections.abc import Iterator
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.messages.classes import (
+    INODES_MAX,
+    ApplyClasses,
+    ClassDefined,
+    Classes,
+    ClassProblem,
+    ClassUse,
+    CompactClasses,
+    DefineClass,
+    ListClasses,
+    PackStatus,
+    Remaining,
+    StorageClass,
+)
+from dfs.namespace import extents
+from dfs.rpc import Handlers, Request
+from dfs.rpc.service import at_work
+from dfs.upgrade.levels import AT_REST
+from master.chunks.repair import Repair
+from master.chunks.resync import Resync
+from master.chunks.servers import Chunkservers
+from master.packs import census
+from master.packs.classes import ClassDefinitions
+from master.packs.jobs import LASTING_FAILURES, Jobs
+from master.packs.objects import ObjectDeletions
+from master.packs.packer import Packer
+from master.packs.placing import Placing
+from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
+from master.packs.walks import Repeated
+from master.shared import Shared
+from master.state import queries, snapshots, storage_classes
+from master.state.level import level_at_least
+from master.state.records import Chunk
+from master.state.recovery import recovering
+
+TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
+EXTENTS_AT_ONCE = 1024
+
+
+class PackService:
+    """All about packs, in one leadership."""
+
+    def __init__(
+        self, shared: Shared, chunkservers: Chunkservers, resync: Resync, repair: Repair
+    ) -> None:
+        self._shared, self._tables = shared, shared.tables
+        self.placing = Placing(shared, chunkservers)
+        self.jobs = Jobs(shared, chunkservers, resync, self.placing)
+        self.packer = Packer(shared, chunkservers, resync, self.jobs)
+        self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
+        self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
+        self._census = Repeated(shared.env, self._take_census, lambda: math.inf)
+        self.packer.on_committed = self.upkeep.surveys.wake
+        repair.move_piece = self.upkeep.rebuilding.move
+
+    def handlers(self) -> Handlers:
+        return {
+            **self.jobs.handlers(),
+            **self.packer.handlers(),
+            DefineClass: self._define,
+            ListClasses: self._list,
+            ApplyClasses: self._apply,
+            CompactClasses: self._compact,
+        }
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.packer.finding.run)
+            nursery.start_soon(self.upkeep.surveys.run)
+            nursery.start_soon(self.upkeep.watch)
+            nursery.start_soon(self._census.run)
+            nursery.start_soon(ObjectDeletions(self._shared, self.jobs).run)
+
+    def wake(self) -> None:
+        """Look for work soon: chunks were frozen, classes have changed, or a server is back."""
+        self.packer.finding.wake()
+        self.upkeep.surveys.wake()
+
+    async def _take_census(self) -> census.Census:
+        return await census.take(self._shared, self.packer.asked_below())
+
+    def _must_be_possible(self) -> None:
+        if not level_at_least(self._tables, AT_REST):
+            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+        if recovering(self._tables) is not None:
+            text = "storage classes wait for the end of the recovery: see `dfs meta recovered`"
+            raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
+
+    # -- requests
+
+    async def _define(self, request: Request) -> ClassDefined:
+        self._must_be_possible()
+        answer = await at_work(
+            self._shared.env.clock, request, self._definitions.define(request.message)
+        )
+        self.wake()
+        return answer
+
+    async def _list(self, request: Request) -> Classes:
+        classes = tuple(storage_classes.by_number(self._tables).values())
+        has_schedule = bool(snapshots.schedules(self._tables))
+        if not request.message.counts:
+            return Classes(classes, (), has_schedule)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._census.fresh)
+            nursery.start_soon(self.upkeep.surveys.fresh)
+        if self._census.last is None or self.upkeep.surveys.last is None:
+            raise Failure(Code.OVERLOADED, "the leader is counting chunks and packs")
+        return Classes(classes, tuple(map(self.use_of, classes)), has_schedule)
+
+    def use_of(self, one: StorageClass) -> ClassUse:
+        """Return what the last walks have found."""
+        chunks, found = self._census.last or census.Census(0), self._packs_of(one)
+        plain = chunks.plain[one.number], chunks.waiting[one.number]
+        sizes = found.packed_bytes, found.stored_bytes, found.dead_bytes, found.packs
+        code = f"bucket {one.bucket}" if one.bucket else str(self.placing.form(one))
+        return ClassUse(one.number, *plain, *sizes, code, self.jobs.problem(one.number))
+
+    def _packs_of(self, one: StorageClass) -> ClassPacks:
+        survey = self.upkeep.surveys.last
+        return (survey and survey.classes.get(one.number)) or ClassPacks()
+
+    async def _apply(self, request: Request) -> Remaining:
+        message: ApplyClasses = request.message
+        self._must_be_possible()
+        below = message.below or snapshots.catalog(self._tables).frontier
+        if len(message.inodes) > INODES_MAX:
+            raise Failure(Code.BAD_MESSAGE, f"more than {INODES_MAX} files in one request")
+        if message.everything:
+            self.packer.ask_for_all(below)
+            found = await self._census.fresh()
+            if found is None or found.below < below:
+                return Remaining(1, 0, below)
+            problems = (self.jobs.problem(number) for number in found.left)
+            problem = next(filter(None, problems), "")
+            return Remaining(found.left.total(), found.left_bytes, below, problem)
+        count, size, problem = 0, 0, ""
+        for page in self._chunks_of(message.inodes):
+            for chunk in self.packer.ask_for(chunk for chunk in page if chunk.handle < below):
+                count, size = count + 1, size + census.plain_bytes(self._tables, chunk)
+                problem = problem or self.jobs.problem(chunk.storage_class)
+            request.is_at_work()
+            await trio.lowlevel.checkpoint()
+        return Remaining(count, size, below, problem)
+
+    def _chunks_of(self, inodes: tuple[int, ...]) -> Iterator[list[Chunk]]:
+        """Yield the chunks of these files, a page at a time."""
+        page: list[Chunk] = []
+        for inode in inodes:
+            first = 0
+            while found := extents.some(self._tables, inode, first, EXTENTS_AT_ONCE):
+                first = found[-1][0] + 1
+                chunks = (queries.readable_chunk(self._tables, e.handle) for _, e in found)
+                page += filter(None, chunks)
+                if len(page) >= EXTENTS_AT_ONCE:
+                    yield page
+                    page = []
+        yield page
+
+    async def _compact(self, request: Request) -> Remaining:
+        message: CompactClasses = request.message
+        self._must_be_possible()
+        if not message.below and next(snapshots.deleting(self._tables), None):
+            return Remaining(1, 0, 0)  # a removed snapshot is about to release its chunks
+        below = message.below or queries.next_handle(self._tables)
+        classes = [storage_classes.find(self._tables, number) for number in message.numbers]
+        for one in filter(None, classes):
+            self.upkeep.ask_to_compact(one.number, below)
+        await self.upkeep.surveys.fresh()
+        found = [self._packs_of(one) for one in filter(None, classes)]
+        if any(packs.below < below for packs in found):
+            return Remaining(1, 0, below)
+        problem = next(filter(None, (self.jobs.problem(n, REWRITE) for n in message.numbers)), "")
+        return Remaining(
+            sum(p.left for p in found), sum(p.left_bytes for p in found), below, problem
+        )
+
+    # -- for the rest of the leader
+
+    def check_drain(self, server: int) -> None:
+        """Raise Failure CONFIG if packs could not do without that server."""
+        classes = storage_classes.by_number(self._tables).values()
+        self._definitions.check_drain(server, [c for c in classes if self._packs_of(c).packs])
+
+    def status(self) -> PackStatus:
+        try:
+            classes = storage_classes.by_number(self._tables).values()
+        except Failure:  # a record is damaged, which fsck reports
+            return PackStatus()
+        problems = tuple(problem for one in classes for problem in self._problems(one))
+        last = self.upkeep.surveys.last
+        counts = (last.lacking, last.endangered, last.unreadable) if last else (0, 0, 0)
+        return PackStatus(*counts, problems)
+
+    def _problems(self, one: StorageClass) -> Iterator[ClassProblem]:
+        ready, has_packs = self.placing.ready(), bool(self._packs_of(one).packs)
+        lacking = self.placing.lacking_key(one)
+        if lacking:
+            text = f"the key {one.key} is missing on chunkserver {_listed(lacking)}"
+            yield ClassProblem(one.name, "key", text, has_packs and len(lacking) == len(ready))
+        failing = {s.id: why for s in ready if one.bucket and (why := s.bucket_problem(one.bucket))}
+        if failing:
+            text = f"chunkserver {_listed(list(failing))}: {next(iter(failing.values()))}"
+            yield ClassProblem(one.name, "bucket", text, has_packs and len(failing) == len(ready))
+        why = self.jobs.problem(one.number, least=LASTING_FAILURES)
+        if why and not (lacking or failing):
+            yield ClassProblem(one.name, "jobs", why)
+
+
+def _listed(servers: list[int]) -> str:
+    return ", ".join(map(str, servers[:8])) + " and others" * (len(servers) > 8)

@@ -1,0 +1,281 @@
+"""Walks through the packs: counts them, and queues those that need a new piece or a new body.
+
+The walk runs at an interval, after changes, and all the time while a piece is in trouble or space
+is short. A pack is rewritten
+
+- if it is not in its class's code, tier or bucket;
+- if it has a dead item and its class's `erase_within_s` is nearly over, or an operator compacts;
+- if it is among the worst while over `dead_fraction` of its class is dead;
+- if that much of it is dead and space is short;
+- if its code is `auto`, and no server can take a piece that has to move.
+
+Packs are not closed for this. The commit fails if a chunk has begun to use an item that was left
+out, and a chunk's commit fails if one of its items is gone.
+"""
+
+from __future__ import annotations
+
+import heapq
+import logging
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+
+import trio
+from msgspec.structs import replace
+
+from dfs.chunk import item_sets
+from dfs.chunk.handles import is_piece
+from dfs.errors import Code, Failure
+from dfs.messages.classes import StorageClass
+from dfs.messages.packs import NewBody, RewritePack, VerifyBodies
+from master.chunks.fleet import Fleet
+from master.chunks.missing_replicas import Lacks
+from master.chunks.repair import Repair
+from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import Start, WorkKind
+from master.packs.jobs import Jobs
+from master.packs.rebuilding import Rebuilding, judge
+from master.packs.walks import PAGE, Repeated, walk
+from master.shared import Shared
+from master.state import packs, queries, storage_classes
+from master.state.pack_commands import CountDead, ReplaceBody
+from master.state.packs import NS, Pack
+
+log = logging.getLogger(__name__)
+
+REWRITE = "rewrite"  # a kind of job
+WORST = 256  # packs of a class that one walk may choose for their dead bytes
+ERASED_AT = 0.75  # of `erase_within_s`, so that there is time for the work
+ASKED_S = 10.0  # for so long a request to compact holds, unless it is repeated
+
+
+@dataclass(slots=True)
+class ClassPacks:
+    """The packs of one class. `left` are those below `below` that `compact` still has to take."""
+
+    below: int = 0
+    packs: int = 0
+    packed_bytes: int = 0
+    stored_bytes: int = 0
+    dead_bytes: int = 0  # of `stored_bytes`
+    left: int = 0
+    left_bytes: int = 0
+    is_due: bool = False  # whether any has to be rewritten
+    worst: list[tuple[float, int, int]] = field(default_factory=list)  # share, dead bytes, pack
+
+
+@dataclass(slots=True)
+class Survey:
+    """The result of one walk."""
+
+    rules: dict[int, StorageClass]
+    fleet: Fleet
+    is_short: bool
+    classes: dict[int, ClassPacks]
+    lacking: int = 0
+    endangered: int = 0
+    unreadable: int = 0
+    repairs: Counter[WorkKind] = field(default_factory=Counter)
+    stranded: int = 0  # packs with a piece that no server can take
+    freeable_bytes: int = 0  # of the disks, by compaction when space is short
+    counts: list[tuple[int, int, int]] = field(default_factory=list)  # for `CountDead`
+
+
+class Upkeep:
+    """The care of existing packs, in one leadership."""
+
+    def __init__(
+        self, shared: Shared, chunkservers: Chunkservers, repair: Repair, jobs: Jobs
+    ) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._limits, self._meter = shared.limits, shared.meter
+        self._chunkservers, self._repair, self._jobs = chunkservers, repair, jobs
+        self.rebuilding = Rebuilding(shared, chunkservers, repair, jobs)
+        self.surveys = Repeated(shared.env, self._survey, lambda: self._limits.pack_interval_s)
+        self._work = jobs.queue.owner(self._turn)  # keys: a pack, and the body to replace
+        self._asked: dict[int, tuple[int, float]] = {}  # by class: bodies below, until when
+        self.lacks_space: Callable[[], bool] = lambda: False
+        self.on_freed: Callable[[], None] = lambda: None
+
+    def ask_to_compact(self, storage_class: int, below: int) -> None:
+        below = max(below, self._asked_below(storage_class))
+        self._asked[storage_class] = below, self._env.clock.monotonic() + ASKED_S
+
+    def _asked_below(self, storage_class: int) -> int:
+        below, until = self._asked.get(storage_class, (0, 0.0))
+        return below if self._env.clock.monotonic() < until else 0
+
+    def freeable_bytes(self) -> int:
+        """Return how many bytes of files fit into the space that compaction is about to free."""
+        last = self.surveys.last
+        return 0 if last is None else last.freeable_bytes // self._limits.chunk_replicas
+
+    async def watch(self) -> None:
+        """Have the packs walked while there is trouble, and once more after it. Runs for ever."""
+        had_trouble = True
+        while True:
+            await self._env.clock.sleep(self._limits.repair_interval_s)
+            has_packs = next(packs.after(self._tables), None) is not None
+            has_trouble = has_packs and self._has_trouble()
+            if has_trouble or had_trouble:
+                self.surveys.wake()
+            had_trouble = has_trouble
+
+    def _has_trouble(self) -> bool:
+        notes = self._chunkservers.notes
+        noted = [handle for handle in notes.chunks() if is_piece(handle)]
+        for handle in noted:
+            if queries.readable_chunk(self._tables, handle) is None:
+                notes.drop_chunk(handle)
+        views = self._repair.views().values()
+        return bool(noted) or any(v.draining or not v.alive for v in views) or self.lacks_space()
+
+    # -- the walk
+
+    async def _survey(self) -> Survey:
+        rules = storage_classes.by_number(self._tables)
+        classes = {number: ClassPacks(self._asked_below(number)) for number in rules}
+        survey = Survey(rules, self._repair.views(), self.lacks_space(), classes)
+        await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
+        await self._commit_counts(survey)
+        for number, tally in classes.items():
+            self._queue_worst(tally)
+            if not tally.is_due:
+                self._jobs.succeeded(number, REWRITE)
+        counts = survey.lacking, survey.endangered, survey.unreadable
+        self._chunkservers.missing_replicas.packs = Lacks(*counts)
+        self._repair.pieces, self._repair.stranded_pieces = survey.repairs, survey.stranded
+        for kind in (kind for kind in WorkKind if kind is not WorkKind.REBALANCING):
+            work = self.rebuilding.work
+            work.report(kind, survey.repairs[kind] - work.count(kind))
+        return survey
+
+    async def _visit(self, survey: Survey, value: bytes) -> None:
+        pack = await self._counted(survey, storage_classes.decode_row(Pack, value))
+        one, tally = survey.rules.get(pack.storage_class), survey.classes.get(pack.storage_class)
+        if one is None or tally is None:
+            return
+        body, share = pack.body, pack.dead / max(1, item_sets.decode(pack.items).bit_count())
+        copies = sum(map(len, packs.servers_of(self._tables, body))) or 1
+        stored = body.piece_bytes * copies
+        tally.packs += 1
+        tally.packed_bytes += body.length_bytes
+        tally.stored_bytes += stored
+        tally.dead_bytes += int(stored * share)
+        is_stranded = bool(body.m) and self._judge(survey, pack)
+        is_asked = body.number < tally.below
+        is_due = self._jobs.placing.is_misformed(body, one, follows_auto=is_asked)
+        if is_asked and (is_due or pack.dead):
+            is_due, tally.left, tally.left_bytes = True, tally.left + 1, tally.left_bytes + stored
+        if survey.is_short and share >= self._limits.dead_fraction and not body.bucket:
+            is_due = True
+            if not self._jobs.problem(one.number, REWRITE, least=2):
+                survey.freeable_bytes += int(stored * share)
+        if is_due or (is_stranded and not one.k) or self._must_erase(pack, one):
+            self._queue(tally, pack)
+        elif pack.dead:
+            heapq.heappush(tally.worst, (share, int(stored * share), pack.number))
+            if len(tally.worst) > WORST:
+                heapq.heappop(tally.worst)
+
+    def _judge(self, survey: Survey, pack: Pack) -> bool:
+        """Count and queue a coded pack. Returns whether it has a piece that no server can take."""
+        body, pieces = pack.body, self.rebuilding.pieces(pack.body, survey.fleet)
+        verdict = judge(body.k, body.m, pieces)
+        survey.lacking += verdict.sound < len(pieces)
+        survey.endangered += verdict.sound <= body.k <= verdict.readable
+        survey.unreadable += verdict.readable < body.k
+        if verdict.kind is None:
+            return False
+        survey.repairs[verdict.kind] += 1
+        if self.rebuilding.targets(pack, pieces, verdict.piece):
+            self.rebuilding.work.add(verdict.kind, pack.number)
+            return False
+        survey.stranded += 1
+        return True
+
+    def _must_erase(self, pack: Pack, one: StorageClass) -> bool:
+        if not (pack.dead and one.erase_within_s):
+            return False
+        margin_s = max((1 - ERASED_AT) * one.erase_within_s, 2 * self._limits.pack_interval_s)
+        return self._raft.clock.now_ns() // NS + margin_s >= pack.released_s + one.erase_within_s
+
+    def _queue_worst(self, tally: ClassPacks) -> None:
+        dead = tally.dead_bytes
+        for _, size, number in sorted(tally.worst, reverse=True):
+            pack = packs.find(self._tables, number)
+            if pack is not None and dead > self._limits.dead_fraction * tally.stored_bytes:
+                self._queue(tally, pack)
+                dead -= size
+        tally.worst.clear()
+
+    def _queue(self, tally: ClassPacks, pack: Pack) -> None:
+        tally.is_due = True
+        self._work.add(WorkKind.REWRITING, (pack.number, pack.body.number))
+
+    async def _counted(self, survey: Survey, pack: Pack) -> Pack:
+        """Return the pack with its dead items counted. The count is committed soon."""
+        if pack.is_counted:
+            return pack
+        dead = (item_sets.decode(pack.items) & ~await self._used(pack.number)).bit_count()
+        survey.counts.append((pack.number, pack.changes, dead))
+        if len(survey.counts) >= PAGE:
+            await self._commit_counts(survey)
+        return replace(pack, dead=dead)
+
+    async def _commit_counts(self, survey: Survey) -> None:
+        counts, survey.counts = tuple(survey.counts), []
+        if counts and self._jobs.queue.may_work():
+            await self._jobs.propose(CountDead(counts))
+
+    async def _used(self, number: int) -> int:
+        """Return the items of a pack that chunks use. It is exact if `changes` stays the same."""
+        used, after = 0, 0
+        while page := list(islice(packs.users(self._tables, number, after), PAGE)):
+            after = page[-1][0]
+            for _, items in page:
+                used |= items
+            await trio.lowlevel.checkpoint()
+        return used
+
+    # -- rewriting
+
+    def _turn(self, _: WorkKind, key: tuple[int, int]) -> Start | None:
+        pack = packs.find(self._tables, key[0])
+        one = None if pack is None else storage_classes.find(self._tables, pack.storage_class)
+        if pack is None or one is None or pack.body.number != key[1]:
+            return None
+        with self._jobs.noting(one.number, REWRITE):
+            self._jobs.placing.must_carry(one)
+            near = [s for servers in packs.servers_of(self._tables, pack.body) for s in servers]
+            worker = self._jobs.worker((one.bucket, pack.body.bucket), near)
+        return Start((worker,), partial(self._rewrite, pack, one, worker))
+
+    async def _rewrite(self, pack: Pack, one: StorageClass, worker: int) -> None:
+        jobs, old = self._jobs, self._jobs.placing.place_of(pack.body)
+        kept = await self._used(pack.number)
+        if not kept:
+            return
+        with jobs.noting(one.number, REWRITE), jobs.begin(one) as job:
+            order = RewritePack(job.number, old, item_sets.encode(kept))
+            new: NewBody = await jobs.order(worker, order)
+            buckets = one.bucket, pack.body.bucket
+            await jobs.verify(VerifyBodies((new.place,), old=old), worker, buckets)
+            now = packs.find(self._tables, pack.number)
+            if now is None:
+                return
+            if await self._used(pack.number) & ~kept:
+                raise Failure(Code.STALE_VERSION, f"pack {pack.number:x} got new uses meanwhile")
+            await jobs.commit(job, ReplaceBody(new, pack.body.number, now.changes))
+        lengths = pack.body.length_bytes, new.place.body.length_bytes
+        log.info(
+            "%s: pack %x rewritten, from %d to %d bytes", self._env.name, pack.number, *lengths
+        )
+        self._meter.rewritten_bytes += lengths[1]
+        jobs.succeeded(one.number, REWRITE)
+        self.surveys.wake()
+        if lengths[1] < lengths[0]:
+            self.on_freed()

@@ -1,0 +1,78 @@
+"""Walks through all chunks or all packs, beside the leader's other work.
+
+A walk reads a page of rows at a time, and then pauses for as long as that took. Between two walks
+there is a longer pause, so a large cluster spends a bounded share of its time on them. A row that
+cannot be read is passed over; `dfs fsck` reports it.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import islice
+from typing import Generic, TypeVar
+
+import trio
+
+from dfs.errors import Failure
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+PAGE = 256
+PAUSE_S, PAUSE_TIMES = 0.1, 3  # between two walks: at least, and as a multiple of the last
+FRESH_S = 1.0  # for so long a request waits for a new walk
+
+
+async def walk(
+    env: Env,
+    rows_after: Callable[[int], Iterator[tuple[int, bytes]]],
+    visit: Callable[[bytes], Awaitable[None]],
+) -> None:
+    """Visit each row. `rows_after` yields number and value of the rows above a number."""
+    after = 0
+    while page := list(islice(rows_after(after), PAGE)):
+        began, after = env.clock.monotonic(), page[-1][0]
+        for number, value in page:
+            try:
+                await visit(value)
+            except (Failure, struct.error) as error:
+                log.debug("%s: row %x is passed over: %s", env.name, number, error)
+        await env.clock.sleep(min(PAUSE_S, env.clock.monotonic() - began))
+
+
+class Repeated(Generic[T]):
+    """Repeats a walk at an interval, and when it is woken. `last` is the newest result."""
+
+    def __init__(
+        self, env: Env, once: Callable[[], Awaitable[T]], interval_s: Callable[[], float]
+    ) -> None:
+        self._env, self._once, self._interval_s = env, once, interval_s
+        self._wake, self._next = trio.Event(), trio.Event()
+        self.last: T | None = None
+
+    def wake(self) -> None:
+        self._wake.set()
+
+    async def fresh(self) -> T | None:
+        """Return the result of a new walk, or of the last one if the new one takes long."""
+        self.wake()
+        await self._env.clock.wait(self._next, FRESH_S)
+        return self.last
+
+    async def run(self) -> None:
+        """Walk until cancelled."""
+        clock = self._env.clock
+        while True:
+            await clock.wait(self._wake, self._interval_s())
+            done, self._wake, self._next = self._next, trio.Event(), trio.Event()
+            began = clock.monotonic()
+            try:
+                self.last = await self._once()
+            except (Failure, struct.error) as error:
+                log.info("%s: a walk for packs has stopped: %s", self._env.name, error)
+            done.set()
+            await clock.sleep(max(PAUSE_S, PAUSE_TIMES * min(3600, clock.monotonic() - began)))

@@ -1,0 +1,113 @@
+"""The commands of the log about classes and packs, from level 4 on. Wire ids 570 to 599.
+
+`master.state.packing` applies them. The leader decides on a state that may be a moment old, so each
+command names what it relies on, and is skipped or refused if that has changed.
+"""
+
+from __future__ import annotations
+
+from dfs.messages.classes import StorageClass
+from dfs.messages.packs import NewBody, PackedChunk
+from dfs.rpc.codec import Message
+
+
+class PutClass(Message, tag=570):
+    """Store a new or changed class. Answers Done."""
+
+    storage_class: StorageClass
+
+
+class PlanReplicas(Message, tag=571):
+    """Record replicas (server and handle) and bodies in buckets for deletion. Answers Done.
+
+    A job is about to write them. Its commit removes the records, so a job that fails leaks nothing.
+    """
+
+    replicas: tuple[tuple[int, int], ...]
+    objects: tuple[tuple[str, int], ...] = ()
+
+
+class CommitPacked(Message, tag=572):
+    """Replace the present form of these chunks by their recipes. Answers Done.
+
+    A chunk is skipped if its version or class has changed, or if an item that it uses is gone. Each
+    of `bodies` becomes a pack when the first chunk uses it.
+    """
+
+    storage_class: int
+    bodies: tuple[NewBody, ...]
+    chunks: tuple[PackedChunk, ...]
+
+
+class ReplaceBody(Message, tag=573):
+    """Give a pack a new body. Answers Done.
+
+    Refused (STALE_VERSION) unless the pack has the body `old` and that number of `changes`: the
+    leader has made sure that the new body has all items that were in use then.
+    """
+
+    new: NewBody
+    old: int
+    changes: int
+
+
+class ReplacePiece(Message, tag=574):
+    """A piece of a pack is at that server now, under a new handle. Answers Done.
+
+    Refused (STALE_VERSION) unless the pack has a piece with the handle `old`.
+    """
+
+    pack: int
+    old: int
+    handle: int
+    server: int
+
+
+class CountDead(Message, tag=575):
+    """Note how many items of packs no chunk uses: pack, its `changes`, the count. Answers Done."""
+
+    counts: tuple[tuple[int, int, int], ...]
+
+
+class BeginUnpacking(Message, tag=576):
+    """Raise the version of a packed chunk that has `version`. Answers Unpacking.
+
+    These servers are about to get replicas, which are planned as in `PlanReplicas`. An earlier
+    order to delete their old replicas may still be in flight, and does not apply to the new
+    version.
+    """
+
+    handle: int
+    version: int
+    servers: tuple[int, ...]
+
+
+class Unpacking(Message, tag=580):
+    """The version that the new replicas get."""
+
+    version: int
+
+
+class CommitUnpacked(Message, tag=577):
+    """These servers have replicas of that version of a packed chunk: drop its recipe.
+
+    Answers Done; Refused (STALE_VERSION) if the chunk has changed. It should have `wanted` copies.
+    """
+
+    handle: int
+    version: int
+    servers: tuple[int, ...]
+    wanted: int
+
+
+class NoteBusy(Message, tag=578):
+    """These chunks are in constant use. Answers Done."""
+
+    handles: tuple[int, ...]
+
+
+class ForgetObjects(Message, tag=579):
+    """These bodies are deleted from that bucket. Answers Done."""
+
+    bucket: str
+    numbers: tuple[int, ...]

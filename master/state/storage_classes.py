@@ -1,0 +1,67 @@
+"""The storage classes of the cluster, from level 4 on.
+
+Class 0 is that of every inode that nobody has given another. In a new cluster it is `standard`,
+which packs. In an upgraded one it is `hot`, which never does. So no row changes in an upgrade.
+
+Records are in `settings`: the key is "pack c" and the number (#), the value the byte of the format,
+1, then a `StorageClass`, encoded as a message.
+"""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from dfs.errors import Code, Failure
+from dfs.messages.classes import NEVER, StorageClass
+from dfs.messages.common import Done
+from dfs.namespace.records import decode_blob, encode_blob, key
+from dfs.namespace.tables import Readable
+from dfs.rpc.codec import Message, decode_as, encode
+from master.state.pack_commands import PutClass
+from master.state.transaction import Transaction
+from master.tables import SETTINGS, Tables
+
+M = TypeVar("M", bound=Message)
+
+CLASSES = b"pack c"
+NUMBER_END = 2**32
+STANDARD_AFTER_S = 86_400
+
+
+def decode_row(cls: type[M], value: bytes) -> M:
+    """Decode a record that holds a message. Raises Failure(DISK)."""
+    try:
+        return decode_as(cls, decode_blob(value))
+    except (Failure, IndexError) as error:
+        raise Failure(
+            Code.DISK, f"table settings: no record of a {cls.__name__}: {error}"
+        ) from None
+
+
+def find(tables: Readable, number: int) -> StorageClass | None:
+    stored = tables.get(SETTINGS, CLASSES + key(number)) if 0 <= number < NUMBER_END else None
+    return None if stored is None else decode_row(StorageClass, stored)
+
+
+def by_number(tables: Readable) -> dict[int, StorageClass]:
+    """Return all classes."""
+    found = tables.scan(SETTINGS, CLASSES, CLASSES + b"\xff")
+    return {one.number: one for one in (decode_row(StorageClass, value) for _, value in found)}
+
+
+def begin(tables: Tables, *, is_new: bool) -> None:
+    """Create the two classes that every cluster has."""
+    _put(tables, StorageClass(int(not is_new), "standard", STANDARD_AFTER_S))
+    _put(tables, StorageClass(int(is_new), "hot", NEVER))
+
+
+def put_class(transaction: Transaction, command: PutClass) -> Done:
+    """See `PutClass`."""
+    if not 0 <= command.storage_class.number < NUMBER_END:
+        raise Failure(Code.BAD_MESSAGE, f"{command.storage_class.number} is no number of a class")
+    _put(transaction.tables, command.storage_class)
+    return Done()
+
+
+def _put(tables: Tables, one: StorageClass) -> None:
+    tables.put(SETTINGS, CLASSES + key(one.number), encode_blob(encode(one)))

@@ -1,0 +1,140 @@
+"""Erasure-coded packs on whole simulated clusters: degraded reads, rebuilding, drains."""
+
+from __future__ import annotations
+
+import errno
+from itertools import combinations
+
+import pytest
+
+from dfs.errors import Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.cluster import ServerMode, SetServerMode
+from master.state import queries
+from tests.support.scenarios import content
+from tests.support.sim_packs import Packs, simulate
+
+NOISE = "chunkserver-|dfs.client|did not delete"
+
+
+async def one_pack(p: Packs, k: int = 4, m: int = 2, size: int = 900_000):
+    await p.change(k=k, m=m)
+    await p.write(b"f", content(1, size))
+    await p.apply()
+    [pack] = p.packs()
+    return pack
+
+
+def is_whole(p: Packs) -> bool:
+    return all(p.cluster.leadership().packs.placing.is_whole(pack.number) for pack in p.packs())
+
+
+def test_any_m_servers_may_be_away_and_one_more_gives_eio(tmp_path, expected_logs) -> None:
+    expected_logs(NOISE)
+
+    async def scenario(p: Packs) -> None:
+        await one_pack(p, 3, 2, 200_000)
+        assert p.on_disks(of_packs=True) == pytest.approx(200_000 * 5 / 3, rel=0.01)
+        for away in combinations(range(1, 6), 2):
+            for server in away:
+                p.world.isolate(f"chunkserver-{server}")
+            await p.check()
+            p.world.heal()
+        for server in (1, 2, 3):
+            p.world.crash(f"chunkserver-{server}")
+        with pytest.raises(Failure) as failure:
+            await p.check()
+        assert failure.value.errno == errno.EIO
+        assert (await p.status()).unreadable == 1
+        p.world.restart("chunkserver-2")
+        await p.check()
+        await p.world.clock.sleep(3)
+        status = await p.status()
+        assert (status.unreadable, status.endangered) == (0, 1)
+
+    simulate(tmp_path, 5, scenario)
+
+
+def test_the_pieces_of_dead_servers_are_rebuilt_elsewhere(tmp_path, expected_logs) -> None:
+    expected_logs(NOISE)
+
+    async def scenario(p: Packs) -> None:
+        first = p.servers(await one_pack(p))
+        for server in (first[0], first[5]):
+            p.world.crash(f"chunkserver-{server}")
+        await p.until(lambda: not {first[0], first[5]} & set(p.servers(p.packs()[0])))
+        assert len(set(p.servers(p.packs()[0]))) == 6
+        for server in first[1:3]:  # so the new pieces are needed
+            p.world.crash(f"chunkserver-{server}")
+
+    simulate(tmp_path, 8, scenario)
+
+
+def test_damage_in_every_piece_is_survived_if_it_is_scattered(tmp_path, expected_logs) -> None:
+    expected_logs(NOISE + "|damaged")
+
+    async def scenario(p: Packs) -> None:
+        pack = await one_pack(p)
+        for piece, (server, handle) in enumerate(
+            zip(p.servers(pack), pack.body.handles, strict=True)
+        ):
+            p.damage(server, handle, piece // 2 * BLOCK_BYTES + 9)
+        await p.check()
+        await p.until(
+            lambda: is_whole(p) and not set(p.packs()[0].body.handles[:4]) & set(pack.body.handles)
+        )
+        await p.cluster.until_clean()
+
+    simulate(tmp_path, 6, scenario)
+
+
+def test_a_drain_moves_pieces_and_is_refused_if_the_code_would_not_fit(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        first, second, *_ = p.servers(await one_pack(p))
+        await p.client.cluster_call(SetServerMode(first, ServerMode.DRAINING))
+        await p.until(lambda: first not in queries.held(p.tables))
+        with pytest.raises(Failure, match=r"needs 6 chunkservers for 4\+2, and 5 would be left"):
+            await p.client.cluster_call(SetServerMode(second, ServerMode.DRAINING))
+
+    simulate(tmp_path, 7, scenario)
+
+
+def test_auto_codes_from_seven_zones_on_and_replicates_again_for_a_drain(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        pack = await one_pack(p, 0, 0)
+        assert (pack.body.k, pack.body.m) == (3, 3)
+        drained = p.servers(pack)[:2]
+        for server in drained:
+            await p.client.cluster_call(SetServerMode(server, ServerMode.DRAINING))
+        await p.until(lambda: not set(drained) & set(queries.held(p.tables)))
+        assert p.packs()[0].body.m == 0
+        for server in drained:
+            await p.client.cluster_call(SetServerMode(server, ServerMode.IN_SERVICE))
+        await p.use()
+        await p.world.clock.sleep(5)
+        assert p.packs()[0].body.m == 0
+        await p.compact()
+        assert p.packs()[0].body.m == 3
+
+    simulate(tmp_path, 7, scenario)
+
+
+def test_a_new_code_is_applied_and_small_packs_get_as_many_spare_copies(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await one_pack(p, 0, 0)
+        await p.write(b"small", content(2, 20_000))
+        await p.apply()
+        await p.change(k=2, m=3)
+        await p.until(lambda: [len(p.servers(pack)) for pack in p.packs()] == [5, 4])
+        assert [pack.body.m for pack in p.packs()] == [3, 0]
+
+    simulate(tmp_path, 5, scenario)
+
+
+def test_packs_move_to_the_tier_of_their_class(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        assert sorted(p.servers(await one_pack(p, 0, 0))) == [1, 2, 3]
+        await p.change(tier="cold")
+        await p.until(lambda: sorted(p.servers(p.packs()[0])) == [4, 5, 6])
+
+    simulate(tmp_path, 6, scenario, tiers=dict.fromkeys((4, 5, 6), "cold"))

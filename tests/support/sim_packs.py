@@ -1,0 +1,159 @@
+"""Packs on a whole simulated cluster: classes, packing now, and what is on the disks."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from chunkserver.disk.format import DATA_OFFSET
+from dfs.chunk.handles import is_of_pack
+from dfs.client import Client, classes
+from dfs.messages.classes import ClassUse, StorageClass
+from dfs.messages.cluster import ClusterStatus, GetClusterStatus
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Unlink
+from dfs.upgrade.levels import AT_REST
+from master.state import packs, storage_classes
+from master.state.commands import KeepLost
+from master.state.packs import Pack
+from tests.simulation.cluster import CHUNKS, KEYS_DIR, Knobs, SimCluster
+from tests.simulation.world import World
+from tests.support.scenarios import read_file, write_file
+
+WORDS = [random.Random(n).randbytes(3 + n % 5).hex().encode() + b" " for n in range(512)]
+
+
+def text(seed: int, length_bytes: int) -> bytes:
+    """Return bytes that compress to about a fifth."""
+    words = random.Random(seed).choices(WORDS, k=length_bytes // 7 + 1)
+    return b"".join(words)[:length_bytes]
+
+
+@dataclass
+class Packs:
+    """A cluster without a trash, and one client. `files` is what the files should contain."""
+
+    cluster: SimCluster
+    client: Client
+    files: dict[bytes, bytes]
+
+    @property
+    def world(self) -> World:
+        return self.cluster.world
+
+    @property
+    def tables(self):
+        return self.cluster.leading().tables
+
+    async def write(self, name: bytes, data: bytes) -> int:
+        self.files[name] = data
+        return await write_file(self.client, name, data)
+
+    async def remove(self, name: bytes) -> None:
+        del self.files[name]
+        await self.client.perform(Unlink(self.client.root_inode, name, ROOT))
+        await self.client.commit()
+
+    async def check(self) -> None:
+        """Read all files with a new client, from servers that have nothing cached."""
+        for server in self.cluster.storing.values():
+            server.metrics.packs.reader.cache.clear()
+        async with self.cluster.client("reader") as reader:
+            for name, data in self.files.items():
+                assert await read_file(reader, name) == data, name
+
+    async def change(self, name: str = "standard", **fields) -> StorageClass:
+        [one] = [c for c in (await classes.listed(self.client)).classes if c.name == name]
+        changed = replace(one, **fields)
+        return (await classes.define(self.client, changed, ROOT, creates=False)).storage_class
+
+    async def create(self, name: str, **fields) -> StorageClass:
+        one = StorageClass(0, name, **{"after_s": 86_400, **fields})
+        return (await classes.define(self.client, one, ROOT, creates=True)).storage_class
+
+    def put_key(self, name: str, servers=None, seed: int = 1) -> None:
+        for server in servers or self.cluster.chunkservers:
+            disk = self.world.env(f"chunkserver-{server}").disk
+            disk.make_directory(KEYS_DIR)
+            key = random.Random(seed).randbytes(32).hex().encode()
+            disk.write_file(f"{KEYS_DIR}/{name}.key", key + b"\n")
+
+    async def apply(self) -> None:
+        """Pack everything, and wait until the old replicas are deleted."""
+        await classes.freeze(self.client)
+        await classes.apply(self.client, None)
+        await self.cluster.until_clean()
+
+    async def compact(self) -> None:
+        await self.cluster.until_clean()
+        await classes.compact(self.client, list(storage_classes.by_number(self.tables)))
+        await self.cluster.until_clean()
+
+    async def use(self, number: int = 0) -> ClassUse:
+        uses = (await classes.listed(self.client, counts=True)).uses
+        return next(use for use in uses if use.number == number)
+
+    async def status(self) -> ClusterStatus:
+        return await self.client.cluster_call(GetClusterStatus())
+
+    def packs(self) -> list[Pack]:
+        return [packs.find(self.tables, number) for number, _ in packs.after(self.tables)]
+
+    def servers(self, pack: Pack) -> list[int]:
+        """Return the servers of a pack, in the order of its pieces."""
+        return [s for servers in packs.servers_of(self.tables, pack.body) for s in servers]
+
+    def on_disks(self, *, of_packs: bool) -> int:
+        """Return the bytes of all replicas of packs, or of files' chunks."""
+        reports = (r for server in self.cluster.storing.values() for r in server.store.reports())
+        return sum(r.length_bytes for r in reports if is_of_pack(r.handle) == of_packs)
+
+    def path(self, server: int, handle: int) -> str:
+        files = self.world.disk(f"chunkserver-{server}").files("/")
+        [path] = [p for p in files if p.endswith(f"{handle:016x}") and "/replicas/" in p]
+        return path
+
+    def damage(self, server: int, handle: int, offset: int) -> None:
+        media = self.world.disk(f"chunkserver-{server}")
+        media.flip_bit(self.path(server, handle), DATA_OFFSET + offset)
+
+    async def until(self, holds: Callable[[], object], timeout_s: float = 120.0) -> None:
+        clock = self.world.clock
+        end = clock.monotonic() + timeout_s
+        while not holds():
+            assert clock.monotonic() < end, "it has not come to hold"
+            await clock.sleep(0.25)
+
+
+def simulate(
+    directory: Path,
+    servers: int,
+    scenario: Callable[[Packs], Awaitable[None]],
+    *,
+    seed: int = 1,
+    knobs: Knobs = CHUNKS,
+    masters: int = 1,
+    tiers: dict[int, str] | None = None,
+) -> None:
+    """Run a scenario. Afterwards all files must be as it has written them."""
+    world = World(seed)
+
+    async def main() -> None:
+        cluster = SimCluster(world, directory, masters=masters, chunkservers=servers, knobs=knobs)
+        cluster.tiers = tiers or {}
+        await cluster.start()
+        await cluster.until_leader()
+        async with cluster.client() as client:
+            await cluster.until_registered(client, servers)
+            scene = Packs(cluster, client, {})
+            while (await scene.status()).level < AT_REST:
+                await world.clock.sleep(0.25)
+            await cluster.leading().raft.propose(KeepLost(client.root_inode, 0))
+            await scenario(scene)
+            await scene.check()
+
+    world.run(main)
