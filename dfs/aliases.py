@@ -426,6 +426,7 @@ master.raft.snapshots check_room=check_free_space
 master.raft.transport PeerTransport.has_room=has_space
 master.state.chunkmap INDEX_END,POINT_READS=dfs.namespace.extents:
 master.state.chunks clear_beyond_end,finish_cuts=dfs.namespace.extents:
+master.state.effects note_deletion=master.state.references:
 master.state.past Past.sweep(going)=deleting
 master.state.queries Lacks=master.chunks.missing_replicas:
     find_inode,inode_record,attributes,lookup,read_directory=dfs.namespace.queries:

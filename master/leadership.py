@@ -135,7 +135,7 @@ class Leadership:
         self.chunkservers.on_returned = self._returned
 
     def _made_handlers(self, shared: Shared) -> Handlers:
-        recovery = Recovery(shared, self.chunkservers)
+        recovery = self._recovery = Recovery(shared, self.chunkservers)
         reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_reported = self._reported
         clients = Clients(shared, self.sessions, self.leases, self.reaper, self.chunkservers)
@@ -194,6 +194,7 @@ class Leadership:
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)
+                nursery.start_soon(self._recovery.overlays.run, pool)
                 nursery.start_soon(self._replica_audit.run, pool)
                 nursery.start_soon(self._reach.run)
                 nursery.start_soon(self.checking.run, pool)

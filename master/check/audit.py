@@ -28,6 +28,7 @@ from master import tables as names
 from master.check.collector import FindingCollector
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.merging import Pages, merged
+from master.check.overlays import LOSSES, borrowing_files
 from master.check.paths import Paths
 from master.check.replica_queries import ReplicaQueries
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
@@ -67,6 +68,7 @@ class Audit:
         self._driver = CheckRunner(shared.env, self._limits)
         self._asking = ReplicaQueries(shared.env, pool, self._limits)
         self._suspects: list[int] = []
+        self._lost_bases: list[Found] = []
         self._silent: dict[int, str] = {}  # servers that could not be asked, with the reasons
         self.collector = FindingCollector(self._limits.check_findings)
         self.phase, self.done, self.total = "copying", 0, 0
@@ -137,6 +139,7 @@ class Audit:
         await self._name(copy)
         self._begin("verifying" if self._deep else "replicas", counts.chunks)
         await self._check_replicas(copy)
+        await self._driver.run(borrowing_files(copy, self._lost_bases), self._collect)
         await self._name(copy)
         self.collector.publish_counts()
 
@@ -145,6 +148,9 @@ class Audit:
 
     def _take(self, done: Slice) -> None:
         self.done += done.records
+        self._collect(done)
+
+    def _collect(self, done: Slice) -> None:
         for found in done.found:
             self.collector.add(found)
 
@@ -243,10 +249,18 @@ class Audit:
         """Remember suspicious chunks. They may only be changing just now."""
         self.done += done.records
         for found in done.found:
+            is_wanted = self.collector.in_scope(found) or self._is_lost_base(found)
             if self.collector.is_full(found.kind):
                 self.collector.count(found)
-            elif self.collector.in_scope(found) and self._suspects[-1:] != [found.handle]:
+            elif is_wanted and self._suspects[-1:] != [found.handle]:
                 self._suspects.append(found.handle)
+
+    def _is_lost_base(self, found: Found) -> bool:
+        """Whether the finding may concern other files than the one that it names."""
+        if found.kind not in LOSSES:
+            return False
+        chunk = queries.readable_chunk(self._shared.store, found.handle)
+        return chunk is not None and chunk.borrowers > 0
 
     # -- checking suspicious chunks again
 
@@ -269,6 +283,8 @@ class Audit:
                     continue
                 for found in confirmed(before[handle], row, servers):
                     self.collector.add(found)
+                    if self._is_lost_base(found):
+                        self._lost_bases.append(found)
             before = moving
             if not before:
                 return

@@ -27,6 +27,7 @@ from dfs.namespace.records import (
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.check.overlays import Maps, impossible_map
 from master.state import records
 from master.state.commands import AdjustInode, MendRecords
 from master.state.records import Chunk
@@ -206,7 +207,7 @@ class Chunks:
 
     def check(self) -> Iterator[Event]:
         """Check that each chunk's record is possible and has the right number of references."""
-        self.top_handle = self.seen.top_handle
+        self.top_handle, maps = self.seen.top_handle, Maps(self.tables)
         for chunk_key, value in self.tables.scan(names.CHUNKS):
             yield 1
             self.count += 1
@@ -214,8 +215,10 @@ class Chunks:
             try:
                 chunk = decoded(Chunk.decode, value)
             except Unreadable as why:
+                maps.unreadable += 1
                 yield findings.unreadable(names.CHUNKS, chunk_key, why)
                 continue
+            maps.note(chunk)
             self.sets[records.replica_set_key(chunk.redundancy, chunk.servers)] += 1
             about = f"chunk {chunk.handle:x} (chunk {chunk.index} of inode {chunk.inode})"
             problem = _impossible(chunk, key_number(chunk_key))
@@ -224,6 +227,7 @@ class Chunks:
                 continue
             yield from self._check_references(about, chunk, value)
             yield from self._check_doomed(about, chunk)
+        yield from maps.check()
 
     def _check_references(self, about: str, chunk: Chunk, value: bytes) -> Iterator[Found]:
         found = self.seen.shared[chunk.handle] + self._is_at_origin(chunk)
@@ -265,7 +269,7 @@ def _impossible(chunk: Chunk, handle: int) -> str:
         return "has no replicas"
     if len(frozenset(chunk.servers)) != len(chunk.servers):
         return f"has two replicas on one server: {chunk.servers}"
-    return ""
+    return impossible_map(chunk)
 
 
 def _found(

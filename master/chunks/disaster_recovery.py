@@ -18,6 +18,7 @@ replica:
     unknown handle              kept: it belongs to a file or chunk that was made after the loaded
                                 state
     JOINING                     ignored: it was never a complete replica
+    of an overlay               its map is brought up to date (`overlay_recovery`)
 
 An operator checks the result (`dfs meta recovered`), and ends the recovery. Then all servers
 register again, and are checked as usual. The reports are known only to this leader, while the new
@@ -48,12 +49,13 @@ from dfs.messages.metadata import GetChunks, Submit, SubmitDone
 from dfs.messages.recovery import GetRecovery, RecoveryStatus
 from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
+from master.chunks.overlay_recovery import WrittenOverlays
 from master.chunks.servers import Chunkservers
 from master.history.snapshots import damage
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
-from master.state.records import Chunk
+from master.state.records import Base, Chunk
 from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)
@@ -111,6 +113,7 @@ class Recovery:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers = chunkservers
         self._learned = Learned()
+        self.overlays = WrittenOverlays(shared)
         # An earlier leader may have taken a version from only some of the servers that have it.
         state = recovering(self._tables)
         self._is_resumed = state is not None and state.adopted > 0
@@ -145,11 +148,17 @@ class Recovery:
         raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
 
     def _check_data(self) -> None:
-        for server in self._awaited():
-            tally = self._learned.tallies.get(server)
-            if tally is None or not tally.complete:
-                text = f"the cluster recovers; chunkserver {server} has not reported what it has"
-                raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
+        for server in self._unreported():
+            text = f"the cluster recovers; chunkserver {server} has not reported what it has"
+            raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
+        if not self.overlays.is_done:
+            self.overlays.begin()
+            text = "the cluster recovers; the maps of overlays are being updated"
+            raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
+
+    def _unreported(self) -> list[int]:
+        tallies = self._learned.tallies
+        return [s for s in self._awaited() if s not in tallies or not tallies[s].complete]
 
     def _awaited(self) -> list[int]:
         """The servers whose replicas matter. A drained one counts only if it has reported some."""
@@ -179,6 +188,8 @@ class Recovery:
             text = "%s: recovery: chunkserver %d has %d replicas, %d unknown, %d behind"
             counts = (tally.replicas, tally.unknown, tally.behind)
             log.info(text, self._env.name, message.server, *counts)
+            if not self._unreported():
+                self.overlays.begin()
         return ReportAnswer(())
 
     def _learn(self, server: int, replica: ReplicaReport, tally: Tally) -> list[Adoption]:
@@ -192,6 +203,7 @@ class Recovery:
             return []
         if replica.state == ReplicaState.JOINING or replica.disk == DiskState.DEAD:
             return []
+        self.overlays.note(chunk)
         if version > chunk.version:
             learned.found.add(handle)
             learned.adopted.add(handle)
@@ -208,6 +220,7 @@ class Recovery:
     async def _get(self, request: Request) -> RecoveryStatus:
         message: GetRecovery = request.message
         if message.finish and self.in_progress():
+            await self.overlays.finish()
             await self._raft.propose(EndRecovery())
             log.warning("%s: the recovery is ended by an operator", self._env.name)
             self._learned = Learned()
@@ -218,6 +231,8 @@ class Recovery:
         state = recovering(self._tables)
         if state is None:
             return RecoveryStatus(False)
+        if not self._unreported():
+            await self.overlays.finish()  # they may release bases that are gone
         lacking = Handles()
         missing, count = await self._missing(lacking)
         damaged = await self._snapshots_with(lacking) if count else ()
@@ -251,14 +266,15 @@ class Recovery:
     async def _missing(self, lacking: Handles) -> tuple[list[tuple[int, ...]], int]:
         """The first chunks without a reported replica, and their number. All go to `lacking`.
 
-        A fresh chunk was never written, so it needs none.
+        A fresh chunk was never written, so it needs none. An overlay is missing as well if one of
+        its bases is.
         """
         first: list[tuple[int, ...]] = []
         count, chunks = 0, self._tables.scan(names.CHUNKS)
         while page := list(islice(chunks, _SCANNED_AT_ONCE)):
             for _, value in page:
                 chunk = Chunk.decode(value)
-                if chunk.fresh or chunk.handle in self._learned.found:
+                if not (self._lacks(chunk) or any(map(self._lacks_base, chunk.bases))):
                     continue
                 count += 1
                 lacking.add(chunk.handle)
@@ -266,3 +282,10 @@ class Recovery:
                     first.append((chunk.inode, chunk.index, chunk.handle))
             await trio.lowlevel.checkpoint()
         return first, count
+
+    def _lacks(self, chunk: Chunk) -> bool:
+        return not (chunk.fresh or chunk.handle in self._learned.found)
+
+    def _lacks_base(self, base: Base) -> bool:
+        chunk = queries.chunk_by_handle(self._tables, base.handle)
+        return chunk is None or self._lacks(chunk)

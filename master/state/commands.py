@@ -189,9 +189,13 @@ class AdoptReplicas(Message, tag=236):
     """During a recovery: raise chunks to these versions, with the servers that hold them.
 
     Adoptions that do not apply (any more) are skipped. Answers Done. See `master.state.recovery`.
+
+    `taken` (from level 4 on): handles of overlays, each with a bitmap of blocks that its replicas
+    have, and that it stops borrowing.
     """
 
     adoptions: tuple[Adoption, ...]
+    taken: tuple[tuple[int, bytes], ...] = ()
 
 
 class EndRecovery(Message, tag=237):

@@ -25,6 +25,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "names …"      see `master.state.name_index`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
+                  "writable from"   see `master.state.recovery`
                   "pack …"       see `master.state.packs`
                   "open end", # inode   two numbers (see `master.state.deferred_sizes`)
 """

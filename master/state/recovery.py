@@ -16,6 +16,9 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_re
                   what was written beyond it later must read as zeros when the file grows again.
                   None is pending for a chunk that stores a deferred size
     snapshots     the next number goes up by JUMP: an old client may know a later snapshot
+    frontier      from level 4 on all chunks are frozen: the dump may be loaded again, and must then
+                  find them as they are. Until the recovery ends, "writable from" in `settings`
+                  has the frontier of the dump
 
 Snapshots that share a row with the present see these changes. Their bytes stay the same: a file
 that was longer in a snapshot has an extent of its own there, and frozen chunks are never truncated.
@@ -33,6 +36,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from dfs.chunk import bitmaps
 from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, RECOVERY_JUMP
@@ -48,17 +52,19 @@ from dfs.namespace.records import (
     key_number,
 )
 from dfs.runtime import WriteBatch
+from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import chunkmap, deferred_sizes, past, records, snapshots
+from master.state import chunkmap, deferred_sizes, past, records, references, snapshots
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
 from master.state.level import level_at_least
 from master.state.quota_use import without_promises
-from master.state.records import Counters, Orphan, OrphanKind
+from master.state.records import Chunk, Counters, Orphan, OrphanKind
 from master.state.transaction import Transaction
 from master.tables import Tables
 
 RECOVERING_KEY = b"recovering"
+WRITABLE_KEY = b"writable from"
 JUMP = RECOVERY_JUMP
 PAGE = 4096  # records rewritten per transaction
 
@@ -88,6 +94,12 @@ def recovering(tables: Tables) -> Recovering | None:
     return Recovering(since_ns, adopted, stored[_RECOVERING.size :].decode())
 
 
+def was_writable(tables: Tables, chunk: Chunk) -> bool:
+    """During a recovery: whether the old cluster may have changed the chunk since the dump."""
+    stored = tables.get(names.SETTINGS, WRITABLE_KEY)
+    return stored is not None and not chunk.shared and chunk.handle >= records.decode_number(stored)
+
+
 # -- commands
 
 
@@ -100,9 +112,19 @@ def adopt_replicas(transaction: Transaction, command: AdoptReplicas) -> Done:
     if state is None:
         return Done()
     raised = sum(_adopt(transaction, adoption) for adoption in command.adoptions)
+    for handle, blocks in command.taken:
+        _adopt_blocks(transaction, handle, bitmaps.decode(blocks))
     changed = replace(state, adopted=state.adopted + raised)
     transaction.tables.put(names.SETTINGS, RECOVERING_KEY, changed.encode())
     return Done()
+
+
+def _adopt_blocks(transaction: Transaction, handle: int, blocks: int) -> None:
+    chunk = chunkmap.find_chunk(transaction.tables, handle)
+    if chunk is not None and chunk.borrowed & blocks and was_writable(transaction.tables, chunk):
+        chunk.fresh = False
+        references.stop_borrowing(transaction, chunk, blocks)
+        transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
 
 
 def _adopt(transaction: Transaction, adoption: Adoption) -> bool:
@@ -128,6 +150,8 @@ def _adopt(transaction: Transaction, adoption: Adoption) -> bool:
 def end_recovery(transaction: Transaction, command: EndRecovery) -> Done:
     """End the recovery: the chunk map is authoritative again. Does nothing without a recovery."""
     transaction.tables.delete(names.SETTINGS, RECOVERING_KEY)
+    if transaction.level >= AT_REST:
+        transaction.tables.delete(names.SETTINGS, WRITABLE_KEY)
     return Done()
 
 
@@ -157,7 +181,16 @@ def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     batch.put(names.COUNTERS, records.COUNTERS_KEY, counters.encode())
     batch.put(names.SETTINGS, RECOVERING_KEY, state.encode())
     batch.put(names.SETTINGS, records.VERSIONS_KEY, _versions_given_out(tables, state.since_ns))
+    if level_at_least(tables, AT_REST):
+        _freeze(tables, batch, counters.next_handle)
     yield batch
+
+
+def _freeze(tables: Tables, batch: WriteBatch, next_handle: int) -> None:
+    catalog = snapshots.catalog(tables)
+    if tables.get(names.SETTINGS, WRITABLE_KEY) is None:  # else the dump is of a recovery
+        batch.put(names.SETTINGS, WRITABLE_KEY, records.encode_number(catalog.frontier))
+    batch.put(names.SETTINGS, snapshots.CATALOG, catalog._replace(frontier=next_handle).encode())
 
 
 def _versions_given_out(tables: Tables, now_ns: int) -> bytes:

@@ -65,7 +65,7 @@ class Catalog(NamedTuple):
     kept: int = 0  # how many there are
     newest: int = 0
     next_inode: int = 0  # of the newest one: it has no inode from here on
-    frontier: int = 0  # the highest one that a snapshot has had
+    frontier: int = 0  # the highest one that a snapshot has had, or that a recovery has set
     contents_bytes: int = 0  # of small files that only snapshots have
     root_only: bool = False
 

@@ -14,12 +14,13 @@ from typing import Any
 
 import click
 
+from dfs.chunk import bitmaps
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import Code, Failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaInfo
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, Replica
@@ -42,6 +43,13 @@ class Chunk:
 
     location: ChunkLocation
     replicas: tuple[Inspected, ...]
+    bases: tuple[Chunk, ...] = ()  # in the order of `location.bases`
+
+    @property
+    def borrowed(self) -> list[tuple[Chunk, int]]:
+        """Return each base, and the blocks that are read from it."""
+        blocks = (bitmaps.decode(one.blocks) for one in self.location.bases)
+        return list(zip(self.bases, blocks, strict=True))
 
     @property
     def problems(self) -> list[str]:
@@ -54,6 +62,8 @@ class Chunk:
             problems.append(f"versions differ from the master's {self.location.version}")
         if len({info.digest for info in found}) > 1:
             problems.append("contents of the replicas differ")
+        for base in self.bases:
+            problems += [f"base {base.location.handle:#x}: {text}" for text in base.problems]
         return problems
 
 
@@ -98,8 +108,14 @@ async def chunks_of(session: CommandSession, attributes: Attributes) -> AsyncIte
         count = min(CHUNKS_PER_REQUEST, end - first)
         found = await session.client.chunk_map(attributes.inode, first, count)
         for location in found.chunks:
-            inspected = [await _inspect(session, location, r) for r in location.replicas]
-            yield Chunk(location, tuple(inspected))
+            yield await _inspected(session, location)
+
+
+async def _inspected(session: CommandSession, location: ChunkLocation) -> Chunk:
+    replicas = location.replicas if location.recipe is None else ()  # a packed chunk has none
+    inspected = [await _inspect(session, location, replica) for replica in replicas]
+    bases = [await _inspected(session, one.base) for one in location.bases]
+    return Chunk(location, tuple(inspected), tuple(bases))
 
 
 async def _inspect(session: CommandSession, location: ChunkLocation, replica: Replica) -> Inspected:
@@ -122,10 +138,16 @@ def report(path: bytes, attributes: Attributes, chunks: list[Chunk]) -> list[str
     made = [f"{output.shown(path)}: {kind}, inode {attributes.inode}, {summary}"]
     rows = [["chunk", "handle", "version", "server", "address", "bytes", "digest"]]
     for chunk in chunks:
-        rows += [_columns(chunk.location, inspected) for inspected in chunk.replicas]
+        for one in (chunk, *chunk.bases):
+            rows += [_columns(one.location, inspected) for inspected in one.replicas]
     if len(rows) > 1:
         made += [f"  {text}" for text in output.table(rows, right=frozenset({0, 5}))]
     for chunk in chunks:
+        for base, blocks in chunk.borrowed:
+            size = output.human_bytes(blocks.bit_count() * BLOCK_BYTES)
+            made.append(
+                f"  chunk {chunk.location.index} borrows {size} from {base.location.handle:#x}"
+            )
         made += [f"  ! chunk {chunk.location.index}: {problem}" for problem in chunk.problems]
     return made
 
@@ -166,6 +188,10 @@ def _chunk_dict(chunk: Chunk) -> dict[str, Any]:
         "cut_bytes": location.cut_bytes,
         "problems": chunk.problems,
         "replicas": [_replica_dict(inspected) for inspected in chunk.replicas],
+        "bases": [
+            _chunk_dict(base) | {"borrowed_blocks": bitmaps.runs(blocks)}
+            for base, blocks in chunk.borrowed
+        ],
     }
 
 

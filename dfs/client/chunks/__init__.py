@@ -2,6 +2,8 @@
 
 `locations` knows where a file's chunks are. `writer` sends packets down a chain of replicas, and
 `reader` asks replicas until one returns good data; `local_reads` reads those on this machine
-directly. `preallocation` reserves new chunks, `copy_on_write` copies shared ones, and `holes` finds
-the holes. `servers`, `probes` and `stalls` keep track of failing servers.
+directly. `preallocation` reserves new chunks, and `copy_on_write` replaces shared ones by
+overlays. `overlays` interprets their maps, and `first_writes` prepares changes of borrowed blocks.
+`holes` finds the holes, and `tables` the checksums. `servers`, `probes` and `stalls` keep track of
+failing servers.
 """
