@@ -92,6 +92,13 @@ PROFILES = {
             seconds=40.0,
         ),
         Profile(
+            "overlays",
+            "small changes between frequent snapshots; what was synced stays",
+            ("overlays",),
+            (*ALWAYS, *DISKS, "everything", "client deaths", "blackout"),
+            seconds=30.0,
+        ),
+        Profile(
             "feed",
             "readers copy names and sizes from the feed, and go on from their cursors",
             ("feed",),

@@ -14,6 +14,7 @@ from tests.simulation.monitors.custody import CustodyMonitor
 from tests.simulation.monitors.leaks import LeakMonitor
 from tests.simulation.monitors.leases import LeaseMonitor
 from tests.simulation.monitors.logs import LogMonitor
+from tests.simulation.monitors.overlays import OverlayMonitor
 from tests.simulation.monitors.raft import RaftMonitor
 from tests.simulation.monitors.sessions import SessionMonitor
 from tests.simulation.monitors.snapshots import SnapshotMonitor
@@ -39,6 +40,7 @@ MONITORS: dict[str, type[Monitor]] = {
     "chunks": ChunkMonitor,
     "custody": CustodyMonitor,
     "snapshots": SnapshotMonitor,
+    "overlays": OverlayMonitor,
     "states": StateMonitor,
     "sessions": SessionMonitor,
     "leases": LeaseMonitor,

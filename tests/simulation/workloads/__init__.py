@@ -17,6 +17,7 @@ from tests.simulation.workloads.logs import Logs
 from tests.simulation.workloads.namespace import Namespace
 from tests.simulation.workloads.objects import Objects
 from tests.simulation.workloads.orphans import Orphans
+from tests.simulation.workloads.overlays import Overlays
 from tests.simulation.workloads.sessions import Sessions
 from tests.simulation.workloads.snapshots import Snapshots
 from tests.simulation.workloads.teardown import Teardown
@@ -54,6 +55,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "namespace": Namespace,
     "objects": Objects,
     "orphans": Orphans,
+    "overlays": Overlays,
     "sessions": Sessions,
     "snapshots": Snapshots,
     "streams": Streams,
