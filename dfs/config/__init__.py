@@ -183,7 +183,7 @@ class MasterLimits:
     repair_rejoin_s: float = 5.0
     repair_interval_s: float = 1.0  # interval at which repair looks for work
     repair_scan_chunks: int = 512  # chunks that repair checks at a time, in the leader's event loop
-    # Chunks in each class of the repair queue; others are found again later.
+    # Waiting work of each kind in the leader's queue, except resyncs; more is found again later.
     repair_queue: int = 1024
     repair_copies_at_once: int = 16  # replicas that repair copies at a time in the cluster
     repair_changes_at_once: int = 32  # chunks under repair, including those that need no copy
@@ -215,6 +215,7 @@ class MasterLimits:
     dump_piece_bytes: int = 1 << 20
     # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
     clock_doubt_s: float = 86_400.0
+    pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
 
 
 @dataclass(frozen=True)
