@@ -13,8 +13,6 @@ class ClientMeter:
 
     read_bytes: int = 0  # given to the caller
     written_bytes: int = 0  # taken from the caller
-    copied_bytes: int = 0  # of shared or frozen chunks, before they were changed
-    borrowed_bytes: int = 0  # of such chunks, by overlays
     cache_hits: int = 0  # pieces of reads that needed no chunkserver
     cache_misses: int = 0
     in_flight_packets: int = 0
@@ -31,3 +29,5 @@ class ClientMeter:
     row_misses: int = 0  # questions that the leader was asked
     operations: TimingsByName = field(default_factory=TimingsByName)
     unanswered_since: float | None = None  # monotonic; since when every attempt at masters failed
+    copied_bytes: int = 0  # of shared or frozen chunks, before they were changed
+    borrowed_bytes: int = 0  # of such chunks, by overlays

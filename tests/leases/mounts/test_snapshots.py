@@ -230,3 +230,23 @@ def test_a_database_opens_clean_from_every_snapshot(
         with closing(sqlite3.connect(tmp_path / name / "db")) as database:
             assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
             assert database.execute("select sum(n), count(*) from t").fetchall() == [(0, 500)]
+
+
+def test_small_writes_between_snapshots_change_only_the_present(
+    sides: Sides, operator: Operator
+) -> None:
+    chance, kept = random.Random(1), list[bytes]()
+    data = bytearray(chance.randbytes(M))
+    (sides[0] / "file").write_bytes(data)
+    for number in range(4):
+        operator.take(f"s{number}")
+        kept.append(bytes(data))
+        with (sides[number % 2] / "file").open("r+b", buffering=0) as file:
+            at, cut = chance.randrange(M // 2), M - chance.randrange(M // 4)
+            data[at : at + 100], data[cut:] = bytes([number]) * 100, bytes(M - cut)
+            os.pwrite(file.fileno(), data[at : at + 100], at)
+            file.truncate(cut)
+            file.truncate(M)
+        assert (sides[1 - number % 2] / "file").read_bytes() == data
+    for number, then in enumerate(kept):
+        assert (sides[1] / ".snapshots" / f"s{number}" / "file").read_bytes() == then

@@ -114,7 +114,11 @@ class Overlays:
             await self._write(known, file, block + first, CELL_BYTES)
             file._state.send_all()  # so two messages are in flight for one block
             await self._write(known, file, block + second, CELL_BYTES)
-            await file.flush()
+            if chance.random() < 0.5:
+                await file.flush()
+            else:  # a look at the masters' map before the commit, as after a failed read
+                await self._stage.world.clock.sleep(0.05)
+                file._state.invalidate_chunks()
         elif what < 0.6:
             clearing, start = chance.choice(list(Clearing)), block + chance.choice((0, 16_000))
             if clearing is not Clearing.ROOM:
