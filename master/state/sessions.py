@@ -11,12 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import msgspec
+
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.common import Done, Refused
-from dfs.messages.metadata import Answer, Numbered, Submitted
+from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
+from dfs.upgrade.levels import AT_REST
 from master import tables as names
 from master.state import quota_use
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
@@ -29,6 +32,7 @@ PURGES_AT_END = 1024
 CLIENT_MAX_CHARACTERS = 512
 
 Perform = Callable[[Numbered], Answer]
+OLD_LOCATION_ITEMS = 11  # of a `ChunkLocation` below level 4: its wire id and ten fields
 
 
 def begin_session(transaction: Transaction, command: BeginSession) -> Done:
@@ -121,7 +125,7 @@ def _answer_once(
     answer = perform(numbered)
     if type(answer) is Refused and answer.code in RETRYABLE:
         return answer
-    transaction.tables.put(names.ANSWERS, answer_key, encode_blob(encode(answer)))
+    transaction.tables.put(names.ANSWERS, answer_key, encode_blob(_encoded(transaction, answer)))
     session.top = max(session.top, sequence + 1)
     return answer
 
@@ -141,6 +145,14 @@ def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: 
     if end > session.purged_below:
         _delete_answers(transaction, session.number, session.purged_below, end)
         session.purged_below = end
+
+
+def _encoded(transaction: Transaction, answer: Answer) -> bytes:
+    """Return the answer as all masters of this level store it."""
+    if type(answer) is not ChunkMap or transaction.level >= AT_REST:
+        return encode(answer)
+    *head, locations = msgspec.msgpack.decode(encode(answer))
+    return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in locations]])
 
 
 def _delete_answers(transaction: Transaction, session: int, first: int, end: int) -> None:

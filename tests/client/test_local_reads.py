@@ -12,6 +12,7 @@ import trio
 
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, open_client
+from dfs.client.chunks import local_reads
 from dfs.client.chunks.local_reads import FROM_LEVEL, READS_BEFORE
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
@@ -165,3 +166,15 @@ def test_servers_of_other_machines_are_asked_once_where_their_files_are(tmp_path
             await file.close()
 
     play(tmp_path, main)
+
+
+def test_a_file_that_is_read_for_long_is_asked_for_again(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await site.come_close()
+        opened = site.client.shared.local_replicas._open
+        for replica in list(opened):
+            opened[replica] -= local_reads.ASK_AGAIN_S
+        await site.come_close()
+        assert site.doors.count(FindReplica) == 2
+
+    on_this_machine(tmp_path, work)

@@ -12,18 +12,21 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec import structs
 
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums, unpack_checksums
 from dfs.client import Client, OpenFile
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.overlays import choose_bases
+from dfs.client.chunks.reader import ChunkReader
 from dfs.client.chunks.tables import block_table
+from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
-from dfs.messages.chunks import Clearing, SyncChunk
+from dfs.messages.chunks import Clearing, ReadChunk, SyncChunk
 from dfs.messages.common import ROOT
-from dfs.messages.metadata import ChunkLocation
+from dfs.messages.metadata import Borrowed, ChunkLocation
 from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, Unlink
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.namespace.records import key
@@ -155,6 +158,39 @@ def test_a_chunk_that_cannot_be_synced_is_copied(tmp_path: Path) -> None:
         await file.write(5, b"new")
         assert (await located(client, file)).bases == ()
         assert await s.content(file) == patched(OLD, 5, b"new")
+
+    with_frozen_file(tmp_path, body)
+
+
+def test_packets_that_share_a_borrowed_block_keep_each_others_bytes(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.mount(limits=ClientLimits(packet_bytes=48_000)) as client:
+            file = await frozen_file(s, client)
+            await file.write(0, OLD[::-1])
+            await file.close()
+            assert await s.content(file) == OLD[::-1]
+
+    play(tmp_path, main)
+
+
+def test_a_base_is_asked_for_by_its_recipe_and_found_again_when_that_is_old(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("old recipe")
+
+    async def body(s: Scene, client: Client, file: OpenFile) -> None:
+        await file.write(0, b"new")
+        chunk = await located(client, file)
+        [lent] = chunk.bases
+        packed = Borrowed(lent.blocks, structs.replace(lent.base, recipe=(7, 1)))
+        locations = ChunkLocations(client.shared, file.inode, len(OLD))
+        locations._known[0] = structs.replace(chunk, bases=(packed,))
+        old = Failure(Code.STALE_VERSION, "old recipe")
+        s.doors.fault = lambda _, message: old if getattr(message, "recipe", None) else None
+        s.doors.asked.clear()
+        assert await ChunkReader(client.shared, locations).read(0, B, 7 * B) == OLD[B:]
+        recipes = [m.recipe for _, m in s.doors.asked if isinstance(m, ReadChunk)]
+        assert recipes == [(7, 1)] * 3 + [None]
 
     with_frozen_file(tmp_path, body)
 

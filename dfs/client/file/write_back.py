@@ -456,8 +456,8 @@ class WriteBack:
                 open_ended = open_ended and self._deferred_size.may_note()
                 written, blocks = report
                 about = self.inode, end, self.caller, self.mtime_ns
-                news = written, self.written_ns, blocks, open_ended, own
-                operation = CommitWrite(*about, (), *news)
+                news = (), written, self.written_ns, blocks
+                operation = CommitWrite(*about, *news, open_ended, own)
 
                 def taken() -> None:
                     self._on_committed()

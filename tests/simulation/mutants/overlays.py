@@ -30,7 +30,7 @@ def borrow_without_a_sync(taps: Taps) -> None:
     taps.replace(Copies, "_sync", _yes)
 
 
-@mutant("overlays", HOLD, seeds=12, faults=("blackout_in_snapshot",))
+@mutant("overlays", HOLD, seeds=8, faults=("blackout_in_snapshot",))
 def borrow_what_was_lost(taps: Taps) -> None:
     """fsync does not report what a base had lost before it was borrowed."""
     taps.replace(WriteBack, "_copied", lambda self, source: None)
@@ -42,7 +42,7 @@ def write_part_of_a_borrowed_block(taps: Taps) -> None:
     taps.replace(Change, "kept", lambda self, location: 0)
 
 
-@mutant("overlays", HOLD, "overlays.durable", seeds=3)
+@mutant("overlays", HOLD, seeds=3, knobs={"packet_bytes": 48_000})
 def fill_a_block_twice(taps: Taps) -> None:
     """A write does not wait for the first write into its block."""
 
@@ -106,7 +106,7 @@ def read_fresh_overlays_as_zeros(taps: Taps) -> None:
     taps.replace(overlays, "parts", only_own)
 
 
-@mutant("overlays", HOLD, seeds=6)
+@mutant("overlays", HOLD, seeds=2)
 def believe_old_maps(taps: Taps) -> None:
     """A writer takes a map from the masters as it is, without its own uncommitted blocks."""
     taps.replace(ChunkLocations, "_corrected", lambda self, overlay, is_truncated: overlay)

@@ -112,7 +112,7 @@ class Overlays:
         elif what < 0.5:
             first, second = chance.sample(WITHIN, 2)
             await self._write(known, file, block + first, CELL_BYTES)
-            file._state.send_all()  # so two messages are in flight for one block
+            file._state.send_all()  # in a message of its own
             await self._write(known, file, block + second, CELL_BYTES)
             if chance.random() < 0.5:
                 await file.flush()
