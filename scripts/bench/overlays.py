@@ -58,7 +58,7 @@ async def measure(root: Path, count: int) -> float:
     places = Random(1).choices(range(0, CHUNK_BYTES, WRITE_BYTES), k=count)
     ends = range(CHUNK_BYTES - count * WRITE_BYTES, CHUNK_BYTES, WRITE_BYTES)
     async with connected(root, sync=False) as client:
-        while client.shared.sessions.level < AT_REST:
+        while client.shared.sessions.level < AT_REST:  # noqa: ASYNC110
             await trio.sleep(0.2)
         return max(
             await series(root, client, "overwrite", CHUNK_BYTES, places),

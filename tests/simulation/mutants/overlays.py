@@ -42,7 +42,7 @@ def write_part_of_a_borrowed_block(taps: Taps) -> None:
     taps.replace(Change, "kept", lambda self, location: 0)
 
 
-@mutant("overlays", HOLD, seeds=3, knobs={"packet_bytes": 48_000})
+@mutant("overlays", HOLD, "overlays.durable", seeds=3, knobs={"packet_bytes": 48_000})
 def fill_a_block_twice(taps: Taps) -> None:
     """A write does not wait for the first write into its block."""
 
