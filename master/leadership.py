@@ -156,6 +156,7 @@ class Leadership:
         operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
+        operations.on_class_set = self.packs.wake
         operations.frees_space = self.trash.limits.frees_space_for_names
         return {
             **recovery.guarding(

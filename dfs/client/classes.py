@@ -23,6 +23,8 @@ from dfs.messages.classes import (
     StorageClass,
 )
 from dfs.messages.common import Credentials
+from dfs.messages.metadata import ClassSet
+from dfs.messages.operations import SetClass
 from dfs.rpc.codec import Message
 
 AGAIN_S = 0.25
@@ -41,6 +43,16 @@ async def define(
 ) -> ClassDefined:
     defined: ClassDefined = await _call(client, DefineClass(one, creates, caller, force))
     return defined
+
+
+async def set_class(client: Client, inode: int, number: int, caller: Credentials) -> None:
+    """Give an inode and its chunks a class. If this ends early, repeating it finishes the work."""
+    first_index = 0
+    while True:
+        answer = await client.perform(SetClass(inode, number, caller, first_index))
+        assert isinstance(answer, ClassSet), answer
+        if not (first_index := answer.next_index):
+            return
 
 
 async def freeze(client: Client) -> None:

@@ -23,6 +23,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace.permissions import WRITE
 from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.storage_classes import when_restored
 
 # Returns S3's record for a restored file: `dfs.gateway.s3.store.record.of_restored`.
 Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]
@@ -61,6 +62,8 @@ async def restore(
                 async def adjust(place: FinalName) -> None:
                     if place.old is None:
                         await as_new(inode)
+                        inherited = new.attributes.storage_class
+                        await new.take_class(when_restored(frozen.storage_class, inherited))
                     await _take_attributes(files, frozen, inode, place.old, records)
 
                 await new.publish(choose, adjust)

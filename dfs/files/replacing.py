@@ -3,7 +3,8 @@
 A `NewFile` is written under a temporary name in its directory, or without any name. One rename
 gives it its name. That rename replaces only the file that was looked at, so two writers with the
 same condition cannot both succeed. Before it, the new file takes over owner, group, permissions and
-attributes of the old one (`dfs.files.inheritance`). Until then a replacement is private.
+attributes of the old one (`dfs.files.inheritance`), and its storage class. Until then a replacement
+is private.
 
 Nothing is committed here: `Files.commit` does that. `dfs.files.leftovers` removes the temporary
 names of killed processes.
@@ -17,6 +18,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
 from dfs.client import OpenFile
+from dfs.client.classes import set_class
 from dfs.errors import ignoring, os_failure
 from dfs.files.inheritance import take_after
 from dfs.files.user_files import CHANGE, Files, attribute_of, stamp_of
@@ -59,7 +61,7 @@ class NewFile:
         self.files, self.directory, self.temporary = files, directory, temporary
         self.attributes, self._mode = attributes, mode
         self._namer: Namer | None = None
-        self._is_open = False
+        self._is_open, self._storage_class = False, attributes.storage_class
         self._inherited: list[bytes] | None = None  # extended attributes, from an earlier attempt
 
     @classmethod
@@ -156,9 +158,17 @@ class NewFile:
         self._inherited = []
         with ignoring(errno.ENOENT):
             await take_after(self._acting(place), self.attributes, place.old, taken=self._inherited)
+            await self.take_class(place.old.storage_class)
             return True
         await self.must_go_on(place.name)
         return False
+
+    async def take_class(self, storage_class: int) -> None:
+        """Give the file that storage class, if it has another one."""
+        client, inode = self.files.client, self.attributes.inode
+        if storage_class != self._storage_class:
+            await set_class(client, inode, storage_class, ROOT)
+            self._storage_class = storage_class
 
     async def rename(self, place: FinalName, *, blindly: bool = False) -> bool:
         """Make one attempt. Returns False if the name no longer leads to the old file."""
@@ -195,3 +205,4 @@ class NewFile:
         acl, mode = acls.inherited(default, self._mode) if default else plain
         await files.perform(SetXattr(new.inode, acls.ACCESS, acl, 0, ROOT))
         await files.perform(SetAttributes(new.inode, ROOT, mode=mode, uid=new.uid, gid=new.gid))
+        await self.take_class(new.storage_class)

@@ -44,6 +44,7 @@ class Attributes(Message, tag=2):
     acl: bytes = b""  # the ACL where the mode is not enough, see `dfs.namespace.acls`
     quota: int = 0  # the directory whose quota it counts against, see `dfs.namespace.quotas`
     clones: int = 0  # rises when other files share its chunks; clients then ask again
+    storage_class: int = 0  # `dfs.namespace.storage_classes`
 
 
 class Done(Message, tag=3):

@@ -324,7 +324,13 @@ class RoomTaken(Message, tag=76):
     bytes: int
 
 
-Answer = Done | Attributes | ChunkMap | RoomTaken | Refused
+class ClassSet(Message, tag=523):
+    """The answer of `SetClass`. Chunks from `next_index` on are left; 0: none."""
+
+    next_index: int = 0
+
+
+Answer = Done | Attributes | ChunkMap | RoomTaken | ClassSet | Refused
 
 
 class Submitted(Message, tag=67):

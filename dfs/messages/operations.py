@@ -309,7 +309,8 @@ class CloneChunks(Message, tag=35):
     The target's size becomes at least `end_bytes`. The last chunk may be shared only in part, if
     both files end there. No data is copied: both files refer to the same chunks, and a writer to
     either file makes a copy first (`ReplaceChunk`). EOPNOTSUPP if sharing is impossible: for small
-    files, whose contents the masters keep, and for files that have changed meanwhile.
+    files, whose contents the masters keep, for files that have changed meanwhile, and between
+    storage classes with different keys.
     """
 
     inode: int  # the source
@@ -395,6 +396,20 @@ class TakeRoom(Message, tag=39):
     back: bool = False
 
 
+class SetClass(Message, tag=40):
+    """Give an inode and its chunks a storage class, from level 4 on. No time of the inode changes.
+
+    EPERM unless the caller is the owner or root; CONFIG for an unknown class. One operation looks
+    at a bounded number of chunks, from `first_index` on. Answers `metadata.ClassSet`, which says
+    where the next operation has to go on.
+    """
+
+    inode: int
+    storage_class: int
+    caller: Credentials
+    first_index: int = 0
+
+
 Operation = (
     Create
     | MakeNode
@@ -416,6 +431,7 @@ Operation = (
     | SetQuota
     | InheritQuota
     | TakeRoom
+    | SetClass
 )
 
 
@@ -453,6 +469,7 @@ _OF_INODE = (
     ReplaceChunk,
     SetQuota,
     InheritQuota,
+    SetClass,
 )
 _OF_NAME = (
     *CREATING,

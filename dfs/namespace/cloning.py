@@ -16,6 +16,7 @@ from dfs.namespace.attributes import data_changed
 from dfs.namespace.records import Extent, Inode
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
+from dfs.namespace.storage_classes import have_same_key
 
 CHUNKS_AT_ONCE = 1024
 
@@ -37,6 +38,8 @@ def clone_chunks(rows: Rows, operation: CloneChunks) -> Attributes:
         raise refusal(errno.EINVAL, f"{about}: the ranges overlap")
     if source.contents or target.contents or not _fits(source, target, operation):
         raise refusal(errno.EOPNOTSUPP, f"{about}: data has to be copied")
+    if not have_same_key(source, target):
+        raise refusal(errno.EOPNOTSUPP, f"{about}: their storage classes have different keys")
     there = dict(extents.between(rows, target.number, at, count))
     found = {
         index - first + at: extent

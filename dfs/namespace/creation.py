@@ -12,7 +12,7 @@ import stat
 from dfs.layout import LINK_MAX, SYMLINK_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, MakeLink, MakeNode, MakeSymlink
-from dfs.namespace import acls, flags, quotas, records
+from dfs.namespace import acls, flags, quotas, records, storage_classes
 from dfs.namespace import tables as names
 from dfs.namespace.directories import DOTS, add_entry, check_may_add, enter, find_entry
 from dfs.namespace.permissions import in_group
@@ -102,6 +102,7 @@ def make_link(rows: Rows, operation: MakeLink) -> Attributes:
     if inode.nlink >= LINK_MAX:
         raise refusal(errno.EMLINK, f"inode {inode.number}")
     quotas.check_link(inode, parent)
+    storage_classes.check_link(inode, parent)
     add_entry(rows, parent, operation.name, inode)
     inode.nlink += 1
     inode.ctime_ns = rows.now_ns
@@ -144,7 +145,7 @@ def _make(
         mode &= ~umask
     inode = rows.new_inode(mode, caller.uid, gid, rdev)
     inode.acl, inode.default_acl = acl, parent.default_acl if stat.S_ISDIR(mode) else b""
-    inode.quota = parent.quota
+    inode.quota, inode.storage_class = parent.quota, parent.storage_class
     if name:
         inode.nlink = 1
         add_entry(rows, parent, name, inode)

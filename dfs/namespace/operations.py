@@ -15,6 +15,7 @@ from dfs.namespace import (
     quotas,
     removal,
     renaming,
+    storage_classes,
     xattrs,
 )
 from dfs.namespace.rows import Rows
@@ -36,4 +37,5 @@ RULES: dict[type, Callable[[Rows, Any], Attributes | Done]] = {
     messages.CloneChunks: cloning.clone_chunks,
     messages.SetQuota: quotas.set_quota,
     messages.InheritQuota: quotas.inherit_quota,
+    messages.SetClass: storage_classes.set_class,
 }

@@ -5,7 +5,8 @@ keys sort like numbers, and all rows of one inode are one range. `#` is an unsig
 bits.
 
     table         key                  value after the format byte
-    inodes        # inode              the fields of `Inode`, fixed layout, then its two ACLs
+    inodes        # inode              the fields of `Inode`, fixed layout, then its two ACLs,
+                                       then its storage class in 32 bits, unless that is 0
     dentries      # directory, name    # inode, # cookie
     dirindex      # directory, # cookie   # inode, name     (the same entries in readdir order)
     xattrs        # inode, name        the value
@@ -111,9 +112,10 @@ class Inode(msgspec.Struct, gc=False):
     clones: int = 0  # how often other files have begun to share its chunks
     acl: bytes = b""  # permissions that the mode cannot express: `dfs.namespace.acls`
     default_acl: bytes = b""  # only for a directory: the ACL that new inodes in it inherit
+    storage_class: int = 0  # `dfs.namespace.storage_classes`
 
     def encode(self) -> bytes:
-        return _INODE.pack(
+        fixed = _INODE.pack(
             FORMAT,
             self.mode,
             self.nlink,
@@ -139,7 +141,10 @@ class Inode(msgspec.Struct, gc=False):
             self.clones,
             len(self.acl),
             len(self.default_acl),
-        ) + (self.acl + self.default_acl if self.acl or self.default_acl else b"")
+        )
+        if self.storage_class:
+            return fixed + self.acl + self.default_acl + _U32.pack(self.storage_class)
+        return fixed + self.acl + self.default_acl if self.acl or self.default_acl else fixed
 
     @staticmethod
     def decode(number: int, value: bytes) -> Inode:
@@ -148,7 +153,10 @@ class Inode(msgspec.Struct, gc=False):
         inode = Inode(number, *fields[1:-2])
         if len(value) != _INODE.size:
             own_end = _INODE.size + fields[-2]
-            inode.acl, inode.default_acl = value[_INODE.size : own_end], value[own_end:]
+            end = own_end + fields[-1]
+            inode.acl, inode.default_acl = value[_INODE.size : own_end], value[own_end:end]
+            if len(value) > end:
+                (inode.storage_class,) = _U32.unpack_from(value, end)
         return inode
 
     @staticmethod
@@ -214,6 +222,7 @@ class Inode(msgspec.Struct, gc=False):
             self.acl,
             self.quota,
             self.clones,
+            self.storage_class,
         )
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from dfs.layout import LINK_MAX, ROOT_INODE
 from dfs.messages.common import Credentials, Done
 from dfs.messages.operations import Rename, RenameFlags
-from dfs.namespace import quotas
+from dfs.namespace import quotas, storage_classes
 from dfs.namespace.directories import (
     DOTS,
     DirectoryEntry,
@@ -135,10 +135,12 @@ def _check_permissions(move: _Move, caller: Credentials) -> None:
 def _check_target(move: _Move) -> None:
     if move.crosses:
         quotas.check_move(move.source, move.old_parent, move.new_parent)
+        storage_classes.check_move(move.source, move.old_parent, move.new_parent)
     if move.exchange:
         assert move.target is not None
         if move.crosses:
             quotas.check_move(move.target, move.new_parent, move.old_parent)
+            storage_classes.check_move(move.target, move.new_parent, move.old_parent)
         elif quotas.is_unassigned(move.source, move.old_parent) != quotas.is_unassigned(
             move.target, move.old_parent
         ):

@@ -19,6 +19,7 @@ from dfs.messages.metadata import (
     Answer,
     ChunkMap,
     ChunksTaken,
+    ClassSet,
     InodesTaken,
     MoveAway,
     Numbered,
@@ -29,7 +30,14 @@ from dfs.messages.metadata import (
     TakeChunks,
     TakeInodes,
 )
-from dfs.messages.operations import GROWING, AllocateChunks, Create, DropReplicas, Operation
+from dfs.messages.operations import (
+    GROWING,
+    AllocateChunks,
+    Create,
+    DropReplicas,
+    Operation,
+    SetClass,
+)
 from dfs.namespace import read_only
 from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
@@ -42,7 +50,7 @@ from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import queries
+from master.state import queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.replicas import next_version
 
@@ -67,6 +75,7 @@ class Operations:
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
         self._disk_space = DiskSpace(shared)
         self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get space soon
+        self.on_class_set: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
         return {
@@ -153,6 +162,8 @@ class Operations:
         for numbered in message.operations:
             try:
                 read_only.check(numbered.operation)
+                if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
+                    storage_classes.must_exist(self._tables, numbered.operation.storage_class)
                 self._check_space(sender.session, numbered)
                 operations.append(self._filled_in(numbered))
             except Failure as error:
@@ -202,6 +213,8 @@ class Operations:
         operation = numbered.operation
         if isinstance(operation, Create) and isinstance(answer, Attributes):
             self._sessions.open(session, answer.inode)
+        if isinstance(answer, ClassSet):
+            self.on_class_set()
         if isinstance(operation, DropReplicas) and isinstance(answer, ChunkMap):
             return self._dropped(operation, answer)
         return []

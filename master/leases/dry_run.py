@@ -23,6 +23,7 @@ from dfs.messages.operations import (
     Rename,
     ReplaceChunk,
     SetAttributes,
+    SetClass,
     SetContents,
     Unlink,
     named,
@@ -35,7 +36,7 @@ from master.state.machine import StateMachine
 from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
-OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk)
+OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)
 LOSING_NAMES = (RemoveDirectory, Rename)
 
 

@@ -48,7 +48,6 @@ from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.recovery import recovering
 
-TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 EXTENTS_AT_ONCE = 1024
 
 
@@ -97,7 +96,7 @@ class PackService:
 
     def _must_be_possible(self) -> None:
         if not level_at_least(self._tables, AT_REST):
-            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+            raise Failure(Code.ERRNO, storage_classes.TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
             text = "storage classes wait for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)

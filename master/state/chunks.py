@@ -16,7 +16,7 @@ from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.operations import AllocateChunks, CommitWrite, ReplaceChunk
 from dfs.namespace import attributes, extents
-from dfs.namespace.records import Extent, key, key2
+from dfs.namespace.records import Extent, Inode, key, key2
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
 from dfs.upgrade.levels import AT_REST
@@ -54,7 +54,7 @@ def allocate_chunks(transaction: Transaction, rows: Rows, operation: AllocateChu
     handles = _handles(transaction, operation.first_handle, len(missing))
     for index, servers, handle in zip(missing, operation.replicas, handles, strict=False):
         redundancy = Redundancy(max(operation.wanted, len(servers)))
-        _new_chunk(transaction, handle, inode.number, index, redundancy, servers)
+        _new_chunk(transaction, handle, inode, index, redundancy, servers)
         extents.add(rows, inode, index, handle)
     effects.carry_out(transaction, rows)
     return chunkmap.describe(transaction.tables, inode, first, count)
@@ -77,7 +77,7 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
         [handle] = _handles(transaction, operation.handle, 1)
         redundancy = Redundancy(max(operation.wanted, len(operation.servers)))
         fresh = not operation.blocks  # without data, no replica has been made yet
-        about = handle, inode.number, index, redundancy, operation.servers
+        about = handle, inode, index, redundancy, operation.servers
         _new_chunk(transaction, *about, fresh, bases)
         blocks = operation.blocks + sum(base.blocks.bit_count() for base in bases)
         copy = Extent(handle, extent.generation, None, min(blocks, BLOCKS_PER_CHUNK))
@@ -130,7 +130,7 @@ def _handles(transaction: Transaction, first: int, count: int) -> range:
 def _new_chunk(
     transaction: Transaction,
     handle: int,
-    inode: int,
+    inode: Inode,
     index: int,
     redundancy: Redundancy,
     servers: tuple[int, ...],
@@ -139,9 +139,9 @@ def _new_chunk(
 ) -> None:
     """Create a chunk to which no extent refers yet."""
     transaction.counters.chunks += 1
-    chunk = Chunk(handle, 1, 0, 0, inode, index, fresh, redundancy, servers, bases=bases)
+    chunk = Chunk(handle, 1, 0, 0, inode.number, index, fresh, redundancy, servers, bases=bases)
     if transaction.level >= AT_REST:
-        chunk.made_s = transaction.now_ns // 10**9
+        chunk.storage_class, chunk.made_s = inode.storage_class, transaction.now_ns // 10**9
     for base in bases:
         references.borrow(transaction, base.handle, 1)
     transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())

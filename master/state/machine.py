@@ -32,6 +32,7 @@ from master.state import (
     deferred_sizes,
     effects,
     feed,
+    inode_classes,
     level,
     name_index,
     numbers,
@@ -94,6 +95,7 @@ _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {
     ops.AllocateChunks: chunks.allocate_chunks,
     ops.CommitWrite: chunks.commit_write,
     ops.ReplaceChunk: chunks.replace_chunk,
+    ops.SetClass: inode_classes.set_class,
     ops.SetQuota: quotas.set_quota,
     ops.InheritQuota: quotas.inherit_quota,
 }

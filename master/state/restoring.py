@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from dfs.layout import LINK_MAX
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.trash import How
-from dfs.namespace import flags
+from dfs.namespace import flags, storage_classes
 from dfs.namespace.attributes import data_changed
 from dfs.namespace.directories import (
     DOTS,
@@ -28,7 +28,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from master.state import effects, quota_use, quotas, trash
+from master.state import effects, inode_classes, quota_use, quotas, trash
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.quota_use import Quota
@@ -64,6 +64,9 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     if has_trees and stat.S_ISDIR(inode.mode):
         _revive_directory(transaction, command, lost, inode)
     _carry_out(transaction, rows, command)
+    fitting = storage_classes.when_restored(inode.storage_class, directory.storage_class)
+    if fitting != inode.storage_class and (inode.nlink == 1 or stat.S_ISDIR(inode.mode)):
+        _give_class(transaction, inode, fitting)
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
@@ -77,6 +80,11 @@ def _carry_out(transaction: Transaction, rows: Rows, command: RestoreName) -> No
     transaction.uid, transaction.keep = trash.who(transaction.tables, command.caller), command.keep
     effects.carry_out(transaction, rows)
     transaction.keep = 0
+
+
+def _give_class(transaction: Transaction, inode: Inode, storage_class: int) -> None:
+    rows, inode.storage_class = transaction.rows(), storage_class
+    inode_classes.change(transaction, rows, inode.number, storage_class, limit=IN_PLACE_MAX)
 
 
 def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) -> None:
@@ -138,6 +146,7 @@ def _give_name(
         inode.quota = directory.quota
     elif not (is_free_to_link and command.directory == directory.number):
         check_link(inode, directory)
+        storage_classes.check_link(inode, directory)
     if stat.S_ISDIR(inode.mode):
         inode.nlink, inode.parent = 2, directory.number
         directory.nlink += 1
@@ -202,6 +211,8 @@ def _restore_contents(
     _move_data(rows, kept, file)
     data_changed(rows, file, command.caller, mtime_ns=kept.mtime_ns)
     _carry_out(transaction, rows, command)
+    if kept.storage_class != file.storage_class:
+        _give_class(transaction, file, file.storage_class)
     _note_done(transaction, at[:-9], command, lost, lost.ends_ns)
     return file.attributes()
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 import msgspec
 
 from dfs.errors import RETRYABLE, Code, Failure
-from dfs.messages.common import Done, Refused
+from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
 from dfs.namespace.refusals import as_answer
@@ -149,10 +149,12 @@ def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: 
 
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     """Return the answer as all masters of this level store it."""
-    if type(answer) is not ChunkMap or transaction.level >= AT_REST:
+    if type(answer) not in (ChunkMap, Attributes) or transaction.level >= AT_REST:
         return encode(answer)
-    *head, locations = msgspec.msgpack.decode(encode(answer))
-    return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in locations]])
+    *head, last = msgspec.msgpack.decode(encode(answer))
+    if type(answer) is Attributes:
+        return msgspec.msgpack.encode(head)  # without its storage class
+    return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in last]])
 
 
 def _delete_answers(transaction: Transaction, session: int, first: int, end: int) -> None:

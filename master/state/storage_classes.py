@@ -15,6 +15,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.common import Done
 from dfs.namespace.records import decode_blob, encode_blob, key
+from dfs.namespace.storage_classes import NUMBER_END
 from dfs.namespace.tables import Readable
 from dfs.rpc.codec import Message, decode_as, encode
 from master.state.pack_commands import PutClass
@@ -24,8 +25,8 @@ from master.tables import SETTINGS, Tables
 M = TypeVar("M", bound=Message)
 
 CLASSES = b"pack c"
-NUMBER_END = 2**32
 STANDARD_AFTER_S = 86_400
+TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 
 
 def decode_row(cls: type[M], value: bytes) -> M:
@@ -41,6 +42,13 @@ def decode_row(cls: type[M], value: bytes) -> M:
 def find(tables: Readable, number: int) -> StorageClass | None:
     stored = tables.get(SETTINGS, CLASSES + key(number)) if 0 <= number < NUMBER_END else None
     return None if stored is None else decode_row(StorageClass, stored)
+
+
+def must_exist(tables: Readable, number: int) -> None:
+    """Raise Failure CONFIG unless there is such a class. Below level 4 there are none."""
+    if find(tables, number) is None:
+        unknown = f"there is no storage class with the number {number}: see `dfs class list`"
+        raise Failure(Code.CONFIG, unknown if find(tables, 0) else TOO_EARLY)
 
 
 def by_number(tables: Readable) -> dict[int, StorageClass]:

@@ -26,6 +26,7 @@ class Node:
     target: bytes | None = None
     fifo: bool = False
     size: int = 0
+    storage_class: int = 0
     xattrs: dict[bytes, bytes] = field(default_factory=dict)
 
     @property
@@ -35,6 +36,10 @@ class Node:
     @property
     def is_file(self) -> bool:
         return self.children is None and self.target is None and not self.fifo
+
+    @property
+    def key(self) -> int:
+        return self.storage_class // 65536
 
     @property
     def below(self) -> dict[bytes, Node]:
@@ -132,6 +137,7 @@ class Model:
             elif node.mode & (SGID | GROUP_EXECUTE) == SGID | GROUP_EXECUTE and who.uid != 0:
                 member = parent.gid in (who.gid, *who.groups)
                 node.mode = node.mode if member else node.mode & ~SGID
+        node.storage_class = parent.storage_class
         parent.below[name] = node
         return ""
 
@@ -151,6 +157,8 @@ class Model:
             return "EPERM"
         if self.nlink(node) == 0:
             return "ENOENT"
+        if node.key != parent.key:
+            return "EXDEV"
         parent.below[name] = node
         return ""
 
@@ -267,8 +275,18 @@ class Model:
             needs = parent is not new_parent and tree and tree.is_directory
             if needs and tree and not tree.allows(who, WRITE):
                 return "EACCES"
+        if new_parent.key not in (node.key, parent.key):
+            return "EXDEV"
+        if exchange and target and parent.key not in (target.key, new_parent.key):
+            return "EXDEV"
         if not exchange and target and target.is_directory and target.below:
             return "ENOTEMPTY"
+        return ""
+
+    def set_class(self, node: Node, number: int, who: Credentials) -> str:
+        if not node.owned_by(who):
+            return "EPERM"
+        node.storage_class = number
         return ""
 
     def chmod(self, node: Node, mode: int, who: Credentials) -> str:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from dfs.layout import ROOT_INODE
+from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT, Attributes, Credentials, Refused
 from dfs.messages.operations import (
     Create,
@@ -22,10 +23,12 @@ from dfs.messages.operations import (
     RemoveXattr,
     Rename,
     SetAttributes,
+    SetClass,
     SetXattr,
     Unlink,
 )
 from dfs.namespace import queries as namespace
+from master.state.pack_commands import PutClass
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver, error_name
 from tests.namespace.model import Model, Node
@@ -36,6 +39,7 @@ NAMES = st.sampled_from((b"a", b"b", b"c", b"a", b"b", b"c", b"d", b".", b"..", 
 MODES = st.sampled_from((0o777, 0o777, 0o755, 0o1777, 0o2777, 0o700, 0o644, 0o6755, 0o2745))
 HOWS = {"": 0, "NOREPLACE": 1, "EXCHANGE": 2}
 XATTRS = st.sampled_from((b"user.a", b"user.b", b"trusted.a", b"system.a", b"odd.a"))
+CLASSES = (0, 1, 0x10002, 0x10003, 0x20004)
 IDS = st.sampled_from((None, 0, 1000, 1001, 2000))
 
 
@@ -46,6 +50,8 @@ class Namespace(RuleBasedStateMachine):
     def start(self) -> None:
         self.machine, self.model = Driver(), Model()
         self.machine.set(ROOT_INODE, mode=0o777)
+        for number in CLASSES:
+            self.machine.command(PutClass(StorageClass(number, f"class-{number}")))
         self.nodes: list[tuple[int, Node]] = [(ROOT_INODE, self.model.root)]
 
     def pick(self, number: int) -> tuple[int, Node]:
@@ -184,6 +190,11 @@ class Namespace(RuleBasedStateMachine):
         expected = self.model.set_xattr(node, name, None, "", who)
         self.agree(RemoveXattr(inode, name, who), expected)
 
+    @rule(which=PICKS, number=st.sampled_from(CLASSES), who=CALLERS)
+    def set_class(self, which: int, number: int, who: Credentials) -> None:
+        inode, node = self.pick(which)
+        self.agree(SetClass(inode, number, who), self.model.set_class(node, number, who))
+
     @rule(forget=st.booleans())
     def reap(self, forget: bool) -> None:
         """What has no name goes for good, if nothing has it open."""
@@ -208,6 +219,7 @@ class Namespace(RuleBasedStateMachine):
             found = self.machine.attributes(inode)
             assert stat.S_IMODE(found.mode) == node.mode
             assert (found.uid, found.gid) == (node.uid, node.gid)
+            assert found.storage_class == node.storage_class
             assert found.nlink == self.model.nlink(node)
             tables = self.machine.tables
             assert set(namespace.list_xattrs(tables, inode, ROOT)) == set(node.xattrs)

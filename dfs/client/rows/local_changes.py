@@ -35,6 +35,7 @@ from dfs.messages.operations import (
     RemoveDirectory,
     Rename,
     SetAttributes,
+    SetClass,
     SetContents,
     SetQuota,
     Unlink,
@@ -51,7 +52,7 @@ from dfs.namespace.tables import EXTENTS
 OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls may wait for these
 OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
 REMOVING = (Unlink, RemoveDirectory)
-_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota)  # needs more than rows
+_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota, SetClass)  # needs more than rows
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
 SERIES_NS = 10**9  # the longest time between two removals of one series
 REMOVED_NEXT = 128  # the most files to ask for along with one that is being removed

@@ -23,7 +23,7 @@ _OF_ERRNO = {
     errno.ENOTEMPTY: (409, "exists", "A folder with files has that name.", "Choose another one."),
     errno.EISDIR: (409, "is_folder", "That is a folder.", "Name a file."),
     errno.ENOTDIR: (409, "not_folder", "That is no folder.", "Name a folder."),
-    errno.EXDEV: (409, "other_quota", "These folders have different quotas.", "Use a job."),
+    errno.EXDEV: (409, "other_quota", "These folders differ in quota or key.", "Use a job."),
     errno.ESTALE: (412, "changed", "The file has changed meanwhile.", "Look at it again."),
     errno.EINVAL: (400, "invalid", "That name or place is not possible.", "Choose another one."),
     errno.ENAMETOOLONG: (400, "invalid", "The name is too long.", "Use 255 bytes at most."),

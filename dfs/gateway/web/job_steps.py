@@ -234,7 +234,7 @@ class Work:
         return await first_allowed(_removers(node) if removes else _readers(node), attempt)
 
     async def _rename(self, node: Node, callers: Sequence[Credentials], place: JobTarget) -> bool:
-        """Returns False if the two places have different quotas."""
+        """Returns False if the two places have different quotas or keys."""
         old, held = place.old, self._claim.held
         first = await self._beside(place) if node.is_folder else place
         expects = None if old is None or node.is_folder else stamp_of(old.attributes)

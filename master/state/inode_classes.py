@@ -1,0 +1,54 @@
+"""Changes the storage class of an inode together with that of its chunks, from level 4 on.
+
+A chunk follows a file only if it was made for that file, or if nothing else needs it. Otherwise
+anybody who may read a file could clone it, and then give its data a weaker code or take its key.
+"""
+
+from __future__ import annotations
+
+from dfs.messages.metadata import ClassSet
+from dfs.messages.operations import SetClass
+from dfs.namespace import extents
+from dfs.namespace import storage_classes as rules
+from dfs.namespace.records import key
+from dfs.namespace.rows import Rows
+from master.state import effects, storage_classes
+from master.state.chunkmap import find_chunk
+from master.state.transaction import Transaction
+from master.tables import CHUNKS
+
+CHUNKS_AT_ONCE = 1024
+
+
+def set_class(transaction: Transaction, rows: Rows, operation: SetClass) -> ClassSet:
+    """See `SetClass`."""
+    storage_classes.must_exist(transaction.tables, operation.storage_class)
+    rules.set_class(rows, operation)
+    about = operation.inode, operation.storage_class, operation.first_index
+    return ClassSet(change(transaction, rows, *about))
+
+
+def change(
+    transaction: Transaction,
+    rows: Rows,
+    inode: int,
+    storage_class: int,
+    first_index: int = 0,
+    limit: int = CHUNKS_AT_ONCE,
+) -> int:
+    """Give the class to an inode, and to at most `limit` of its chunks from `first_index` on.
+
+    Returns the index at which to go on, or 0 if no chunk is left. The caller has checked the class
+    and the permission, and has recalled the leases on the inode. Raises ENOENT.
+    """
+    rules.assign(rows, rows.inode(inode), storage_class)
+    effects.carry_out(transaction, rows)
+    found = extents.some(transaction.tables, inode, min(first_index, extents.INDEX_END), limit + 1)
+    for _, extent in found[:limit]:
+        chunk = find_chunk(transaction.tables, extent.handle)
+        if chunk is None or chunk.storage_class == storage_class:
+            continue
+        if chunk.inode == inode or (chunk.references, chunk.borrowers) == (1, 0):
+            chunk.storage_class = storage_class
+            transaction.tables.put(CHUNKS, key(chunk.handle), chunk.encode())
+    return found[limit][0] if len(found) > limit else 0
