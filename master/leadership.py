@@ -132,6 +132,7 @@ class Leadership:
         self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
         self._connect_packs()
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
+        self.checking.rewrite = self.packs.upkeep.rewrite
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
         self._reach = ServerReachability(shared, self.chunkservers)
         self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)

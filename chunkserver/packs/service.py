@@ -44,6 +44,8 @@ from dfs.messages.classes import Storage
 from dfs.messages.cluster import FetchReplica, Registered
 from dfs.messages.common import Done
 from dfs.messages.packs import (
+    CheckBody,
+    CheckRecipes,
     DeleteBodies,
     InspectStorage,
     NewBody,
@@ -145,6 +147,8 @@ class PackService:
             UnpackChunk: partial(self._unpack, copier),
             InspectStorage: self._inspect,
             DeleteBodies: self._delete,
+            CheckBody: lambda request: verifying.check_body(self.access, request.message.place),
+            CheckRecipes: lambda r: verifying.check_recipes(self._sources()[1], r.message),
         }
         return {kind: partial(self._at_work, handler) for kind, handler in handlers.items()}
 

@@ -10,11 +10,14 @@ good replicas. So this server checks, with nothing cached from before:
 
 Only then does it write the labels. A chunk whose source or old pack is gone meanwhile is left out,
 and does not hold up the others.
+
+`dfs fsck --deep` has the same done to packs that exist.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 import xxhash
@@ -23,11 +26,11 @@ from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
 from chunkserver.packs.reader import PackReader, read_run, runs
 from chunkserver.packs.sources import Sources
-from dfs.chunk import codes
+from dfs.chunk import bodies, codes, item_sets
 from dfs.chunk.bodies import Index
-from dfs.chunk.recipes import Shape
+from dfs.chunk.recipes import Recipe, Shape
 from dfs.errors import Code, Failure
-from dfs.messages.packs import LeftOut, Place, Verified, VerifyBodies
+from dfs.messages.packs import CheckRecipes, LeftOut, Place, Verified, VerifyBodies, WrongParts
 
 READ_BYTES = 4 * STEP_BYTES  # of a chunk, at a time
 
@@ -99,11 +102,62 @@ async def _check_items(access: BodyAccess, place: Place, index: Index, old: Inde
 async def _check_chunk(
     reader: PackReader, handle: int, at: tuple[int, int], source: Shape | Failure
 ) -> None:
-    recipe = await reader.recipe(handle, at)
-    for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
-        await reader.read(recipe, offset, READ_BYTES)
+    recipe = await _read_all(reader, handle, at)
     if isinstance(source, Failure):
         raise source
     found = recipe.shape
     if (found.length_bytes, found.checksums) != (source.length_bytes, source.checksums):
         raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} differs from its replicas")
+
+
+async def _read_all(reader: PackReader, handle: int, at: tuple[int, int]) -> Recipe:
+    recipe = await reader.recipe(handle, at)
+    for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
+        await reader.read(recipe, offset, READ_BYTES)
+    return recipe
+
+
+# -- for `dfs fsck --deep`
+
+
+async def check_body(access: BodyAccess, place: Place) -> WrongParts:
+    """See `CheckBody`. Raises Failure if a bucket does not answer."""
+    body, wrong = place.body, []
+    steps = [
+        (at, min(body.piece_bytes, at + STEP_BYTES))
+        for at in range(0, body.piece_bytes, STEP_BYTES)
+    ]
+    if body.bucket:
+        digest = xxhash.xxh3_64()
+        try:
+            for step in steps:
+                await access.read(place, *step, digest.update)
+        except Failure as failure:
+            if failure.retryable:
+                raise
+        return WrongParts(() if digest.intdigest() == body.digests[0] else ((0, 0),))
+    for number, replica in ((n, one) for n, some in enumerate(place.replicas) for one in some):
+        fetch, digest = partial(access.fetch, replica, body.handles[number]), xxhash.xxh3_64()
+        with suppress(Failure):
+            for step in steps:
+                digest.update(await fetch(*step))
+            label = await fetch(body.piece_bytes, body.piece_bytes + bodies.LABEL_BYTES)
+            if digest.intdigest() != body.digests[number] or label != bodies.label(body, number):
+                wrong.append((number, replica.server))
+    return WrongParts(tuple(wrong))
+
+
+async def check_recipes(reader: PackReader, order: CheckRecipes) -> Verified:
+    """See `CheckRecipes`."""
+    left_out = []
+    for chunk in order.chunks:
+        try:
+            recipe = await _read_all(reader, chunk.handle, (chunk.pack, chunk.item))
+            noted = {pack: item_sets.decode(items) for pack, items in chunk.uses}
+            for pack, items in recipe.uses().items():
+                if items & ~noted.get(pack, 0):
+                    text = f"it needs items of pack {pack:x} that the masters take for dead"
+                    raise Failure(Code.CORRUPT, text)
+        except Failure as failure:
+            left_out.append(LeftOut(chunk.handle, failure.code, failure.message))
+    return Verified(False, tuple(left_out))

@@ -256,3 +256,24 @@ class DeleteBodies(Message, tag=559):
 
     bucket: str
     numbers: tuple[int, ...]
+
+
+class CheckBody(Message, tag=560):
+    """Compare each copy or piece with its digest and its label. Answers WrongParts."""
+
+    place: Place
+
+
+class WrongParts(Message, tag=561):
+    """The piece and server of each that differs; 0 and 0 for a body in a bucket.
+
+    What a server does not deliver is left out: the lists of replicas show that.
+    """
+
+    parts: tuple[tuple[int, int], ...]
+
+
+class CheckRecipes(Message, tag=562):
+    """Read these chunks, and compare their recipes with their `uses`. Answers Verified."""
+
+    chunks: tuple[PackedChunk, ...]

@@ -4,6 +4,7 @@
                        ->  compare the chunk map with the servers' lists, merged by handle
                            -> check suspicious chunks again, in the leader's present state
                               and on the servers: twice in the same version, some time apart
+                       ->  judge each pack as a whole (`bodies`)
                        ->  find the names of the affected files
 
 The check changes nothing. The copy is a file in the master's data directory (`check.mdb`, in the
@@ -25,10 +26,12 @@ from dfs.messages.chunks import ListedReplica
 from dfs.namespace.records import key, key2, key_number
 from dfs.rpc import Pool
 from master import tables as names
+from master.check.bodies import Bodies
 from master.check.collector import FindingCollector
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.check.merging import Pages, merged
 from master.check.overlays import LOSSES, borrowing_files
+from master.check.packs import files_of, find_packs
 from master.check.paths import Paths
 from master.check.replica_queries import ReplicaQueries
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
@@ -71,6 +74,7 @@ class Audit:
         self._lost_bases: list[Found] = []
         self._silent: dict[int, str] = {}  # servers that could not be asked, with the reasons
         self.collector = FindingCollector(self._limits.check_findings)
+        self._bodies = Bodies(shared, chunkservers, self.collector, self._look)
         self.phase, self.done, self.total = "copying", 0, 0
         self.inodes = self.chunks = self.replicas = 0
         self.problem = ""
@@ -131,6 +135,7 @@ class Audit:
         if self._inode:
             scope: dict[int, None] = {}
             await self._run(find_scope(copy, self._inode, scope))
+            await self._run(find_packs(copy, scope, self.collector.packs))
             self.collector.scope = scope
         counts = queries.counts(copy)
         self.inodes = counts.inodes
@@ -140,6 +145,10 @@ class Audit:
         self._begin("verifying" if self._deep else "replicas", counts.chunks)
         await self._check_replicas(copy)
         await self._driver.run(borrowing_files(copy, self._lost_bases), self._collect)
+        bodies = self._bodies
+        await bodies.check(copy, deep=self._deep)
+        lost = files_of(copy, bodies.lost, bodies.lost_chunks, bodies.lost_classes)
+        await self._driver.run(lost, self._collect)
         await self._name(copy)
         self.collector.publish_counts()
 
@@ -203,7 +212,8 @@ class Audit:
         zones = {s.id: s.zone for s in self._chunkservers.alive()}
         stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
         next_handle = 1 if stored is None else records.Counters.decode(stored).next_handle
-        return Servers(zones, next_handle)
+        tiers = {s.id: s.storage.tier for s in self._chunkservers.alive()}
+        return Servers(zones, next_handle, tiers)
 
     async def _fill(
         self, copy: Tables, sources: Mapping[int, Pages[Item]], addresses: Mapping[int, str]
@@ -249,6 +259,8 @@ class Audit:
         """Remember suspicious chunks. They may only be changing just now."""
         self.done += done.records
         for found in done.found:
+            if found.pack:
+                self._bodies.note(found)
             is_wanted = self.collector.in_scope(found) or self._is_lost_base(found)
             if self.collector.is_full(found.kind):
                 self.collector.count(found)
@@ -291,8 +303,8 @@ class Audit:
         for handle, row in before.items():
             if any(True for _ in compare(row, servers)):
                 text = f"chunk {handle:x} keeps changing: it could not be judged"
-                inode = row.chunk.inode if row.chunk is not None else 0
-                self.collector.add(Found(Kind.IN_FLUX, text, inode=inode, handle=handle))
+                found = Found(Kind.IN_FLUX, text, handle=handle)
+                self.collector.add(about_chunk(found.kind, text, row.chunk) if row.chunk else found)
 
     async def _look(self, handles: list[int]) -> tuple[Servers, dict[int, Row]]:
         """Return the present state of those chunks, from the leader and the servers."""

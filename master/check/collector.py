@@ -20,6 +20,7 @@ class FindingCollector:
     def __init__(self, most: int) -> None:
         self._most = most  # of each kind
         self.scope: Mapping[int, None] | None = None
+        self.packs: dict[int, None] = {}  # those that the inodes of `scope` need
         self._unnamed: list[Found] = []
         self._listed: Counter[Kind] = Counter()
         self._unlisted: Counter[Kind] = Counter()
@@ -28,7 +29,7 @@ class FindingCollector:
 
     def in_scope(self, found: Found) -> bool:
         """Whether the finding concerns the inodes that are checked."""
-        if self.scope is None:
+        if self.scope is None or found.pack in self.packs:
             return True
         return found.inode in self.scope or (found.name is not None and found.name[0] in self.scope)
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from dfs.chunk.checksums import checksum
+from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import CHUNK_BYTES
 from dfs.namespace import extents
 from dfs.namespace.records import (
@@ -26,8 +27,9 @@ from dfs.namespace.records import (
 )
 from master import tables as names
 from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.check.overlays import Maps, impossible_map
+from master.check.packs import PackRows, impossible_packing
 from master.state import records
 from master.state.commands import AdjustInode, MendRecords
 from master.state.records import Chunk
@@ -201,6 +203,7 @@ class Chunks:
 
     tables: Tables
     seen: Extents
+    packs: PackRows
     count: int = 0
     top_handle: int = 0
     sets: Counter[bytes] = field(default_factory=Counter)
@@ -211,7 +214,7 @@ class Chunks:
         for chunk_key, value in self.tables.scan(names.CHUNKS):
             yield 1
             self.count += 1
-            self.top_handle = max(self.top_handle, key_number(chunk_key))
+            self.top_handle = max(self.top_handle, number_of(key_number(chunk_key)))
             try:
                 chunk = decoded(Chunk.decode, value)
             except Unreadable as why:
@@ -219,22 +222,27 @@ class Chunks:
                 yield findings.unreadable(names.CHUNKS, chunk_key, why)
                 continue
             maps.note(chunk)
-            self.sets[records.replica_set_key(chunk.redundancy, chunk.servers)] += 1
-            about = f"chunk {chunk.handle:x} (chunk {chunk.index} of inode {chunk.inode})"
+            if chunk.servers:
+                self.sets[records.replica_set_key(chunk.redundancy, chunk.servers)] += 1
+            about = chunk.about
             problem = _impossible(chunk, key_number(chunk_key))
             if problem:
-                yield _found(Kind.BAD_CHUNK, f"{about} {problem}", chunk)
+                yield about_chunk(Kind.BAD_CHUNK, f"{about} {problem}", chunk)
                 continue
-            yield from self._check_references(about, chunk, value)
+            if not is_of_pack(chunk.handle):
+                yield from self._check_references(about, chunk, value)
+            yield from self.packs.of_chunk(chunk)
             yield from self._check_doomed(about, chunk)
         yield from maps.check()
+        yield from self.packs.check()
+        self.top_handle = max(self.top_handle, self.packs.top_handle)
 
     def _check_references(self, about: str, chunk: Chunk, value: bytes) -> Iterator[Found]:
         found = self.seen.shared[chunk.handle] + self._is_at_origin(chunk)
         if found == chunk.references:
             return
         if not found:
-            yield _found(Kind.STRAY_CHUNK, f"{about} belongs to no file any more", chunk)
+            yield about_chunk(Kind.STRAY_CHUNK, f"{about} belongs to no file any more", chunk)
             return
         expected = dataclasses.replace(chunk, references=found).encode()
         change = findings.put(names.CHUNKS, key(chunk.handle), value, expected)
@@ -242,7 +250,7 @@ class Chunks:
         # With too few references, the chunk would be removed while a file has it.
         may_lack = found < chunk.references and self.seen.unreadable
         remedy = None if may_lack else MendRecords((change,))
-        yield _found(Kind.REFERENCE_COUNT, text, chunk, remedy)
+        yield about_chunk(Kind.REFERENCE_COUNT, text, chunk, remedy)
 
     def _is_at_origin(self, chunk: Chunk) -> bool:
         """Whether the file for which the chunk was created still has it."""
@@ -258,13 +266,15 @@ class Chunks:
             if noted is not None:
                 text = f"{about}: chunkserver {server} is to delete its replica"
                 change = findings.drop(names.DELETIONS, key2(server, chunk.handle), noted)
-                yield _found(Kind.DOOMED_REPLICA, text, chunk, MendRecords((change,)), server)
+                yield about_chunk(Kind.DOOMED_REPLICA, text, chunk, MendRecords((change,)), server)
 
 
 def _impossible(chunk: Chunk, handle: int) -> str:
     """Return why the record is impossible, or ""."""
     if chunk.handle != handle:
         return f"stands under the handle {handle:x}"
+    if chunk.packing is not None:
+        return impossible_packing(chunk)
     if not chunk.servers:
         return "has no replicas"
     if len(frozenset(chunk.servers)) != len(chunk.servers):
@@ -272,28 +282,6 @@ def _impossible(chunk: Chunk, handle: int) -> str:
     return impossible_map(chunk)
 
 
-def _found(
-    kind: Kind, text: str, chunk: Chunk, remedy: MendRecords | None = None, server: int = 0
-) -> Found:
-    return _of_chunk(kind, text, chunk.inode, chunk.index, chunk.handle, remedy, server)
-
-
-def _of_chunk(
-    kind: Kind,
-    text: str,
-    inode: int,
-    index: int,
-    handle: int,
-    remedy: MendRecords | None = None,
-    server: int = 0,
-) -> Found:
-    return Found(
-        kind,
-        text,
-        inode=inode,
-        offset=index * CHUNK_BYTES,
-        length_bytes=CHUNK_BYTES,
-        handle=handle,
-        server=server,
-        remedy=remedy,
-    )
+def _of_chunk(kind: Kind, text: str, inode: int, index: int, handle: int) -> Found:
+    offset = index * CHUNK_BYTES
+    return Found(kind, text, inode=inode, offset=offset, length_bytes=CHUNK_BYTES, handle=handle)

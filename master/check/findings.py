@@ -10,16 +10,20 @@ from __future__ import annotations
 import enum
 import struct
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TypeVar
 
 import msgpack
 
+from dfs.chunk.handles import is_of_pack, is_piece
 from dfs.errors import Failure
+from dfs.layout import CHUNK_BYTES
 from dfs.messages.checking import Severity
+from dfs.messages.packs import Body
 from master.state.commands import AdjustCounts, AdjustInode, AttachInode, MendRecords, RecordChange
 from master.state.past import Old
+from master.state.records import Chunk
 
 T = TypeVar("T")
 
@@ -75,6 +79,9 @@ class Kind(enum.StrEnum):
     DAMAGED_SNAPSHOT = "damaged-snapshot"
     TRASH_RECORD = "trash-record"
     TRASH_INDEX = "trash-index"
+    PACK_RECORD = "pack-record"
+    PACK_INDEX = "pack-index"
+    NO_CLASS = "no-class"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"
@@ -148,7 +155,23 @@ class Discard:
     server: int
 
 
-Remedy = MendRecords | AdjustInode | AttachInode | AdjustCounts | ResyncChunk | Discard
+@dataclass(frozen=True, slots=True)
+class Rebuild:
+    """Repair: replace this piece of a pack, which does not have its digest."""
+
+    handle: int
+    server: int
+
+
+@dataclass(frozen=True, slots=True)
+class Rewrite:
+    """Repair: replace this body. A resync could not tell its right copies from the wrong ones."""
+
+    body: Body
+
+
+_Command = MendRecords | AdjustInode | AttachInode | AdjustCounts
+Remedy = _Command | ResyncChunk | Discard | Rebuild | Rewrite
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,9 +189,21 @@ class Found:
     remedy: Remedy | None = None
     saved: bytes = b""
     old: Old | None = None  # the row that it concerns, if only snapshots have that
+    pack: int = 0  # the pack that it concerns, instead of one file
 
 
 Event = Found | int
+
+
+def about_chunk(
+    kind: Kind, text: str, chunk: Chunk, remedy: Remedy | None = None, server: int = 0
+) -> Found:
+    """Return a finding about the file's range, or the pack, for which a chunk was made."""
+    found = Found(kind, text, handle=chunk.handle, server=server, remedy=remedy)
+    if is_of_pack(chunk.handle):
+        return replace(found, pack=chunk.inode)
+    offset = chunk.index * CHUNK_BYTES
+    return replace(found, inode=chunk.inode, offset=offset, length_bytes=CHUNK_BYTES)
 
 
 class Unreadable(Exception):
@@ -231,6 +266,12 @@ def describe(remedy: Remedy | None) -> str:
             return f"name it /lost+found/#{remedy.inode}"
         case AdjustCounts():
             return "correct the counters"
+        case Rewrite():
+            return "rewrite the pack, if all its items can be read"
+        case Rebuild():
+            return "rebuild the piece"
+        case ResyncChunk() if is_piece(remedy.handle):
+            return "rebuild the piece"
         case ResyncChunk():
             return "resync the chunk's replicas"
         case Discard():
@@ -241,5 +282,6 @@ def _describe_records(remedy: MendRecords) -> str:
     parts = [
         f"{'drop' if not c.after else 'correct' if c.before else 'restore'} the record in {c.table}"
         for c in remedy.changes
+        if c.before != c.after
     ]
     return ", ".join(dict.fromkeys(parts))

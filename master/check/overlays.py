@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from dfs.chunk import bitmaps
+from dfs.chunk.handles import is_of_pack
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.namespace.records import Extent, key, key_number
 from master import tables as names
@@ -45,7 +46,7 @@ class Maps:
 
     def note(self, chunk: Chunk) -> None:
         self.named.update(base.handle for base in chunk.bases)
-        if chunk.borrowers or not chunk.references:
+        if not is_of_pack(chunk.handle) and (chunk.borrowers or not chunk.references):
             self.named[chunk.handle] += 0
 
     def check(self) -> Iterator[Event]:
@@ -62,10 +63,7 @@ class Maps:
         yield from borrowing_files(self.tables, gone)
 
     def _check_base(self, base: Chunk, stored: bytes, count: int) -> Iterator[Found]:
-        about = f"chunk {base.handle:x} (chunk {base.index} of inode {base.inode})"
-        start = base.index * CHUNK_BYTES
-        found = Found(Kind.REFERENCE_COUNT, "", inode=base.inode, offset=start, handle=base.handle)
-        found = replace(found, length_bytes=CHUNK_BYTES)
+        about, found = base.about, findings.about_chunk(Kind.REFERENCE_COUNT, "", base)
         if not count and not base.references:
             if not self.unreadable:
                 yield replace(found, kind=Kind.STRAY_CHUNK, text=f"{about} is used by no file")
@@ -95,7 +93,7 @@ def borrowing_files(tables: Tables, losses: Sequence[Found]) -> Iterator[Event]:
                 for loss in by_base.get(handle, ()):
                     if lent & _blocks_of(loss):
                         hit[overlay.handle].append((loss, lent & _blocks_of(loss)))
-    for row in _extents(tables) if hit else ():
+    for row in all_extents(tables) if hit else ():
         yield 1
         for loss, blocks in hit.get(row[0], ()):
             yield _of_borrower(loss, blocks, *row)
@@ -107,7 +105,7 @@ def _blocks_of(loss: Found) -> int:
     return bitmaps.touched(start, start + loss.length_bytes) if is_part else bitmaps.ALL_BLOCKS
 
 
-def _extents(tables: Tables) -> Iterator[tuple[int, bytes, Old | None]]:
+def all_extents(tables: Tables) -> Iterator[tuple[int, bytes, Old | None]]:
     """Yield handle and key of all readable extents, and for one in the past where it is."""
     for row_key, value in tables.scan(names.EXTENTS):
         with suppress(Unreadable):

@@ -16,11 +16,12 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import ReplicaReport, ReportReplicas
 from dfs.messages.common import Refused
+from dfs.messages.packs import Body
 from dfs.namespace.records import key2, key_number
 from dfs.namespace.tables import ROW_TABLES
 from master import tables as names
 from master.check.audit import Audit
-from master.check.findings import Discard, Found, Kind, Remedy, ResyncChunk, put
+from master.check.findings import Discard, Found, Kind, Rebuild, Remedy, ResyncChunk, Rewrite, put
 from master.leases.leases import Leases
 from master.state import records
 from master.state.commands import AdjustInode, AttachInode, MendRecords
@@ -33,7 +34,14 @@ Dispatch = Callable[[object], Any]  # passes a message to one of this leader's o
 class FindingRepair:
     """Repairs findings of one audit. `dispatch` calls the handlers of chunkservers' reports."""
 
-    def __init__(self, leases: Leases, audit: Audit, dispatch: Dispatch) -> None:
+    def __init__(
+        self,
+        leases: Leases,
+        audit: Audit,
+        dispatch: Dispatch,
+        rewrite: Callable[[Body], None] = lambda _: None,
+    ) -> None:
+        self._rewrite = rewrite
         self._leases, self._audit, self._dispatch = leases, audit, dispatch
 
     async def run(self, numbers: Sequence[int]) -> None:
@@ -61,6 +69,11 @@ class FindingRepair:
             match remedy:
                 case ResyncChunk():
                     return await self._resync(remedy)
+                case Rebuild():
+                    return await self._rebuild(remedy)
+                case Rewrite():
+                    self._rewrite(remedy.body)
+                    return ""
                 case Discard():
                     return await self._discard(remedy)
                 case _:
@@ -101,6 +114,14 @@ class FindingRepair:
             )
         # `last=False`: the server may be sending its full report just now, which must not end here.
         await self._send(ReportReplicas(remedy.server, (report,), last=False))
+        return ""
+
+    async def _rebuild(self, remedy: Rebuild) -> str:
+        _, row = await self._audit.look_at(remedy.handle)
+        if row.chunk is not None and (replica := row.listed.get(remedy.server)):
+            about = remedy.handle, replica.version, replica.length_bytes
+            report = ReplicaReport(*about, damaged=True)
+            await self._send(ReportReplicas(remedy.server, (report,), last=False))
         return ""
 
     async def _send(self, message: object) -> None:

@@ -10,16 +10,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from functools import reduce
+from operator import and_
 
+from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, runs_in
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
-from master.check.findings import Discard, Found, Kind, ResyncChunk
+from master.check.findings import Discard, Found, Kind, ResyncChunk, about_chunk
 from master.state.records import Chunk
 
 _SERVES = (ReplicaState.SETTLED,)
 _READABLE = (Kind.DAMAGED_REPLICA, Kind.FAILED_DISK)  # at least in part
+_BEHIND = (Kind.STALE_REPLICA, Kind.UNSETTLED_REPLICA)  # bodies and pieces are read even so
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +51,7 @@ class Servers:
 
     zones: Mapping[int, str]
     next_handle: int
+    tiers: Mapping[int, str] = field(default_factory=dict)
 
 
 def compare(row: Row, servers: Servers) -> Iterator[Found]:
@@ -55,34 +60,37 @@ def compare(row: Row, servers: Servers) -> Iterator[Found]:
         yield from _of_no_chunk(row, servers)
         return
     chunk = row.chunk
-    serving: dict[int, ListedReplica] = {}
-    trouble: list[Found] = []
-    for server in chunk.servers:
-        found = _judge(row, chunk, server)
-        if found is not None:
-            trouble.append(found)
-        replica = row.listed.get(server)
-        if replica is not None and (found is None or found.kind in _READABLE):
-            serving[server] = replica
-    yield from trouble
-    yield from _redundancy(row, chunk, servers, trouble, list(serving.values()))
-    yield from _damage(chunk, list(serving.values()))
-    yield from _differences(chunk, serving)
+    good = serving(row)
+    yield from filter(None, (_judge(row, chunk, server) for server in chunk.servers))
+    yield from _redundancy(chunk, servers)
+    if chunk.packing is None and not is_of_pack(chunk.handle):  # else see `master.check.bodies`
+        if not good and not chunk.fresh:
+            yield _about(chunk, Kind.LOST_CHUNK, "no replica of it can be read")
+        yield from _damage(chunk, list(good.values()))
+        yield from _differences(chunk, good)
     yield from _surplus(row, chunk)
 
 
+def serving(row: Row) -> dict[int, ListedReplica]:
+    """Return the replicas that can be read, at least in part, by their servers."""
+    chunk, found = row.chunk, {}
+    for server, replica in row.listed.items():
+        if chunk is not None and server in chunk.servers:
+            problem = _judge(row, chunk, server)
+            is_unversioned = is_of_pack(row.handle) and replica.state != ReplicaState.JOINING
+            if problem is None or problem.kind in _READABLE + _BEHIND * is_unversioned:
+                found[server] = replica
+    return found
+
+
+def lost_blocks(replicas: list[ListedReplica]) -> int:
+    """Return the blocks that are damaged in all these replicas."""
+    return reduce(and_, (int.from_bytes(replica.damaged, "big") for replica in replicas))
+
+
 def _about(chunk: Chunk, kind: Kind, text: str, server: int = 0, *, remedy: bool = False) -> Found:
-    where = f"chunk {chunk.handle:x} (chunk {chunk.index} of inode {chunk.inode})"
-    return Found(
-        kind,
-        f"{where}: {text}",
-        inode=chunk.inode,
-        offset=chunk.index * CHUNK_BYTES,
-        length_bytes=CHUNK_BYTES,
-        handle=chunk.handle,
-        server=server,
-        remedy=ResyncChunk(chunk.handle, chunk.version, server) if remedy else None,
-    )
+    resync = ResyncChunk(chunk.handle, chunk.version, server) if remedy else None
+    return about_chunk(kind, f"{chunk.about}: {text}", chunk, resync, server)
 
 
 def _judge(row: Row, chunk: Chunk, server: int) -> Found | None:
@@ -128,21 +136,15 @@ def _state(replica: ListedReplica) -> str:
         return f"in state {replica.state}"  # a state of a newer release
 
 
-def _redundancy(
-    row: Row,
-    chunk: Chunk,
-    servers: Servers,
-    trouble: list[Found],
-    serving: list[ListedReplica],
-) -> Iterator[Found]:
-    if not serving and not chunk.fresh:
-        yield _about(chunk, Kind.LOST_CHUNK, "no replica of it can be read")
+def _redundancy(chunk: Chunk, servers: Servers) -> Iterator[Found]:
     if chunk.redundancy.lacks(len(chunk.servers)):
         text = f"{len(chunk.servers)} replicas where {chunk.redundancy.copies} are wanted"
         yield _about(chunk, Kind.TOO_FEW_COPIES, text)
     used = frozenset(servers.zones[s] for s in chunk.servers if s in servers.zones)
     living = sum(s in servers.zones for s in chunk.servers)
-    possible = min(living, len(frozenset(servers.zones.values())))
+    tiers = [servers.tiers.get(s) for s in chunk.servers]
+    eligible = (s for s in servers.zones if servers.tiers.get(s) in tiers)
+    possible = min(living, len(frozenset(servers.zones[s] for s in eligible)))
     if len(used) < possible:
         text = f"its replicas are in {len(used)} zones where {possible} are possible"
         yield _about(chunk, Kind.SAME_ZONE, text)
@@ -152,11 +154,8 @@ def _damage(chunk: Chunk, serving: list[ListedReplica]) -> Iterator[Found]:
     """Report the ranges of blocks that are damaged on every serving replica, and so are lost."""
     if not serving:
         return
-    lost = -1
-    for replica in serving:
-        lost &= int.from_bytes(replica.damaged, "big")
     longest = max(replica.length_bytes for replica in serving)
-    for first, end in runs_in(lost):
+    for first, end in runs_in(lost_blocks(serving)):
         begin, stop = first * BLOCK_BYTES, min(end * BLOCK_BYTES, longest)
         yield Found(
             Kind.DAMAGED_RANGE,
@@ -213,7 +212,7 @@ def _of_no_chunk(row: Row, servers: Servers) -> Iterator[Found]:
         if server in row.doomed:
             continue
         text = f"chunkserver {server} has a replica of chunk {row.handle:x}"
-        if row.handle >= servers.next_handle:
+        if number_of(row.handle) >= servers.next_handle:
             text = f"{text}, a handle that was never given out: has the state gone back?"
             yield Found(Kind.FOREIGN_REPLICA, text, handle=row.handle, server=server)
             continue
@@ -223,16 +222,7 @@ def _of_no_chunk(row: Row, servers: Servers) -> Iterator[Found]:
 
 
 def _discarded(found: Found, handle: int, server: int) -> Found:
-    return Found(
-        found.kind,
-        found.text,
-        inode=found.inode,
-        offset=found.offset,
-        length_bytes=found.length_bytes,
-        handle=handle,
-        server=server,
-        remedy=Discard(handle, server),
-    )
+    return replace(found, remedy=Discard(handle, server))
 
 
 # -- checking again

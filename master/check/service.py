@@ -24,6 +24,7 @@ from dfs.messages.checking import (
     StartCheck,
 )
 from dfs.messages.common import Done
+from dfs.messages.packs import Body
 from dfs.rpc import Handlers, Pool, Request
 from master.check.audit import Audit
 from master.check.repair import FindingRepair
@@ -65,6 +66,7 @@ class CheckService:
         self._env, self._shared, self._chunkservers = shared.env, shared, chunkservers
         self._leases = leases
         self._ask = ask
+        self.rewrite: Callable[[Body], None] = lambda _: None
         self._check: _Check | None = None
         self._nursery: trio.Nursery | None = None
         self._pool: Pool | None = None
@@ -140,7 +142,7 @@ class CheckService:
         def dispatch(report: object) -> object:
             return self._ask(Request(report, memoryview(b""), request.connection))
 
-        repair = FindingRepair(self._leases, check.audit, dispatch)
+        repair = FindingRepair(self._leases, check.audit, dispatch, self.rewrite)
         self._nursery.start_soon(self._run_repair, repair, message.numbers)
         log.info("%s: fsck repairs %d findings", self._env.name, len(message.numbers))
         return Done()

@@ -1,9 +1,9 @@
 """Checks all tables of the state against each other, in three passes.
 
 The first pass goes through all inodes, and reads all tables whose keys begin with an inode's number
-side by side. The second pass checks snapshots, chunks, sessions and counters. The third counts the
-names of each inode (`links`). The memory needed does not grow with the state, except for orphans,
-replica sets, snapshots, and chunks that clones or old rows refer to.
+side by side. The second pass checks snapshots, chunks, packs, sessions and counters. The third
+counts the names of each inode (`links`). The memory needed does not grow with the state, except for
+orphans, replica sets, snapshots, and chunks that clones or old rows refer to.
 
 The state must not change meanwhile: pass a copy, or tables to which nobody writes.
 """
@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
 
+from dfs.chunk.handles import number_of
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import Inode, key, key_number
 from master import tables as names
@@ -21,6 +22,7 @@ from master.check.contents import Chunks, Extents, Record
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.links import check_links
 from master.check.names import Names
+from master.check.packs import PackRows
 from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
@@ -74,16 +76,17 @@ class _Pass:
     contents_bytes: int = 0
     left: Leftovers = field(default_factory=Leftovers)
     quotas: QuotaUse = field(init=False)
+    packs: PackRows = field(init=False)
 
     def run(self) -> Iterator[Event]:
         tables = self.tables
         yield from check_orphans(tables, self.left)
         extents = Extents(tables)
-        self.quotas = QuotaUse(tables)
+        self.quotas, self.packs = QuotaUse(tables), PackRows(tables)
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
         yield from Snapshots(tables, extents, self.counters.next_handle).check()
-        chunks = Chunks(tables, extents)
+        chunks = Chunks(tables, extents, self.packs)
         yield from chunks.check()
         yield from self._deletions(chunks)
         yield from self._modes()
@@ -151,6 +154,9 @@ class _Pass:
         try:
             inode = decoded(lambda raw: Inode.decode(number, raw), value)
             self.quotas.add(inode)
+            if inode.storage_class:
+                found = Found(Kind.NO_CLASS, "", inode=number)
+                yield from self.packs.of_class(inode.storage_class, f"inode {number}", found)
             return inode
         except Unreadable as why:
             yield findings.unreadable(names.INODES, key(number), why, number)
@@ -164,7 +170,7 @@ class _Pass:
         for deletion_key, value in self.tables.scan(names.DELETIONS):
             yield 1
             server, handle = key_number(deletion_key), key_number(deletion_key, 8)
-            chunks.top_handle = max(chunks.top_handle, handle)
+            chunks.top_handle = max(chunks.top_handle, number_of(handle))
             try:
                 noted_ns = decoded(records.decode_deletion, value)
             except Unreadable as why:

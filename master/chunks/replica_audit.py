@@ -121,8 +121,8 @@ class ReplicaAudit:
         chunk = queries.readable_chunk(self._tables, before.handle)
         if chunk is None or server not in chunk.servers:
             return
-        text = "%s: chunkserver %d has lost its replica of chunk %x (inode %d, chunk %d)"
-        log.error(text, self._env.name, server, chunk.handle, chunk.inode, chunk.index)
+        text = "%s: chunkserver %d has lost its replica of %s"
+        log.error(text, self._env.name, server, chunk.about)
         self._notes.put(chunk.handle, server, MISSING)
         self._resync.need(chunk.handle)
         self._repair.look_at(chunk.handle)

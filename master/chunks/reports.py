@@ -117,14 +117,12 @@ class Reports:
 
     def _log_ahead(self, server: int, replica: ReplicaReport, chunk: Chunk) -> None:
         log.error(
-            "%s: chunkserver %d has version %d of chunk %x (inode %d, chunk %d), the metadata know"
+            "%s: chunkserver %d has version %d of %s, the metadata know"
             " only %d: they are older than the data. The replica is not served",
             self._env.name,
             server,
             replica.version,
-            replica.handle,
-            chunk.inode,
-            chunk.index,
+            chunk.about,
             chunk.version,
         )
 
@@ -150,14 +148,8 @@ class Reports:
         if suspicion.version != chunk.version:
             return
         if suspicion.damaged:
-            log.warning(
-                "%s: chunkserver %d has damaged blocks in chunk %x (inode %d, chunk %d)",
-                self._env.name,
-                server,
-                suspicion.handle,
-                chunk.inode,
-                chunk.index,
-            )
+            text = "%s: chunkserver %d has damaged blocks in %s"
+            log.warning(text, self._env.name, server, chunk.about)
             note = Note(suspicion.version, ReplicaState.SETTLED, damaged=True)
             self._notes.put(suspicion.handle, server, note)
             self._resync.need(suspicion.handle)

@@ -30,7 +30,7 @@ from dfs.chunk import item_sets
 from dfs.chunk.handles import is_piece
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
-from dfs.messages.packs import NewBody, RewritePack, VerifyBodies
+from dfs.messages.packs import Body, NewBody, RewritePack, VerifyBodies
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
@@ -214,7 +214,11 @@ class Upkeep:
 
     def _queue(self, tally: ClassPacks, pack: Pack) -> None:
         tally.is_due = True
-        self._work.add(WorkKind.REWRITING, (pack.number, pack.body.number))
+        self.rewrite(pack.body)
+
+    def rewrite(self, body: Body) -> None:
+        """Have the pack of this body get a new one."""
+        self._work.add(WorkKind.REWRITING, (body.pack, body.number))
 
     async def _counted(self, survey: Survey, pack: Pack) -> Pack:
         """Return the pack with its dead items counted. The count is committed soon."""

@@ -37,6 +37,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from dfs.chunk.bitmaps import ALL_BLOCKS, BASES_MAX
+from dfs.chunk.handles import is_of_pack, is_piece
 from dfs.chunk.redundancy import Redundancy, from_code
 from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.namespace.records import FORMAT, check_format
@@ -138,6 +139,15 @@ class Chunk:
         for base in self.bases:
             blocks |= base.blocks
         return blocks
+
+    @property
+    def about(self) -> str:
+        """Its name in messages, with what it was made for."""
+        origin = f"chunk {self.index} of inode {self.inode}"
+        if is_of_pack(self.handle):
+            part = f"piece {self.index}" if is_piece(self.handle) else "the body"
+            origin = f"{part} of pack {self.inode:x}"
+        return f"chunk {self.handle:x} ({origin})"
 
     def encode(self) -> bytes:
         count = len(self.servers)

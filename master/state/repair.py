@@ -26,8 +26,9 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import ROW_TABLES
+from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import effects, evictions, feed, name_index, past, snapshots
+from master.state import effects, evictions, feed, name_index, packs, past, snapshots
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -70,6 +71,7 @@ _OF_SNAPSHOTS = (
 )
 LEVEL = 3  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
+_OF_PACKS = (packs.PACKS, packs.USES, packs.HOOKS, packs.OBJECTS)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
     "nlink",
@@ -143,6 +145,7 @@ def _is_entry(value: bytes) -> bool:
 
 def _check_change(transaction: Transaction, change: RecordChange) -> None:
     prefixes = _OF_SNAPSHOTS + _OF_TRASH * level_at_least(transaction.tables, LEVEL)
+    prefixes += _OF_PACKS * level_at_least(transaction.tables, AT_REST)
     is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
     if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
         raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} cannot be repaired")

@@ -20,9 +20,11 @@ from dfs.upgrade.levels import AT_REST
 from master.state import packs, storage_classes
 from master.state.commands import KeepLost
 from master.state.packs import Pack
-from tests.simulation.cluster import CHUNKS, KEYS_DIR, Knobs, SimCluster
+from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR, Knobs, SimCluster
 from tests.simulation.world import World
+from tests.support import sim_bucket
 from tests.support.scenarios import read_file, write_file
+from tests.support.sim_bucket import SimBucket
 
 WORDS = [random.Random(n).randbytes(3 + n % 5).hex().encode() + b" " for n in range(512)]
 
@@ -81,6 +83,18 @@ class Packs:
             disk.make_directory(KEYS_DIR)
             key = random.Random(seed).randbytes(32).hex().encode()
             disk.write_file(f"{KEYS_DIR}/{name}.key", key + b"\n")
+
+    async def put_bucket(self, name: str) -> SimBucket:
+        """Start an outside bucket, and give all chunkservers its settings."""
+        outside = SimBucket()
+        await self.world.start(sim_bucket.NODE, outside.run)
+        fields = "endpoint", "bucket", "access_key", "secret_key", "prefix"
+        settings = "".join(f'{one} = "{getattr(outside.settings, one)}"\n' for one in fields)
+        for server in self.cluster.chunkservers:
+            disk = self.world.env(f"chunkserver-{server}").disk
+            disk.make_directory(BUCKETS_DIR)
+            disk.write_file(f"{BUCKETS_DIR}/{name}.toml", settings.encode())
+        return outside
 
     async def apply(self) -> None:
         """Pack everything, and wait until the old replicas are deleted."""
@@ -155,5 +169,6 @@ def simulate(
             await cluster.leading().raft.propose(KeepLost(client.root_inode, 0))
             await scenario(scene)
             await scene.check()
+            cluster.check_invariants()
 
     world.run(main)
