@@ -147,6 +147,7 @@ class Leadership:
         self.snapshots.on_frozen = packs.wake
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes
+        limits.are_packs_uncounted = packs.upkeep.is_counting
 
     def _made_handlers(self, shared: Shared) -> Handlers:
         recovery = self._recovery = Recovery(shared, self.chunkservers)

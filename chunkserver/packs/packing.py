@@ -172,7 +172,9 @@ class PackJob:
     async def _add(self, item: bytes, entry_bytes: int = 0) -> Key:
         """Add an item to the present body, or the next. `entry_bytes`: its part of the trailer."""
         more = len(item) + Cipher.OVERHEAD_BYTES + self._trailer_bytes + entry_bytes
-        most = min(BODY_MAX_BYTES, self._order.pack_bytes)
+        # The last chunks of a job get full bodies, so that the reserved numbers suffice.
+        is_late = len(self._bodies) >= PACKS_PER_JOB // 2
+        most = BODY_MAX_BYTES if is_late else min(BODY_MAX_BYTES, self._order.pack_bytes)
         if self._builder.items and not self._builder.fits(more, most):
             await self._end_body()
         number = self._builder.next_item
@@ -181,6 +183,7 @@ class PackJob:
 
     def _begin_body(self) -> None:
         salt = self._env.random.token(segments.SALT_BYTES)
+        assert len(self._bodies) < PACKS_PER_JOB, "further numbers belong to others"
         pack = self._order.first_pack + len(self._bodies)
         self._builder = BodyBuilder(pack, self._order.key_digest or NO_KEY, salt)
         self._cipher, self._trailer_bytes = Cipher(self._key, salt), TRAILER_BYTES

@@ -23,7 +23,7 @@ from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
 from chunkserver.packs.reader import PackReader, read_run, runs
 from chunkserver.packs.sources import Sources
-from dfs.chunk import codes
+from dfs.chunk import codes, item_sets
 from dfs.chunk.bodies import Index
 from dfs.chunk.recipes import Shape
 from dfs.errors import Code, Failure
@@ -41,8 +41,8 @@ async def verify(
         index = await access.index(place)
         await access.read(place, *index.trailer_range, index.trailer)
         if order.old is not None:
-            await _check_items(access, place, index, await access.index(order.old))
-    left_out = []
+            await _check_items(access, place, index, await access.index(order.old), order.items)
+    left_out, is_right = [], True
     for at in range(0, len(order.chunks), GROUP_CHUNKS):
         some = order.chunks[at : at + GROUP_CHUNKS]
         shapes = await sources.shapes([location for location, _, _ in some])
@@ -51,7 +51,7 @@ async def verify(
                 await _check_chunk(reader, location.handle, (pack, item), shape)
             except Failure as failure:
                 left_out.append(LeftOut(location.handle, failure.code, failure.message))
-    is_right = not any(one.code == Code.CORRUPT for one in left_out)
+                is_right &= failure is shape or failure.code is Code.STALE_VERSION
     for place in order.places if is_right else ():
         await access.seal(place)
     return Verified(is_right, tuple(left_out))
@@ -86,14 +86,17 @@ def _check_parity(place: Place, parts: Sequence[memoryview]) -> None:
             raise Failure(Code.CORRUPT, f"pack {place.body.pack:x}: piece {number} is wrong parity")
 
 
-async def _check_items(access: BodyAccess, place: Place, index: Index, old: Index) -> None:
+async def _check_items(
+    access: BodyAccess, place: Place, index: Index, old: Index, items: bytes
+) -> None:
     """The items of a new pack need no such check, since its chunks are read."""
     for first, stop in runs(index, range(len(index.numbers))):
         await read_run(access, place, index, first, stop)
     is_same = (index.key_digest, index.salt) == (old.key_digest, old.salt)
+    is_same &= sum(1 << number for number in index.numbers) == item_sets.decode(items)
     pairs = zip(index.numbers, index.checksums, strict=True)
     if not is_same or any(old.checksums[old.position(n)] != found for n, found in pairs):
-        raise Failure(Code.CORRUPT, f"pack {index.pack:x}: rewriting has changed an item")
+        raise Failure(Code.CORRUPT, f"pack {index.pack:x}: rewriting has changed or lost an item")
 
 
 async def _check_chunk(

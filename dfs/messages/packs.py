@@ -206,13 +206,14 @@ class RewritePack(Message, tag=553):
 class VerifyBodies(Message, tag=554):
     """Read new bodies back, and write their labels if nothing is wrong. Answers Verified.
 
-    Each of `chunks` is read through its recipe (pack and item) and compared with its source. The
-    items of a rewritten body are compared with those of the `old` one.
+    Each of `chunks` is read through its recipe (pack and item) and compared with its source. A
+    rewritten body must have exactly the `items` of the `old` one.
     """
 
     places: tuple[Place, ...]
     chunks: tuple[tuple[ChunkLocation, int, int], ...] = ()
     old: Place | None = None
+    items: bytes = b""
 
 
 class Verified(Message, tag=555):

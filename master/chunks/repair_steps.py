@@ -86,8 +86,8 @@ class RepairSteps:
     async def _join(self, handle: int, target: int, *, has_copy: bool) -> bool:
         for _ in range(JOIN_ATTEMPTS):
             chunk = queries.chunk_by_handle(self._tables, handle)
-            if chunk is None:
-                return True  # deleted meanwhile; the copy belongs to no chunk
+            if chunk is None or chunk.packing is not None:
+                return True  # deleted or packed meanwhile; the copy belongs to no chunk
             # Noted before it becomes a member, so that it never counts as a complete replica.
             joining = Note(chunk.version, ReplicaState.JOINING)
             self._notes.put(handle, target, joining if has_copy else MISSING)

@@ -483,7 +483,7 @@ class Chunkservers:
         apart."""
         copies, chosen = self._limits.chunk_replicas, tuple[int, ...]()
         if len(alive) > UNGROUPED_MAX:
-            chosen = self._choose(*self._rated(_fit(self._group(alive))), avoid | spared)
+            chosen = self._choose(*self._rated(_fit(self.group(alive))), avoid | spared)
         zones = {server.zone for server in alive}
         apart = len({self._live[server].zone for server in chosen})
         if len(chosen) < copies or apart < min(copies, len(zones)):
@@ -492,7 +492,7 @@ class Chunkservers:
             self._live[server].recent += 1
         return chosen
 
-    def _group(self, alive: list[LiveServer]) -> list[LiveServer]:
+    def group(self, alive: list[LiveServer]) -> list[LiveServer]:
         """A random group. A server keeps its group until the cluster doubles."""
         groups = 1 << (len(alive) // GROUP_MIN).bit_length() - 1
         chosen = alive[self._env.random.randrange(len(alive))].id % groups

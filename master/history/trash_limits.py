@@ -98,6 +98,8 @@ class TrashLimits:
         self.snapshots_can_free_space: Callable[[Eviction], bool] = lambda _: False
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
         self.freeable_bytes: Callable[[], int] = int  # by the compaction of packs
+        self.are_packs_uncounted: Callable[[float], bool] = lambda _: False  # since that time
+        self._evicted_at = 0.0
 
     # -- questions
 
@@ -115,7 +117,7 @@ class TrashLimits:
         if not self.lacks_space():
             return self._now() < self._space_until
         self._asked_at = self._now()
-        if self.freeable_bytes() or self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
+        if self._awaits_packs() or self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
             self._space_until = self._shown_at()
         has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
         return has_chunks or self._now() < self._space_until
@@ -130,8 +132,16 @@ class TrashLimits:
         """Return which space writers lack that the trash cannot free, if any."""
         if self._is_spent and not self._disk_space.has_for_names():
             return Eviction.MASTERS_FULL
-        is_short = self._is_spent and self._is_asked() and not self.freeable_bytes()
+        is_short = self._is_spent and self._is_asked() and not self._awaits_packs()
         return Eviction.CHUNKSERVERS_FULL if is_short else None
+
+    def _awaits_packs(self) -> bool:
+        """Whether compaction is about to free space, or may be."""
+        return bool(self.freeable_bytes()) or self.are_packs_uncounted(self._evicted_at)
+
+    def note_evicted(self) -> None:
+        """Something has gone early. Nothing else does until it is known what that has freed."""
+        self._evicted_at = self._now()
 
     def _now(self) -> float:
         return self._env.clock.monotonic()
@@ -220,6 +230,8 @@ class TrashLimits:
         began, need = self._now(), self._missing_bytes()
         if need > 0 and began < self._rests_until and not self._is_asked():
             return
+        if need > 0 and self.are_packs_uncounted(self._evicted_at):
+            return
         self._is_spent = self._is_spent and self._names_wanted > 0
         if need <= 0:
             return
@@ -231,6 +243,7 @@ class TrashLimits:
             freed = await self._take(measure._replace(gain=gain), need)
             self._useless_bytes = -1 if freed else held
         if freed:
+            self.note_evicted()
             self._space_until = self._shown_at()
             self._freed.append((self._space_until, freed))
         if freed < need:

@@ -19,7 +19,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Body, Place
 from master.chunks import placement
-from master.chunks.servers import STALLED_S, Chunkservers, LiveServer
+from master.chunks.servers import STALLED_S, UNGROUPED_MAX, Chunkservers, LiveServer
 from master.packs import layouts
 from master.packs.layouts import Form
 from master.shared import Shared
@@ -59,21 +59,16 @@ class Placing:
                 return False
         return True
 
-    def is_misformed(self, body: Body, one: StorageClass, *, follows_auto: bool) -> bool:
-        """Whether the body is not where its class wants it, or not in its code.
-
-        The form that `auto` would choose now counts only with `follows_auto`.
-        """
+    def is_misformed(self, body: Body, one: StorageClass, form: Form | None) -> bool:
+        """Whether the body is not where its class wants it, or not in that form."""
         if body.bucket or one.bucket:
             return body.bucket != one.bucket
         parts = [queries.chunk_by_handle(self._tables, handle) for handle in body.handles]
         holders = (self._chunkservers.find(s) for part in parts if part for s in part.servers)
         if one.tier and any(live and live.storage.tier != one.tier for live in holders):
             return True
-        if not (one.k or follows_auto):
-            return False
-        form, copies = self.form(one, body.length_bytes), parts[0] and parts[0].redundancy.copies
-        return (body.k, body.m) != form[:2] or (copies or 0) < form.copies
+        copies = parts[0].redundancy.copies if parts[0] else 0
+        return form is not None and ((body.k, body.m) != form[:2] or copies < form.copies)
 
     # -- new bodies
 
@@ -114,8 +109,12 @@ class Placing:
         """Return form and servers of a new body. Raises Failure UNAVAILABLE, or DISK if full."""
         self.must_carry(one)
         form = self.form(one, length_bytes)
-        ranked = self.ranked(self.members(one), -(-length_bytes // form.k))
-        chosen = layouts.spread(ranked, form.servers, form.per_zone)
+        members, size = self.members(one), -(-length_bytes // form.k)
+        chosen = layouts.spread(self.ranked(members, size), form.servers, form.per_zone)
+        if not form.m and len(members) > UNGROUPED_MAX:  # as for chunks, to keep replica sets few
+            group = self.ranked(self._chunkservers.group(members), size)
+            apart = layouts.spread(group, form.servers, 1)
+            chosen = apart if len(apart) == form.servers else chosen
         if len(chosen) < form.servers:
             text = f"too few chunkservers have space for a pack of class {one.name} ({form})"
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)

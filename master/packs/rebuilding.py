@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -25,7 +25,6 @@ from master.chunks.repair import Repair
 from master.chunks.replica_notes import Note
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import BUSY, Answer, Start, WorkKind
-from master.packs import layouts
 from master.packs.jobs import Jobs
 from master.shared import Shared
 from master.state import packs, queries, storage_classes
@@ -57,30 +56,27 @@ class Piece(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """How many pieces are sound and readable, and which to replace first, if any."""
+    """How many pieces are sound and readable, and which to replace, the most urgent first."""
 
     sound: int
     readable: int
-    kind: WorkKind | None = None
-    piece: int = 0
+    work: tuple[tuple[WorkKind, int], ...] = ()
 
 
 def judge(k: int, m: int, pieces: Sequence[Piece]) -> Verdict:
     """Pure."""
-    counts = sum(p.is_sound for p in pieces), sum(p.is_readable for p in pieces)
-    zones = Counter(p.view.zone for p in pieces if p.view)
-    is_endangered = counts[0] <= k
-    checks: tuple[tuple[WorkKind, Callable[[Piece], object]], ...] = (
-        (WorkKind.ENDANGERED, lambda p: is_endangered and p.is_lost),
-        (WorkKind.ENDANGERED, lambda p: is_endangered and not p.is_sound),
-        (WorkKind.UNDER_REPLICATED, lambda p: p.is_lost),
-        (WorkKind.DRAINING, lambda p: p.is_leaving or (p.view and p.view.draining)),
-        (WorkKind.MISPLACED, lambda p: p.view and zones[p.view.zone] > m),
-    )
-    for kind, applies in checks if counts[1] >= k else ():
-        if found := [number for number, piece in enumerate(pieces) if applies(piece)]:
-            return Verdict(*counts, kind, min(found, key=lambda n: not pieces[n].is_readable))
-    return Verdict(*counts)
+    sound, readable = sum(p.is_sound for p in pieces), sum(p.is_readable for p in pieces)
+    zones, work = Counter(p.view.zone for p in pieces if p.view), []
+    for number, piece in enumerate(pieces) if readable >= k else ():
+        if sound <= k and not piece.is_sound:
+            work.append((WorkKind.ENDANGERED, not piece.is_lost, number))
+        elif piece.is_lost or piece.view is None:
+            work.append((WorkKind.UNDER_REPLICATED, False, number))
+        elif piece.is_leaving or piece.view.draining:
+            work.append((WorkKind.DRAINING, False, number))
+        elif zones[piece.view.zone] > m:
+            work.append((WorkKind.MISPLACED, False, number))
+    return Verdict(sound, readable, tuple((kind, number) for kind, _, number in sorted(work)))
 
 
 class Rebuilding:
@@ -112,57 +108,69 @@ class Rebuilding:
             return not target
         if len(self._moves) >= self._limits.repair_queue:
             self._moves = {h: move for h, move in self._moves.items() if move[1] > now}
-        pieces = self.pieces(pack.body, self._repair.views())
-        is_wrong = target and target not in self.targets(pack, pieces, chunk.index)
+        fleet, kind = self._repair.views(), WorkKind.REBALANCING if target else WorkKind.DRAINING
+        pieces = self.pieces(pack.body, fleet)
+        is_wrong = target and target not in self._targets(pack, pieces, chunk.index, kind, fleet)
         if is_wrong or len(self._moves) >= self._limits.repair_queue:
             return False
         self._moves[handle] = target, now + self._limits.repair_retry_max_s
-        self.work.add(WorkKind.REBALANCING if target else WorkKind.DRAINING, pack.number)
+        self.work.add(kind, pack.number)
         return True
 
     def _move_of(self, handle: int) -> int | None:
         target, until = self._moves.get(handle, (None, 0.0))
         return target if self._env.clock.monotonic() < until else None
 
-    def targets(self, pack: packs.Pack, pieces: Sequence[Piece], number: int) -> list[int]:
-        """Return the servers that can take a piece, the best first; of its tier if possible."""
-        placing, old = self._jobs.placing, pieces[number]
+    def next_step(
+        self, pack: packs.Pack, pieces: Sequence[Piece], verdict: Verdict, fleet: Fleet
+    ) -> tuple[WorkKind, int, list[int]] | None:
+        """Return the most urgent piece that a server can take, and the servers that can."""
+        for kind, piece in verdict.work:
+            if targets := self._targets(pack, pieces, piece, kind, fleet):
+                return kind, piece, targets
+        for piece, handle in enumerate(pack.body.handles if verdict.sound == len(pieces) else ()):
+            kind, target = WorkKind.REBALANCING, self._move_of(handle)
+            if target and target in self._targets(pack, pieces, piece, kind, fleet):
+                return kind, piece, [target]
+        return None
+
+    def _targets(
+        self, pack: packs.Pack, pieces: Sequence[Piece], number: int, kind: WorkKind, fleet: Fleet
+    ) -> list[int]:
+        """Return the servers that can take a piece, the best first; of its tier if possible.
+
+        Only an endangered pack may use the space that is reserved for compaction.
+        """
+        placing, old, size = self._jobs.placing, pieces[number], pack.body.piece_bytes
         one = storage_classes.find(self._tables, pack.storage_class) or StorageClass(0, "")
         others = [p.view for at, p in enumerate(pieces) if at != number and p.view]
         taken = [view.id for view in others]
         if old.view and (old.note is None or old.is_leaving):
             taken.append(old.view.id)
-        fleet = self._repair.views()
         free = [live for live in placing.ready() if live.id not in taken and live.id in fleet]
         free = [live for live in free if not (fleet[live.id].draining or fleet[live.id].excused)]
+        free = [live for live in free if live.free_bytes > size or kind is WorkKind.ENDANGERED]
         zones = [view.zone for view in others]
         for servers in ([live for live in free if live.storage.tier == one.tier], free):
-            ranked = placing.ranked(servers, pack.body.piece_bytes)
-            if found := [c for c in ranked if layouts.spread([c], 1, pack.body.m, zones)]:
+            if found := [
+                c for c in placing.ranked(servers, size) if zones.count(c.zone) < pack.body.m
+            ]:
                 return [c.server for c in sorted(found, key=lambda c: zones.count(c.zone))]
         return []
 
     def _turn(self, _: WorkKind, number: int) -> Answer:
-        pack = packs.find(self._tables, number)
+        pack, fleet = packs.find(self._tables, number), self._repair.views()
         if pack is None or not pack.body.m:
             return None
-        body, pieces = pack.body, self.pieces(pack.body, self._repair.views())
-        verdict = judge(body.k, body.m, pieces)
-        kind, piece, wanted = verdict.kind, verdict.piece, None
-        if kind is None:
-            moves = ((at, self._move_of(handle)) for at, handle in enumerate(body.handles))
-            piece, wanted = next(((at, to) for at, to in moves if to), (0, None))
-            if wanted is None or verdict.sound < len(pieces):
-                return None
-            kind = WorkKind.REBALANCING
-        targets = [s for s in self.targets(pack, pieces, piece) if wanted in (None, s)]
-        targets = [s for s in targets if s not in self.work.avoided(number)] or targets
-        if not targets:
+        pieces = self.pieces(pack.body, fleet)
+        step = self.next_step(pack, pieces, judge(pack.body.k, pack.body.m, pieces), fleet)
+        if step is None:
             return None  # the next walk finds the pack again
-        for target in targets:
+        kind, piece, targets = step
+        for target in [s for s in targets if s not in self.work.avoided(number)] or targets:
             if self._jobs.queue.has_slot(kind, (target,)):
                 run = partial(self._rebuild, pack, piece, target, kind)
-                return Start((target,), run, body.piece_bytes, kind)
+                return Start((target,), run, pack.body.piece_bytes, kind)
         return BUSY
 
     async def _rebuild(self, pack: packs.Pack, piece: int, target: int, kind: WorkKind) -> None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import heapq
 import logging
+import math
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -37,6 +38,7 @@ from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.packs.jobs import Jobs
+from master.packs.layouts import Form
 from master.packs.rebuilding import Rebuilding, judge
 from master.packs.walks import PAGE, Repeated, walk
 from master.shared import Shared
@@ -82,6 +84,7 @@ class Survey:
     stranded: int = 0  # packs with a piece that no server can take
     freeable_bytes: int = 0  # of the disks, by compaction when space is short
     counts: list[tuple[int, int, int]] = field(default_factory=list)  # for `CountDead`
+    forms: dict[tuple[int, bool], Form] = field(default_factory=dict)  # by class, and if small
 
 
 class Upkeep:
@@ -97,6 +100,7 @@ class Upkeep:
         self.surveys = Repeated(shared.env, self._survey, lambda: self._limits.pack_interval_s)
         self._work = jobs.queue.owner(self._turn)  # keys: a pack, and the body to replace
         self._asked: dict[int, tuple[int, float]] = {}  # by class: bodies below, until when
+        self._counted_at = -math.inf  # when the last walk began that found space short
         self.lacks_space: Callable[[], bool] = lambda: False
         self.on_freed: Callable[[], None] = lambda: None
 
@@ -113,6 +117,10 @@ class Upkeep:
         last = self.surveys.last
         return 0 if last is None else last.freeable_bytes // self._limits.chunk_replicas
 
+    def is_counting(self, since: float) -> bool:
+        """Whether there are packs, and what has died in them up to that time is not known yet."""
+        return self._counted_at < since and next(packs.after(self._tables), None) is not None
+
     async def watch(self) -> None:
         """Have the packs walked while there is trouble, and once more after it. Runs for ever."""
         had_trouble = True
@@ -127,18 +135,32 @@ class Upkeep:
     def _has_trouble(self) -> bool:
         notes = self._chunkservers.notes
         noted = [handle for handle in notes.chunks() if is_piece(handle)]
-        for handle in noted:
-            if queries.readable_chunk(self._tables, handle) is None:
+        for handle in noted[:PAGE]:  # these need not wait for a walk, which may take long
+            piece, missing = (
+                queries.readable_chunk(self._tables, handle),
+                self._chunkservers.missing_replicas,
+            )
+            if piece is None:
                 notes.drop_chunk(handle)
+            else:
+                self.rebuilding.work.add(WorkKind.UNDER_REPLICATED, piece.inode)
+                missing.packs = missing.packs if missing.packs.lacking else Lacks(1, 0, 0)
         views = self._repair.views().values()
         return bool(noted) or any(v.draining or not v.alive for v in views) or self.lacks_space()
 
     # -- the walk
 
     async def _survey(self) -> Survey:
+        began, is_short = self._env.clock.monotonic(), self.lacks_space()
+        try:
+            return await self._walk(is_short=is_short)
+        finally:
+            self._counted_at = began if is_short else -math.inf
+
+    async def _walk(self, *, is_short: bool) -> Survey:
         rules = storage_classes.by_number(self._tables)
         classes = {number: ClassPacks(self._asked_below(number)) for number in rules}
-        survey = Survey(rules, self._repair.views(), self.lacks_space(), classes)
+        survey = Survey(rules, self._repair.views(), is_short, classes)
         await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
         await self._commit_counts(survey)
         for number, tally in classes.items():
@@ -167,7 +189,8 @@ class Upkeep:
         tally.dead_bytes += int(stored * share)
         is_stranded = bool(body.m) and self._judge(survey, pack)
         is_asked = body.number < tally.below
-        is_due = self._jobs.placing.is_misformed(body, one, follows_auto=is_asked)
+        form = self._form(survey, one, body.length_bytes) if one.k or is_asked else None
+        is_due = self._jobs.placing.is_misformed(body, one, form)
         if is_asked and (is_due or pack.dead):
             is_due, tally.left, tally.left_bytes = True, tally.left + 1, tally.left_bytes + stored
         if survey.is_short and share >= self._limits.dead_fraction and not body.bucket:
@@ -181,6 +204,12 @@ class Upkeep:
             if len(tally.worst) > WORST:
                 heapq.heappop(tally.worst)
 
+    def _form(self, survey: Survey, one: StorageClass, length_bytes: int) -> Form:
+        key = one.number, length_bytes < self._limits.coded_pack_bytes
+        if key not in survey.forms:
+            survey.forms[key] = self._jobs.placing.form(one, length_bytes)
+        return survey.forms[key]
+
     def _judge(self, survey: Survey, pack: Pack) -> bool:
         """Count and queue a coded pack. Returns whether it has a piece that no server can take."""
         body, pieces = pack.body, self.rebuilding.pieces(pack.body, survey.fleet)
@@ -188,14 +217,16 @@ class Upkeep:
         survey.lacking += verdict.sound < len(pieces)
         survey.endangered += verdict.sound <= body.k <= verdict.readable
         survey.unreadable += verdict.readable < body.k
-        if verdict.kind is None:
+        if not verdict.work:
             return False
-        survey.repairs[verdict.kind] += 1
-        if self.rebuilding.targets(pack, pieces, verdict.piece):
-            self.rebuilding.work.add(verdict.kind, pack.number)
+        kind = verdict.work[0][0]
+        survey.repairs[kind] += 1
+        if self._jobs.queue.is_full(kind):
             return False
-        survey.stranded += 1
-        return True
+        if step := self.rebuilding.next_step(pack, pieces, verdict, survey.fleet):
+            self.rebuilding.work.add(step[0], pack.number)
+        survey.stranded += step is None
+        return step is None
 
     def _must_erase(self, pack: Pack, one: StorageClass) -> bool:
         if not (pack.dead and one.erase_within_s):
@@ -263,13 +294,15 @@ class Upkeep:
             order = RewritePack(job.number, old, item_sets.encode(kept))
             new: NewBody = await jobs.order(worker, order)
             buckets = one.bucket, pack.body.bucket
-            await jobs.verify(VerifyBodies((new.place,), old=old), worker, buckets)
+            await jobs.verify(VerifyBodies((new.place,), (), old, order.items), worker, buckets)
             now = packs.find(self._tables, pack.number)
             if now is None:
                 return
             if await self._used(pack.number) & ~kept:
                 raise Failure(Code.STALE_VERSION, f"pack {pack.number:x} got new uses meanwhile")
-            await jobs.commit(job, ReplaceBody(new, pack.body.number, now.changes))
+            await jobs.commit(
+                job, ReplaceBody(NewBody(new.place, order.items), pack.body.number, now.changes)
+            )
         lengths = pack.body.length_bytes, new.place.body.length_bytes
         log.info(
             "%s: pack %x rewritten, from %d to %d bytes", self._env.name, pack.number, *lengths

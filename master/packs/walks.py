@@ -1,8 +1,8 @@
 """Walks through all chunks or all packs, beside the leader's other work.
 
-A walk reads a page of rows at a time, and then pauses for as long as that took. Between two walks
-there is a longer pause, so a large cluster spends a bounded share of its time on them. A row that
-cannot be read is passed over; `dfs fsck` reports it.
+A walk reads for some milliseconds at a time, and then pauses for as long as that took. Between two
+walks there is a longer pause, so a large cluster spends a bounded share of its time on them. A row
+that cannot be read is passed over; `dfs fsck` reports it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 PAGE = 256
-PAUSE_S, PAUSE_TIMES = 0.1, 3  # between two walks: at least, and as a multiple of the last
+SLICE_S = 0.005
+PAUSE_S, PAUSE_MAX_S = 0.1, 20.0  # between two walks
+PAUSE_TIMES = 3  # as long as the last one took
 FRESH_S = 1.0  # for so long a request waits for a new walk
 
 
@@ -41,7 +43,10 @@ async def walk(
                 await visit(value)
             except (Failure, struct.error) as error:
                 log.debug("%s: row %x is passed over: %s", env.name, number, error)
-        await env.clock.sleep(min(PAUSE_S, env.clock.monotonic() - began))
+            if env.clock.monotonic() > began + SLICE_S:
+                await env.clock.sleep(SLICE_S)
+                began = env.clock.monotonic()
+        await env.clock.sleep(env.clock.monotonic() - began)
 
 
 class Repeated(Generic[T]):
@@ -75,4 +80,4 @@ class Repeated(Generic[T]):
             except (Failure, struct.error) as error:
                 log.info("%s: a walk for packs has stopped: %s", self._env.name, error)
             done.set()
-            await clock.sleep(max(PAUSE_S, PAUSE_TIMES * min(3600, clock.monotonic() - began)))
+            await clock.sleep(min(PAUSE_MAX_S, PAUSE_S + PAUSE_TIMES * (clock.monotonic() - began)))

@@ -3,9 +3,10 @@
 
     overlays.py [--snapshots 100] [--work DIR]
 
-The file is one full chunk. The writes go to random places, then to its end, and each is synced. All
-snapshots are kept, so the growth of the replicas' files is what was written to all three disks.
-Exit code 1 if that is above 2 MiB on average.
+The file is one full chunk. The writes go to random places, then to its end, and each is synced.
+Then the random ones go to a chunk that is packed. All snapshots are kept, so the growth of the
+replicas' files is what was written to all three disks. Exit code 1 if that is above 2 MiB on
+average.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import trio
 from directory import local
 from namespace import connected
 
-from dfs.client import Client, snapshots
+from dfs.client import Client, classes, snapshots
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
@@ -63,6 +64,7 @@ async def measure(root: Path, count: int) -> float:
         return max(
             await series(root, client, "overwrite", CHUNK_BYTES, places),
             await series(root, client, "append", ends[0], ends),
+            await series(root, client, "packed", CHUNK_BYTES, places),
         )
 
 
@@ -74,6 +76,9 @@ async def series(
     file = await client.create_file(Create(client.root_inode, name.encode(), 0o644, True, ROOT))
     await file.write(0, random.randbytes(size_bytes))
     await file.sync()
+    if name == "packed":
+        await classes.freeze(client)
+        await classes.apply(client, [file.inode])
     before = stored_bytes(root)
     for number, place in enumerate(places):
         await snapshots.create(client, f"{name}-{number}".encode())
@@ -82,14 +87,15 @@ async def series(
         await file.sync()
         times_s.append(time.perf_counter() - begun_s)
     await file.close()
-    each_bytes = (stored_bytes(root) - before) / len(places)
+    each_bytes = sum(size for path, size in stored_bytes(root).items() if path not in before)
+    each_bytes /= len(places)
     median_ms = statistics.median(times_s) * 1e3
     print(f"{name:10}{each_bytes / MIB:8.2f} MiB on disks{median_ms:8.0f} ms", flush=True)
     return each_bytes
 
 
-def stored_bytes(root: Path) -> int:
-    return sum(path.stat().st_blocks * 512 for path in root.glob("**/replicas/**/*"))
+def stored_bytes(root: Path) -> dict[Path, int]:
+    return {path: path.stat().st_blocks * 512 for path in root.glob("**/replicas/*/*")}
 
 
 if __name__ == "__main__":

@@ -80,6 +80,7 @@ class SnapshotService:
         self._jobs: dict[int, _Job] = {}  # by token
         self._changed = Broadcast()  # of schedules and snapshots
         self._retention, self._disk_space = Retention(shared, trash.limits), DiskSpace(shared)
+        self._trash_limits = trash.limits
         trash.limits.snapshots_can_free_space = self.can_free_space
         trash.limits.staying_snapshots = self._retention.staying
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
@@ -227,6 +228,7 @@ class SnapshotService:
             log.info("%s: snapshot %r is removed", *about)
         else:
             log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
+            self._trash_limits.note_evicted()
         self._changed.notify_all()
         self.on_change()
 
