@@ -138,6 +138,7 @@ class Leadership:
         self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
+        self.upgrade.has_packs = lambda: self.packs.search.has_packs
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
@@ -151,7 +152,7 @@ class Leadership:
         limits.are_packs_uncounted = packs.upkeep.is_counting
 
     def _made_handlers(self, shared: Shared) -> Handlers:
-        recovery = self._recovery = Recovery(shared, self.chunkservers)
+        recovery = self._recovery = Recovery(shared, self.chunkservers, self.packs.search)
         reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_reported = self._reported
         clients = Clients(shared, self.sessions, self.leases, self.reaper, self.chunkservers)

@@ -20,7 +20,7 @@ from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import HIGHEST, LEVELS, Release, refusal
+from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
 from master.raft import formats
@@ -43,6 +43,8 @@ class Upgrade:
         self._chunkservers, self._sessions = chunkservers, sessions
         self._needed = level_of(shared.tables)  # the level of the state, or the one it rises to
         self._began_at = self._needed
+        # Whether a recovery has found packs. Then servers that are away have known their level.
+        self.has_packs: Callable[[], bool] = lambda: False
 
     async def run(self) -> None:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""
@@ -79,7 +81,8 @@ class Upgrade:
         for server, _, _ in queries.servers(self._tables):
             live = self._chunkservers.connected(server)
             release = None if live is None else live.release
-            yield from _lags(f"chunkserver {server}", release, level)
+            if release is not None or level > AT_REST or not self.has_packs():
+                yield from _lags(f"chunkserver {server}", release, level)
         behind = self._sessions.below(LEVELS[level].clients)
         if behind:
             yield f"clients of an older release: {behind} (dfs session list)"

@@ -5,6 +5,7 @@
 - `access` reads and writes bodies wherever they are, and decodes what is missing.
 - `reader` turns recipes into verified bytes, with a `cache`.
 - `sources`, `packing`, `rewriting` and `verifying` are the jobs.
+- `labels` tells a recovering leader what is stored.
 - `busy` finds the chunks that are in constant use.
 - `service` puts these together, and answers clients and the leader.
 """

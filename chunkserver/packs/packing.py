@@ -42,7 +42,7 @@ from dfs.rpc.codec import encode
 JOB_BYTES = 1 << 30  # further chunks wait for the next job
 GROUP_BYTES, GROUP_CHUNKS = 16 << 20, 128
 COMPRESSED_AT_ONCE = 64  # segments
-TRAILER_BYTES = 64  # without its chunks
+TRAILER_BYTES = 512  # without its chunks
 
 
 class _Cut(NamedTuple):
@@ -166,7 +166,8 @@ class PackJob:
         uses[pack] = uses.get(pack, 0) | 1 << item
         encoded = tuple((number, item_sets.encode(items)) for number, items in uses.items())
         about = recipe.handle, cut.location.version, pack, item, cut.shape.data_bytes
-        self._chunks.append(PackedChunk(*about, cut.probes[: segments.HOOKS], encoded))
+        hooks = cut.probes[: segments.HOOKS]
+        self._chunks.append(PackedChunk(*about, hooks, encoded, cut.shape.length_bytes))
         self._trailer_bytes += len(encode(self._chunks[-1]))
 
     async def _add(self, item: bytes, entry_bytes: int = 0) -> Key:
@@ -191,7 +192,7 @@ class PackJob:
     async def _end_body(self) -> None:
         order, builder = self._order, self._builder
         inside = tuple(chunk for chunk in self._chunks if chunk.pack == builder.pack)
-        trailer = Trailer(order.storage_class, inside)
+        trailer = Trailer(order.storage_class, inside, order.definition)
         self._bodies.append(await write_body(self._parts, order.job, builder, trailer))
         self._begin_body()
 

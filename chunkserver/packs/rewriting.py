@@ -34,7 +34,8 @@ async def rewrite(parts: Parts, order: RewritePack) -> NewBody:
         for number, item in zip(index.numbers[first:stop], items, strict=True):
             if kept >> number & 1:
                 builder.add(number, item)
-    trailer = Trailer(old.storage_class, tuple(c for c in old.chunks if kept >> c.item & 1))
+    chunks = tuple(chunk for chunk in old.chunks if kept >> chunk.item & 1)
+    trailer = Trailer(old.storage_class, chunks, order.definition or old.definition)
     return await write_body(parts, order.job, builder, trailer)
 
 

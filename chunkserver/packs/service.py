@@ -15,7 +15,7 @@ import trio
 
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.store import Store
-from chunkserver.packs import rewriting, verifying
+from chunkserver.packs import labels, rewriting, verifying
 from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.busy import BusyChunks
 from chunkserver.packs.packing import PackJob
@@ -43,14 +43,19 @@ from dfs.messages.chunks import (
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import FetchReplica, Registered
 from dfs.messages.common import Done
+from dfs.messages.metadata import Replica
 from dfs.messages.packs import (
     CheckBody,
     CheckRecipes,
     DeleteBodies,
     InspectStorage,
+    Labels,
+    ListBodies,
     NewBody,
     PackChunks,
     Packed,
+    ReadContents,
+    ReadLabels,
     RebuildPiece,
     RewritePack,
     UnpackChunk,
@@ -147,6 +152,9 @@ class PackService:
             UnpackChunk: partial(self._unpack, copier),
             InspectStorage: self._inspect,
             DeleteBodies: self._delete,
+            ListBodies: lambda request: labels.list_bodies(self.storage, request.message),
+            ReadLabels: self._labels,
+            ReadContents: lambda request: labels.contents(self.access, request.message),
             CheckBody: lambda request: verifying.check_body(self.access, request.message.place),
             CheckRecipes: lambda r: verifying.check_recipes(self._sources()[1], r.message),
         }
@@ -185,6 +193,12 @@ class PackService:
         end = EndSettling(order.handle, order.version, *about)
         await self._pool.call(self._address, end, timeout_s=self._limits.pack_timeout_s)
         return Done()
+
+    async def _labels(self, request: Request) -> Labels:
+        if request.message.bucket:
+            return await labels.in_bucket(self.storage, request.message)
+        me = Replica(self._config.id, self._address)
+        return await labels.on_disks(self._store, self.access, me, request.message)
 
     async def _inspect(self, request: Request) -> Storage:
         await self.storage.load()

@@ -14,6 +14,8 @@ FILES_END = PIECE  # the handles of files' chunks are lower
 # if an old dump calls it an overlay.
 UNPACKED_GENERATION = 1 << 62
 
+_BITS = 15  # number of a handle's bits within a page of `HandleSet`
+
 
 def number_of(handle: int) -> int:
     """Return the number that the counter gave out for this handle."""
@@ -27,3 +29,22 @@ def is_of_pack(handle: int) -> bool:
 
 def is_piece(handle: int) -> bool:
     return bool(handle & PIECE)
+
+
+class HandleSet:
+    """A set of chunk handles, with one bit for each.
+
+    It is kept in pages, since handles are close together.
+    """
+
+    def __init__(self) -> None:
+        self._pages: dict[int, bytearray] = {}
+
+    def add(self, handle: int) -> None:
+        page = self._pages.setdefault(handle >> _BITS, bytearray(1 << (_BITS - 3)))
+        page[(handle >> 3) & ((1 << (_BITS - 3)) - 1)] |= 1 << (handle & 7)
+
+    def __contains__(self, handle: int) -> bool:
+        page = self._pages.get(handle >> _BITS)
+        at = (handle >> 3) & ((1 << (_BITS - 3)) - 1)
+        return page is not None and bool(page[at] & (1 << (handle & 7)))

@@ -27,3 +27,8 @@ def decode(ranges: bytes) -> int:
     for first, last in _RANGE.iter_unpack(ranges):
         items |= ((1 << max(0, last + 1 - first)) - 1) << first
     return items
+
+
+def has(ranges: bytes, others: bytes) -> bool:
+    """Whether a set has all items of another. Both are encoded."""
+    return not decode(others) & ~decode(ranges)

@@ -1,4 +1,4 @@
-"""Messages about packs between the leader and chunkservers, from level 4 on. Wire ids 530 to 569.
+"""Messages about packs between the leader and chunkservers, from level 4 on. Ids 530 to 569, 592.
 
 The leader orders jobs over a server's control connection. While a server works on one, it asks the
 leader for what it needs, and names the job. It keeps nothing between two orders. A job's result
@@ -9,6 +9,7 @@ Sets of items are encoded as in `dfs.chunk.item_sets`.
 
 from __future__ import annotations
 
+from dfs.messages.classes import StorageClass
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.rpc.codec import Message
 
@@ -59,6 +60,7 @@ class PackedChunk(Message, tag=532):
     plain_bytes: int
     hooks: tuple[bytes, ...]
     uses: tuple[tuple[int, bytes], ...]
+    length_bytes: int = 0
 
 
 class Trailer(Message, tag=533):
@@ -66,6 +68,7 @@ class Trailer(Message, tag=533):
 
     storage_class: int
     chunks: tuple[PackedChunk, ...]
+    definition: StorageClass | None = None  # as it was when the body was written
 
 
 class NewBody(Message, tag=534):
@@ -177,6 +180,7 @@ class PackChunks(Message, tag=550):
     first_pack: int
     chunks: tuple[ChunkLocation, ...]
     pack_bytes: int
+    definition: StorageClass | None = None
 
 
 class LeftOut(Message, tag=551):
@@ -201,6 +205,7 @@ class RewritePack(Message, tag=553):
     job: int
     place: Place
     items: bytes
+    definition: StorageClass | None = None
 
 
 class VerifyBodies(Message, tag=554):
@@ -278,3 +283,63 @@ class CheckRecipes(Message, tag=562):
     """Read these chunks, and compare their recipes with their `uses`. Answers Verified."""
 
     chunks: tuple[PackedChunk, ...]
+
+
+# -- from a recovering leader to chunkservers
+
+
+class FoundPart(Message, tag=563):
+    """One stored copy or piece of a body."""
+
+    piece: int
+    handle: int
+    server: int
+    version: int
+    damaged: bool = False
+
+
+class FoundBody(Message, tag=564):
+    """A body as its label describes it, without handles. One in a bucket has no `parts`."""
+
+    body: Body
+    parts: tuple[FoundPart, ...] = ()
+
+
+class ReadLabels(Message, tag=565):
+    """Read the labels of these handles on the server, or bodies in a bucket. Answers Labels."""
+
+    numbers: tuple[int, ...]
+    bucket: str = ""
+
+
+class Labels(Message, tag=566):
+    """What has no valid label is left out."""
+
+    found: tuple[FoundBody, ...]
+
+
+class ListBodies(Message, tag=567):
+    """List the page of a bucket that has this token; "" for the first. Answers BodyPage."""
+
+    bucket: str
+    token: str = ""
+
+
+class BodyPage(Message, tag=568):
+    """The numbers of the bodies and labels on one page. `token` is "" after the last."""
+
+    bodies: tuple[int, ...]
+    labels: tuple[int, ...]
+    token: str
+
+
+class ReadContents(Message, tag=569):
+    """Read the index of a body, and perhaps its trailer. Answers BodyContents."""
+
+    place: Place
+    with_trailer: bool
+
+
+class BodyContents(Message, tag=592):
+    items: bytes
+    trailer: Trailer | None = None

@@ -59,8 +59,8 @@ class RecoveryStatus(Message, tag=194):
 
     `servers` has an entry for each registered chunkserver: its id, 1 once it has reported
     everything, the number of its replicas, of unknown replicas and of their bytes, and of replicas
-    older than their chunk. `missing_chunks` is the number of chunks without any reported replica.
-    `missing` lists the first of them: (inode, index, handle).
+    older than their chunk. `missing_chunks` is the number of chunks without any reported replica
+    or readable pack. `missing` lists the first of them: (inode, index, handle).
     """
 
     under_way: bool
@@ -72,3 +72,7 @@ class RecoveryStatus(Message, tag=194):
     missing_chunks: int = 0
     missing: tuple[tuple[int, ...], ...] = ()
     damaged_snapshots: tuple[str, ...] = ()  # those that have such a chunk
+    packed_chunks: int = 0
+    incomplete_packs: int = 0  # those of which too few pieces were found to read them
+    is_searching: bool = False  # for packs; `missing` may still shrink
+    search_problem: str = ""

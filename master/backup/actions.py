@@ -315,6 +315,13 @@ def recovery_report(status: RecoveryStatus) -> list[str]:
         rows.append([str(server), "all" if complete else "NOT YET", *counts])
     lines += output.table(rows, right=frozenset({2, 3, 4, 5}))
     lines += ["", f"{status.chunks} chunks; {status.adopted} took a newer version from replicas"]
+    if status.packed_chunks:
+        lines.append(f"{status.packed_chunks} chunks are in packs")
+    if status.incomplete_packs:
+        lines.append(
+            f"{status.incomplete_packs} packs have too few pieces: they were being deleted,"
+            " or a chunkserver is away, perhaps one that was added after the state was saved"
+        )
     unknown = sum(row[3] for row in status.servers)
     if unknown:
         lines.append(
@@ -322,13 +329,17 @@ def recovery_report(status: RecoveryStatus) -> list[str]:
             " they are kept until the recovery ends, then deleted after their grace period"
         )
     if status.missing_chunks:
-        known = "" if not unreported(status) else " so far"
+        known = " so far" if unreported(status) or status.is_searching else ""
         lines.append(f"{status.missing_chunks} chunks have no replica{known}:")
         lines += [f"  inode {i} chunk {at} (handle {h:x})" for i, at, h in status.missing]
     if status.damaged_snapshots:
         lines.append("these snapshots have such chunks, and give read errors there:")
         lines += [f"  {name}" for name in status.damaged_snapshots]
     waiting = unreported(status)
+    if status.search_problem:
+        lines.append(f"! the search for packs is stuck: {status.search_problem}")
+    elif status.is_searching and not waiting:
+        lines.append("! wait for the search for packs: nothing can be read before it is done")
     if waiting:
         names = ", ".join(map(str, waiting))
         lines.append(f"! wait for chunkservers {names}: nothing can be read before they reported")

@@ -275,7 +275,7 @@ def _impossible(chunk: Chunk, handle: int) -> str:
         return f"stands under the handle {handle:x}"
     if chunk.packing is not None:
         return impossible_packing(chunk)
-    if not chunk.servers:
+    if not chunk.servers and not chunk.redundancy.is_piece:  # a recovery may not find a piece
         return "has no replicas"
     if len(frozenset(chunk.servers)) != len(chunk.servers):
         return f"has two replicas on one server: {chunk.servers}"

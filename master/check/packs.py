@@ -23,14 +23,16 @@ from dfs.chunk.handles import is_of_pack, is_piece, number_of
 from dfs.chunk.redundancy import NO_COPIES, ONE_PIECE
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.classes import StorageClass
+from dfs.messages.packs import FoundBody
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
 from dfs.rpc.codec import encode
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.overlays import all_extents
-from master.state import packs, records, snapshots
+from master.state import leftovers, packs, records, snapshots
 from master.state.chunkmap import find_chunk
 from master.state.commands import MendRecords, RecordChange
+from master.state.leftovers import Search
 from master.state.packs import HOOKS, OBJECTS, PACKS, USES, Pack
 from master.state.records import Chunk
 from master.state.storage_classes import CLASSES, decode_row
@@ -83,7 +85,7 @@ class PackRows:
         if packing is None:
             return
         catalog = readable(lambda tables, _: snapshots.catalog(tables), self.tables, 0)
-        if catalog is not None and chunk.handle >= catalog.frontier:
+        if catalog is not None and chunk.handle >= catalog.frontier and not chunk.shared:
             yield dataclasses.replace(found, text=f"{chunk.about} is packed, but may change")
         unchanged = self._unchanged(CHUNKS, key(chunk.handle))
         for at in packs.hook_keys(chunk.handle, packing):
@@ -139,6 +141,8 @@ class PackRows:
         yield from self._rows(HOOKS, bytes, self._check_hook)
         yield from self._rows(PACKS, _pack, self._check_pack)
         yield from self._rows(OBJECTS, records.decode_deletion, self._note_object)
+        for prefix, row in ((leftovers.SEARCH, Search), (leftovers.FOUND, FoundBody)):
+            yield from self._rows(prefix, partial(decode_row, row), lambda *_: iter(()))
         yield from files_of(self.tables, self._lost, self._lost_chunks)
 
     def _rows(
@@ -150,7 +154,8 @@ class PackRows:
         for at, value in self.tables.scan(SETTINGS, prefix, prefix + b"\xff" * 32):
             yield 1
             try:
-                decoded(partial(key_number, at=len(prefix)), at)
+                if prefix != leftovers.SEARCH:
+                    decoded(partial(key_number, at=len(prefix)), at)
                 yield from check(at, decoded(decode, value))
             except Unreadable as why:
                 yield findings.unreadable(SETTINGS, at, why)

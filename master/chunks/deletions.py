@@ -6,7 +6,7 @@ again, and then the replica only has to be updated. The grace period also gives 
 cut off, and still relies on the replica, time to notice that it does not lead. Then a leader with a
 valid lease orders the server to delete replicas, in batches of `reap_batch`, and removes the notes.
 If a server is nearly full the grace is only `deletion_grace_full_s`, so that deleting files frees
-space soon.
+space soon. After a recovery, bodies and pieces wait for the end of the search for packs.
 
 The times in the notes come from the wall clocks of leaders. These may be wrong, and may be set. If
 this leader's clock was set forward since it began to lead, the difference does not count. For a
@@ -28,7 +28,7 @@ from dfs.config import MasterLimits
 from dfs.errors import Failure
 from master.chunks.servers import Chunkservers, LiveServer
 from master.shared import Shared
-from master.state import queries
+from master.state import leftovers, queries
 from master.state.commands import ForgetDeletions
 from master.state.recovery import recovering
 
@@ -90,7 +90,8 @@ class Deletions:
     async def _carry_out(self) -> bool:
         more = False
         for server in self._chunkservers.alive():
-            if self._raft.may_read():
+            is_unsearched = not server.reported and leftovers.held_below(self._tables)
+            if self._raft.may_read() and not is_unsearched:
                 walk = self._walks.setdefault(server.id, Walk())
                 more = await self._step(server, walk) or more
         return more
@@ -145,7 +146,10 @@ class Deletions:
             self._forget_taken_back(grace_s)
         due = []
         for handle, noted_ns in page:
-            if self._notes.is_copying(server, handle) or self._may_join_again(handle):
+            is_held = self._notes.is_copying(server, handle) or leftovers.is_held(
+                self._tables, handle
+            )
+            if is_held or self._may_join_again(handle):
                 walk.seen += 1
             elif self._is_over(server, handle, noted_ns, grace_s):
                 due.append(handle)

@@ -19,6 +19,7 @@ replica:
                                 state
     JOINING                     ignored: it was never a complete replica
     of an overlay               its map is brought up to date (`overlay_recovery`)
+    of a pack, or unpacked      see `master.packs.search`, for which reads wait, too
 
 An operator checks the result (`dfs meta recovered`), and ends the recovery. Then all servers
 register again, and are checked as usual. The reports are known only to this leader, while the new
@@ -36,6 +37,7 @@ from typing import Any
 
 import trio
 
+from dfs.chunk.handles import FILES_END, HandleSet, is_of_pack
 from dfs.errors import LEADS, Code, Failure, quoted
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import (
@@ -47,11 +49,13 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.metadata import GetChunks, Submit, SubmitDone
 from dfs.messages.recovery import GetRecovery, RecoveryStatus
+from dfs.namespace.records import key
 from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
 from master.chunks.overlay_recovery import WrittenOverlays
 from master.chunks.servers import Chunkservers
 from master.history.snapshots import damage
+from master.packs.search import PackSearch
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
@@ -63,26 +67,9 @@ log = logging.getLogger(__name__)
 ADOPTIONS_PER_COMMAND = 1024
 MISSING_SHOWN = 100
 _SCANNED_AT_ONCE = 1024  # chunks that are read before other tasks run
-_BITS = 15  # number of a handle's bits within a page of `Handles`
+STATUS_S = 5.0  # for so long a status waits for the search for packs
 
-
-class Handles:
-    """A set of chunk handles, with one bit for each.
-
-    It is kept in pages, since handles are close together.
-    """
-
-    def __init__(self) -> None:
-        self._pages: dict[int, bytearray] = {}
-
-    def add(self, handle: int) -> None:
-        page = self._pages.setdefault(handle >> _BITS, bytearray(1 << (_BITS - 3)))
-        page[(handle >> 3) & ((1 << (_BITS - 3)) - 1)] |= 1 << (handle & 7)
-
-    def __contains__(self, handle: int) -> bool:
-        page = self._pages.get(handle >> _BITS)
-        at = (handle >> 3) & ((1 << (_BITS - 3)) - 1)
-        return page is not None and bool(page[at] & (1 << (handle & 7)))
+Handles = HandleSet
 
 
 @dataclass(slots=True)
@@ -109,9 +96,9 @@ class Learned:
 class Recovery:
     """The recovery, as one leader sees it."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, search: PackSearch) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._chunkservers = chunkservers
+        self._chunkservers, self.search = chunkservers, search
         self._learned = Learned()
         self.overlays = WrittenOverlays(shared)
         # An earlier leader may have taken a version from only some of the servers that have it.
@@ -151,6 +138,9 @@ class Recovery:
         for server in self._unreported():
             text = f"the cluster recovers; chunkserver {server} has not reported what it has"
             raise Failure(Code.UNAVAILABLE, text, detail=LEADS)
+        if not self.search.is_settled:
+            why = self.search.problem or "it looks for packs"
+            raise Failure(Code.UNAVAILABLE, f"the cluster recovers; {why}", detail=LEADS)
         if not self.overlays.is_done:
             self.overlays.begin()
             text = "the cluster recovers; the maps of overlays are being updated"
@@ -197,11 +187,15 @@ class Recovery:
         handle, version, learned = replica.handle, replica.version, self._learned
         tally.replicas += 1
         chunk = queries.chunk_by_handle(self._tables, handle)
+        if chunk is None and is_of_pack(handle):
+            return []
         if chunk is None:
             tally.unknown += 1
             tally.unknown_bytes += replica.length_bytes
             return []
         if replica.state == ReplicaState.JOINING or replica.disk == DiskState.DEAD:
+            return []
+        if chunk.packing is not None or is_of_pack(handle):
             return []
         self.overlays.note(chunk)
         if version > chunk.version:
@@ -220,6 +214,7 @@ class Recovery:
     async def _get(self, request: Request) -> RecoveryStatus:
         message: GetRecovery = request.message
         if message.finish and self.in_progress():
+            await self.search.finish()
             await self.overlays.finish()
             await self._raft.propose(EndRecovery())
             log.warning("%s: the recovery is ended by an operator", self._env.name)
@@ -231,10 +226,11 @@ class Recovery:
         state = recovering(self._tables)
         if state is None:
             return RecoveryStatus(False)
+        await self.search.until_settled(STATUS_S)
         if not self._unreported():
             await self.overlays.finish()  # they may release bases that are gone
-        lacking = Handles()
-        missing, count = await self._missing(lacking)
+        lacking, is_settled = Handles(), self.search.is_settled
+        missing, count, packed = await self._missing(lacking)
         damaged = await self._snapshots_with(lacking) if count else ()
         return RecoveryStatus(
             True,
@@ -246,6 +242,10 @@ class Recovery:
             count,
             tuple(missing),
             damaged,
+            packed,
+            self.search.incomplete,
+            not is_settled,
+            self.search.problem,
         )
 
     async def _snapshots_with(self, handles: Handles) -> tuple[str, ...]:
@@ -263,17 +263,18 @@ class Recovery:
         counts = (tally.replicas, tally.unknown, tally.unknown_bytes, tally.behind)
         return (server, complete, *counts)
 
-    async def _missing(self, lacking: Handles) -> tuple[list[tuple[int, ...]], int]:
+    async def _missing(self, lacking: Handles) -> tuple[list[tuple[int, ...]], int, int]:
         """The first chunks without a reported replica, and their number. All go to `lacking`.
 
         A fresh chunk was never written, so it needs none. An overlay is missing as well if one of
-        its bases is.
+        its bases is, and a packed chunk if a pack or an item is. Also counts the packed chunks.
         """
         first: list[tuple[int, ...]] = []
-        count, chunks = 0, self._tables.scan(names.CHUNKS)
+        count, packed, chunks = 0, 0, self._tables.scan(names.CHUNKS, b"", key(FILES_END))
         while page := list(islice(chunks, _SCANNED_AT_ONCE)):
             for _, value in page:
                 chunk = Chunk.decode(value)
+                packed += chunk.packing is not None
                 if not (self._lacks(chunk) or any(map(self._lacks_base, chunk.bases))):
                     continue
                 count += 1
@@ -281,9 +282,11 @@ class Recovery:
                 if len(first) < MISSING_SHOWN:
                     first.append((chunk.inode, chunk.index, chunk.handle))
             await trio.lowlevel.checkpoint()
-        return first, count
+        return first, count, packed
 
     def _lacks(self, chunk: Chunk) -> bool:
+        if chunk.packing is not None:
+            return not self.search.adoptions.is_readable(chunk)
         return not (chunk.fresh or chunk.handle in self._learned.found)
 
     def _lacks_base(self, base: Base) -> bool:

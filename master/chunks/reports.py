@@ -35,7 +35,7 @@ from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
 from master.shared import Shared
-from master.state import queries
+from master.state import leftovers, queries
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -64,6 +64,7 @@ class Reports:
     async def _report(self, request: Request) -> ReportAnswer:
         message: ReportReplicas = request.message
         live = self._chunkservers.registered(message.server)
+        await self._recovery.search.report(message)
         if self._recovery.in_progress():
             return await self._recovery.report(message, request.connection)
         if not live.reported:
@@ -98,7 +99,8 @@ class Reports:
                 return True
         if chunk is None or server not in chunk.servers:
             noted = queries.deletion_noted(self._tables, server, replica.handle)
-            return noted is not None or self._notes.is_copying(server, replica.handle)
+            is_kept = noted is not None or leftovers.is_held(self._tables, replica.handle)
+            return is_kept or self._notes.is_copying(server, replica.handle)
         if not live.reported:
             live.seen.append(replica.handle)
         if replica.disk != DiskState.WORKS:  # there is nothing to resync: repair makes another copy

@@ -17,7 +17,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, ClassDefined, DefineClass, Storage, StorageClass
 from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
-from dfs.namespace.storage_classes import KEY_SHIFT, key_of
 from dfs.runtime.lock import Lock
 from master.chunks.servers import Chunkservers
 from master.packs import layouts
@@ -59,7 +58,9 @@ class ClassDefinitions:
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
             digest = await self._check_servers(one, old)
             if old is None:
-                one = replace(one, number=_next_number(known, digest), key_digest=digest)
+                one = replace(
+                    one, number=storage_classes.next_number(known, digest), key_digest=digest
+                )
             await self._jobs.propose(PutClass(one))
         return ClassDefined(one, warnings)
 
@@ -208,8 +209,3 @@ def _common_digest(name: str, storages: dict[int, Storage]) -> bytes:
     if first is None:
         raise refused(f"no chunkserver is alive to show the key {name}: see `dfs status`")
     return first
-
-
-def _next_number(known: Known, digest: bytes) -> int:
-    keys = {one.key_digest: key_of(number) for number, one in known.items()}
-    return keys.get(digest, max(keys.values()) + 1) << KEY_SHIFT | len(known)

@@ -13,7 +13,7 @@ from dfs.errors import Failure
 from dfs.messages.packs import DeleteBodies
 from master.packs.jobs import Jobs
 from master.shared import Shared
-from master.state import packs
+from master.state import leftovers, packs
 from master.state.pack_commands import ForgetObjects
 
 log = logging.getLogger(__name__)
@@ -46,7 +46,9 @@ class ObjectDeletions:
 
     async def _delete_due(self, bucket: str) -> None:
         jobs, now, before = self._jobs, self._env.clock.monotonic(), self._seen.get(bucket, {})
-        numbers = islice(packs.unneeded_in(self._tables, bucket), SEEN_MAX)
+        numbers = islice(
+            packs.unneeded_in(self._tables, bucket, leftovers.held_below(self._tables)), SEEN_MAX
+        )
         seen = {n: before.get(n, now) for n in numbers if not jobs.writes_object(bucket, n)}
         self._seen[bucket] = seen
         due = [n for n, since in seen.items() if now - since >= self._limits.deletion_grace_s]

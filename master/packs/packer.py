@@ -227,7 +227,7 @@ class Packer:
         jobs, one = self._jobs, job.storage_class
         locations = {chunk.handle: chunkmap.locate(self._tables, chunk) for chunk in batch}
         about = job.number, one.number, one.key_digest, await jobs.numbers(PACKS_PER_JOB)
-        order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes)
+        order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes, one)
         packed: Packed = await jobs.order(worker, order)
         left_out, chunks = packed.left_out, packed.chunks
         if chunks:

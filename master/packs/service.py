@@ -40,6 +40,7 @@ from master.packs.jobs import LASTING_FAILURES, Jobs
 from master.packs.objects import ObjectDeletions
 from master.packs.packer import Packer
 from master.packs.placing import Placing
+from master.packs.search import PackSearch
 from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
 from master.packs.walks import Repeated
 from master.shared import Shared
@@ -62,6 +63,7 @@ class PackService:
         self.jobs = Jobs(shared, chunkservers, resync, self.placing)
         self.packer = Packer(shared, chunkservers, resync, self.jobs)
         self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
+        self.search = PackSearch(shared, chunkservers, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
         self._census = Repeated(shared.env, self._take_census, lambda: math.inf)
         self.packer.on_committed = self.upkeep.surveys.wake
@@ -84,6 +86,7 @@ class PackService:
             nursery.start_soon(self.upkeep.surveys.run)
             nursery.start_soon(self.upkeep.watch)
             nursery.start_soon(self._census.run)
+            nursery.start_soon(self.search.run)
             nursery.start_soon(ObjectDeletions(self._shared, self.jobs).run)
 
     def wake(self) -> None:

@@ -10,7 +10,8 @@ is short. A pack is rewritten
 - if its code is `auto`, and no server can take a piece that has to move.
 
 Packs are not closed for this. The commit fails if a chunk has begun to use an item that was left
-out, and a chunk's commit fails if one of its items is gone.
+out, and a chunk's commit fails if one of its items is gone. While a recovery searches for packs, no
+item of an old pack counts as dead: a recipe that is not found yet may need it.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from master.packs.layouts import Form
 from master.packs.rebuilding import Rebuilding, judge
 from master.packs.walks import PAGE, Repeated, walk
 from master.shared import Shared
-from master.state import packs, queries, storage_classes
+from master.state import leftovers, packs, queries, storage_classes
 from master.state.pack_commands import CountDead, ReplaceBody
 from master.state.packs import NS, Pack
 
@@ -180,6 +181,8 @@ class Upkeep:
         one, tally = survey.rules.get(pack.storage_class), survey.classes.get(pack.storage_class)
         if one is None or tally is None:
             return
+        if pack.number < leftovers.held_below(self._tables):
+            pack = replace(pack, dead=0)
         body, share = pack.body, pack.dead / max(1, item_sets.decode(pack.items).bit_count())
         copies = sum(map(len, packs.servers_of(self._tables, body))) or 1
         stored = body.piece_bytes * copies
@@ -291,18 +294,20 @@ class Upkeep:
 
     async def _rewrite(self, pack: Pack, one: StorageClass, worker: int) -> None:
         jobs, old = self._jobs, self._jobs.placing.place_of(pack.body)
-        kept = await self._used(pack.number)
+        present = kept = item_sets.decode(pack.items)  # after a recovery, uses may name others
+        if pack.number >= leftovers.held_below(self._tables):
+            kept &= await self._used(pack.number)
         if not kept:
             return
         with jobs.noting(one.number, REWRITE), jobs.begin(one) as job:
-            order = RewritePack(job.number, old, item_sets.encode(kept))
+            order = RewritePack(job.number, old, item_sets.encode(kept), one)
             new: NewBody = await jobs.order(worker, order)
             buckets = one.bucket, pack.body.bucket
             await jobs.verify(VerifyBodies((new.place,), (), old, order.items), worker, buckets)
             now = packs.find(self._tables, pack.number)
             if now is None:
                 return
-            if await self._used(pack.number) & ~kept:
+            if await self._used(pack.number) & present & ~kept:
                 raise Failure(Code.STALE_VERSION, f"pack {pack.number:x} got new uses meanwhile")
             await jobs.commit(
                 job, ReplaceBody(NewBody(new.place, order.items), pack.body.number, now.changes)

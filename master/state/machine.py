@@ -38,6 +38,7 @@ from master.state import (
     numbers,
     orphans,
     pack_commands,
+    pack_recovery,
     packing,
     quotas,
     recovery,
@@ -148,6 +149,7 @@ def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
         snapshots.begin(transaction)
     if before < AT_REST <= command.level:
         storage_classes.begin(transaction.tables, is_new=command.is_new)
+        recovery.freeze_late(transaction)
     return answer
 
 
@@ -190,6 +192,11 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     SetAccess: snapshots.set_access,
     NoteTime: clock_jumps.note_time,
     ResetTime: clock_jumps.reset_time,
+    pack_commands.NoteLeftovers: pack_recovery.note_leftovers,
+    pack_commands.AdoptBody: pack_recovery.adopt_body,
+    pack_commands.AdoptPacked: pack_recovery.adopt_packed,
+    pack_commands.AdoptUnpacked: pack_recovery.adopt_unpacked,
+    pack_commands.EndSearch: pack_recovery.end_search,
     pack_commands.PutClass: storage_classes.put_class,
     pack_commands.PlanReplicas: packing.plan_replicas,
     pack_commands.CommitPacked: packing.commit_packed,

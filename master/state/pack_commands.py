@@ -7,8 +7,59 @@ command names what it relies on, and is skipped or refused if that has changed.
 from __future__ import annotations
 
 from dfs.messages.classes import StorageClass
-from dfs.messages.packs import NewBody, PackedChunk
+from dfs.messages.packs import Body, FoundBody, NewBody, PackedChunk
 from dfs.rpc.codec import Message
+from master.state.commands import Adoption
+
+
+class ChosenBody(Message, tag=586):
+    """A body that a search has found, its items, and how many `copies` it should have if whole."""
+
+    found: FoundBody
+    items: bytes
+    copies: int
+
+
+class NoteLeftovers(Message, tag=581):
+    """A search has found these replicas and objects, which no pack has. Answers Done.
+
+    They are recorded for deletion, and the next handle rises above them. `bodies` are their labels.
+    """
+
+    bodies: tuple[FoundBody, ...]
+    replicas: tuple[tuple[int, int], ...]
+    objects: tuple[tuple[str, int], ...] = ()
+
+
+class AdoptBody(Message, tag=582):
+    """Give a pack another body or other parts, if it still has the `old` ones. Answers Done."""
+
+    old: Body
+    new: ChosenBody
+
+
+class AdoptPacked(Message, tag=583):
+    """Give chunks these recipes, each if it still has the version before it. Answers Done.
+
+    The packs and the class that they need are created, unless they exist.
+    """
+
+    definition: StorageClass
+    bodies: tuple[ChosenBody, ...]
+    chunks: tuple[tuple[int, PackedChunk], ...]
+
+
+class AdoptUnpacked(Message, tag=584):
+    """These replicas have all blocks of their chunks, which drop recipe and map. Answers Done."""
+
+    adoptions: tuple[Adoption, ...]
+    copies: int
+
+
+class EndSearch(Message, tag=585):
+    """Remove up to `limit` rows of found bodies; without any, end the search. Answers Done."""
+
+    limit: int
 
 
 class PutClass(Message, tag=570):

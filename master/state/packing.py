@@ -51,10 +51,10 @@ def may_pack(tables: Tables, chunk: Chunk, storage_class: int) -> bool:
     is_empty = chunk.fresh and not chunk.bases
     if is_there or is_empty or not chunk.references or chunk.storage_class != storage_class:
         return False
-    return not _has_deferred_size(tables, chunk)
+    return not has_deferred_size(tables, chunk)
 
 
-def _has_deferred_size(tables: Tables, chunk: Chunk) -> bool:
+def has_deferred_size(tables: Tables, chunk: Chunk) -> bool:
     inode = find_inode(tables, chunk.inode) if deferred_sizes.find(tables, chunk.inode) else None
     return inode is not None and deferred_sizes.end_chunk(inode.size_bytes) == chunk.index
 
@@ -114,7 +114,8 @@ def _has_items(
 def add_pack(transaction: Transaction, storage_class: int, new: NewBody) -> None:
     """Create a pack. A chunk has to use it in the same step."""
     packs.add_body(transaction, new.place)
-    pack = Pack(storage_class, new.place.body, new.items, released_s=transaction.now_ns // NS)
+    now_s = transaction.now_ns // NS
+    pack = Pack(storage_class, new.place.body, new.items, released_s=now_s, made_s=now_s)
     packs.put(transaction.tables, pack)
 
 

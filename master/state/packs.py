@@ -11,6 +11,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "pack u", # pack, # chunk             the items that it uses (`dfs.chunk.item_sets`)
     "pack h", u32 class, hook, # 2^63 - chunk     nothing; the newest chunk comes first
     "pack x", bucket, NUL, # body         i64 time in ns since when that body is to be deleted
+    "pack f", "pack s"                    see `master.state.leftovers`
     "pack c"                              see `master.state.storage_classes`
 """
 
@@ -51,6 +52,7 @@ class Pack(Message, tag=590):
     dead: int = 0
     is_counted: bool = False
     released_s: int = 0
+    made_s: int = 0  # when a job committed it; 0 if a recovery has found it
 
     @property
     def number(self) -> int:
@@ -104,9 +106,9 @@ def next_bucket(tables: Readable, after: str) -> str:
     return next((at[len(OBJECTS) : -9].decode() for at, _ in found), "")
 
 
-def unneeded_in(tables: Readable, bucket: str) -> Iterator[int]:
-    """Yield the bodies that are to be deleted from a bucket."""
-    found = tables.scan(SETTINGS, object_key(bucket, 0), object_key(bucket, NUMBER_END))
+def unneeded_in(tables: Readable, bucket: str, first: int = 0) -> Iterator[int]:
+    """Yield the bodies that are to be deleted from a bucket, from that number on."""
+    found = tables.scan(SETTINGS, object_key(bucket, first), object_key(bucket, NUMBER_END))
     return (key_number(at, len(at) - 8) for at, _ in found)
 
 

@@ -11,7 +11,9 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_re
     inodes        the next one, and every `data_version`, go up by JUMP: an old client may
                   know a later file under the same number, or later data of the same version
     chunks        the next handle goes up by JUMP: servers may hold later chunks; so does the next
-                  version of each (`replicas.next_version`): they may hold later versions
+                  version of each (`replicas.next_version`): they may hold later versions. Both
+                  also go up with the time, since the dump may have been loaded before
+    packs         the search for them begins, and may outlast the recovery (`leftovers`)
     extents       each one's generation goes up by JUMP and a truncation to the size is pending:
                   what was written beyond it later must read as zeros when the file grows again.
                   None is pending for a chunk that stores a deferred size
@@ -37,6 +39,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 
 from dfs.chunk import bitmaps
+from dfs.chunk.handles import FILES_END
 from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, RECOVERY_JUMP
@@ -54,9 +57,10 @@ from dfs.namespace.records import (
 from dfs.runtime import WriteBatch
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import chunkmap, deferred_sizes, past, records, references, snapshots
+from master.state import chunkmap, deferred_sizes, leftovers, past, records, references, snapshots
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
+from master.state.leftovers import Search
 from master.state.level import level_at_least
 from master.state.quota_use import without_promises
 from master.state.records import Chunk, Counters, Orphan, OrphanKind
@@ -66,6 +70,7 @@ from master.tables import Tables
 RECOVERING_KEY = b"recovering"
 WRITABLE_KEY = b"writable from"
 JUMP = RECOVERY_JUMP
+HANDLES_PER_S = 1 << 16  # more than a cluster gives out, on average
 PAGE = 4096  # records rewritten per transaction
 
 _RECOVERING = struct.Struct(">BqQ")
@@ -111,7 +116,7 @@ def adopt_replicas(transaction: Transaction, command: AdoptReplicas) -> Done:
     state = recovering(transaction.tables)
     if state is None:
         return Done()
-    raised = sum(_adopt(transaction, adoption) for adoption in command.adoptions)
+    raised = sum(adopt(transaction, adoption) for adoption in command.adoptions)
     for handle, blocks in command.taken:
         _adopt_blocks(transaction, handle, bitmaps.decode(blocks))
     changed = replace(state, adopted=state.adopted + raised)
@@ -127,7 +132,7 @@ def _adopt_blocks(transaction: Transaction, handle: int, blocks: int) -> None:
         transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
 
 
-def _adopt(transaction: Transaction, adoption: Adoption) -> bool:
+def adopt(transaction: Transaction, adoption: Adoption) -> bool:
     """Apply one adoption. Returns whether the chunk's version has risen."""
     tables, server = transaction.tables, adoption.server
     chunk = chunkmap.find_chunk(tables, adoption.handle)
@@ -149,10 +154,31 @@ def _adopt(transaction: Transaction, adoption: Adoption) -> bool:
 
 def end_recovery(transaction: Transaction, command: EndRecovery) -> Done:
     """End the recovery: the chunk map is authoritative again. Does nothing without a recovery."""
-    transaction.tables.delete(names.SETTINGS, RECOVERING_KEY)
     if transaction.level >= AT_REST:
+        hold_all(transaction)
         transaction.tables.delete(names.SETTINGS, WRITABLE_KEY)
+    transaction.tables.delete(names.SETTINGS, RECOVERING_KEY)
     return Done()
+
+
+def hold_all(transaction: Transaction) -> None:
+    """During a recovery: count all numbers so far as old. The next handle may have risen."""
+    tables, search = transaction.tables, leftovers.search(transaction.tables)
+    if search is not None and recovering(tables) is not None:
+        raised = Search(transaction.counters.next_handle, search.dumped_s, search.is_frozen)
+        tables.put(names.SETTINGS, leftovers.SEARCH, raised.encode())
+
+
+def freeze_late(transaction: Transaction) -> None:
+    """The state has risen to level 4. If it recovers, freeze its chunks as `begin` would have."""
+    tables, search = transaction.tables, leftovers.search(transaction.tables)
+    if search is not None and recovering(tables) is not None:
+        frontier = transaction.counters.next_handle
+        catalog = snapshots.catalog(tables)._replace(frontier=frontier)
+        tables.put(names.SETTINGS, snapshots.CATALOG, catalog.encode())
+        tables.put(
+            names.SETTINGS, leftovers.SEARCH, Search(frontier, search.dumped_s, True).encode()
+        )
 
 
 # -- the beginning, on a store that no master serves
@@ -173,16 +199,20 @@ def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     assert stored is not None, "the state has no counters"
     counters = Counters.decode(stored)
     counters.next_inode += JUMP
-    counters.next_handle += JUMP
+    counters.next_handle += JUMP + max(0, state.since_ns) // 10**9 * HANDLES_PER_S
     counters.sessions = 0
-    if max(counters.next_inode, counters.next_handle) >= NUMBER_END:
+    if counters.next_inode >= NUMBER_END or counters.next_handle >= FILES_END:
         raise Failure(Code.CONFIG, "this cluster was refounded too often: numbers run out")
     batch = WriteBatch()
     batch.put(names.COUNTERS, records.COUNTERS_KEY, counters.encode())
     batch.put(names.SETTINGS, RECOVERING_KEY, state.encode())
     batch.put(names.SETTINGS, records.VERSIONS_KEY, _versions_given_out(tables, state.since_ns))
-    if level_at_least(tables, AT_REST):
+    if is_frozen := level_at_least(tables, AT_REST):
         _freeze(tables, batch, counters.next_handle)
+    earlier = leftovers.search(tables)
+    dumped_s = counters.now_ns // 10**9 if earlier is None else earlier.dumped_s
+    search = Search(counters.next_handle, dumped_s, is_frozen)
+    batch.put(names.SETTINGS, leftovers.SEARCH, search.encode())
     yield batch
 
 

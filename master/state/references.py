@@ -14,7 +14,7 @@ from dfs.messages.packs import Body
 from dfs.namespace.records import key, key2
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.state import packs, records
+from master.state import leftovers, packs, records
 from master.state.chunkmap import find_chunk
 from master.state.records import Base, Chunk
 from master.state.transaction import Transaction
@@ -87,6 +87,8 @@ def release_packs(transaction: Transaction, chunk: Chunk) -> None:
 
 def drop_body(transaction: Transaction, body: Body) -> None:
     """Remove the rows of a body that no pack has any more, and record it for deletion."""
+    if body.number < leftovers.held_below(transaction.tables):
+        leftovers.note(transaction.tables, leftovers.as_found(transaction.tables, body))
     if body.bucket:
         packs.note_object(transaction, body.bucket, body.number)
     for handle in body.handles:

@@ -11,11 +11,13 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.common import Done
 from dfs.namespace.records import decode_blob, encode_blob, key
-from dfs.namespace.storage_classes import NUMBER_END
+from dfs.namespace.storage_classes import KEY_SHIFT, NUMBER_END, key_of
 from dfs.namespace.tables import Readable
 from dfs.rpc.codec import Message, decode_as, encode
 from master.state.pack_commands import PutClass
@@ -69,6 +71,28 @@ def put_class(transaction: Transaction, command: PutClass) -> Done:
         raise Failure(Code.BAD_MESSAGE, f"{command.storage_class.number} is no number of a class")
     _put(transaction.tables, command.storage_class)
     return Done()
+
+
+def next_number(known: dict[int, StorageClass], key_digest: bytes) -> int:
+    """Return the number of a new class with that key."""
+    keys = {one.key_digest: key_of(number) for number, one in known.items()}
+    return keys.get(key_digest, max(keys.values()) + 1) << KEY_SHIFT | len(known)
+
+
+def adopt(tables: Tables, one: StorageClass) -> int:
+    """Return the number of the class that a pack's trailer describes. Creates it if necessary.
+
+    Its old number may be taken. So may its name, by a class with another key.
+    """
+    known = by_number(tables)
+    by_name = {other.name.lower(): other for other in known.values()}
+    if by_name.get(one.name.lower(), one).key_digest != one.key_digest:
+        one = replace(one, name=f"{one.name[:50]}-{one.key_digest.hex()[:8] or 'plain'}")
+    if one.name.lower() in by_name:
+        return by_name[one.name.lower()].number
+    one = replace(one, number=next_number(known, one.key_digest), then=NEVER, idle_s=0)
+    _put(tables, one)
+    return one.number
 
 
 def _put(tables: Tables, one: StorageClass) -> None:

@@ -1,0 +1,225 @@
+"""Searches chunkservers and buckets for what was packed, rewritten or unpacked after a dump.
+
+A round reads the labels of leftovers, and lists the buckets (`inventory`). Then packs get their
+best bodies, and chunks their recipes (`adoption`). Trailers are read of the packs with leftovers,
+and of those that a job may have been committing when the dump was made. A round is repeated for
+each server or bucket that comes late, also after the operator has ended the recovery.
+
+The search ends when the recovery has ended, every registered server has reported, every bucket was
+listed, and the last round has left nothing to do. Only then are leftovers deleted. A new leader
+finds the search in the state, and begins with the reports.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import TypeVar
+
+import trio
+
+from dfs.errors import Code, Failure
+from dfs.messages.cluster import ReportReplicas
+from dfs.namespace.records import NUMBER_END
+from dfs.runtime.broadcast import Broadcast
+from dfs.upgrade.levels import AT_REST
+from master.chunks.servers import Chunkservers
+from master.chunks.work_queue import WorkKind
+from master.packs.adoption import Adoptions
+from master.packs.inventory import Inventory
+from master.packs.jobs import Jobs
+from master.packs.walks import walk
+from master.shared import Shared
+from master.state import leftovers, packs, queries, storage_classes
+from master.state.level import level_at_least
+from master.state.pack_commands import EndSearch
+from master.state.packs import Pack
+from master.state.recovery import recovering
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+AT_ONCE = 16  # packs, servers or buckets
+LOOK_S = 0.25
+AGAIN_S, AGAIN_MAX_S = 1.0, 30.0  # after a round with a problem
+LEVEL_S = 5.0  # for the state to rise to the level of packs
+COMMIT_S = 3600  # more than the commands of one job are apart
+ENDED_AT_ONCE = 1024  # rows
+
+
+class PackSearch:
+    """The search of one leadership. `problem` is what has kept the last round from its end.
+
+    `has_packs`: leftovers exist, so all chunkservers have known the level of packs.
+    """
+
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, jobs: Jobs) -> None:
+        self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
+        self._chunkservers, self._jobs = chunkservers, jobs
+        self._inventory = Inventory(shared, chunkservers, jobs)
+        self.adoptions = Adoptions(shared, self._inventory, jobs)
+        self._reported: dict[int, object] = {}  # by server: its registration, once it has reported
+        self._due_at, self._again_s = 0.0, AGAIN_S  # of the next round; monotonic
+        self._is_running = self._is_urgent = self.has_packs = False
+        self._quiet_since = 0.0
+        self._done = Broadcast()
+        self.problem = ""
+        self.incomplete = 0  # packs with too few pieces
+        self.is_on = leftovers.search(self._tables) is not None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the state has all that the reported servers and the buckets have."""
+        return not self.is_on or (self._due_at == math.inf and not self._is_running)
+
+    async def report(self, message: ReportReplicas) -> None:
+        """Learn from a page of a server's report. Raises Failure."""
+        if not self.is_on:
+            return
+        live = self._chunkservers.registration(message.server)
+        is_news = await self._inventory.report(message.server, message.replicas)
+        self.has_packs |= is_news
+        if message.last and self._reported.get(message.server) is not live:
+            self._reported[message.server], is_news = live, True
+        if is_news:
+            self._due_at = 0.0
+
+    async def finish(self) -> None:
+        """Return after a round that has all reports so far, whether or not it had a problem."""
+        while not self.is_settled:
+            was_running, self._is_urgent = self._is_running, True
+            self._due_at = self._due_at if was_running else 0.0
+            await self._done.wait()
+            if self.problem and not was_running:
+                return
+
+    async def until_settled(self, timeout_s: float) -> None:
+        """Wait for a round that is about to end."""
+        with self._env.clock.move_on_after(timeout_s):
+            while not (self.is_settled or self.problem or self.awaited()):
+                await self._done.wait()
+
+    def awaited(self) -> list[int]:
+        """Return the registered servers that have not reported to this leader."""
+        known, servers = self._chunkservers, queries.servers(self._tables)
+        registered = ((server, known.registration(server)) for server, _, _ in servers)
+        return [s for s, live in registered if live is None or self._reported.get(s) is not live]
+
+    async def run(self) -> None:
+        """Search until that has ended."""
+        clock = self._env.clock
+        while self.is_on:
+            await clock.sleep(LOOK_S)
+            try:
+                await self._step()
+            except Failure as failure:
+                log.info("%s: the search for packs waits: %s", self._env.name, failure.message)
+
+    async def _step(self) -> None:
+        now, awaited = self._env.clock.monotonic(), self.awaited()
+        is_early = self._chunkservers.may_return() or any(map(self._chunkservers.find, awaited))
+        if now >= self._due_at and (self._is_urgent or not (awaited and is_early)):
+            await self._round()
+        elif self.is_settled and not awaited and self._may_end(now):
+            if await self._inventory.unlisted():
+                self._due_at = 0.0
+            while self.is_on and self.is_settled and not self.awaited():
+                await self._jobs.propose(EndSearch(ENDED_AT_ONCE))
+                self.is_on = leftovers.search(self._tables) is not None
+
+    def _may_end(self, now: float) -> bool:
+        """Leftovers get the usual grace period, and stay while repair makes copies."""
+        queue = self._jobs.queue
+        is_repairing = queue.running(WorkKind.ENDANGERED) + queue.running(WorkKind.UNDER_REPLICATED)
+        is_over = now >= self._quiet_since + self._limits.deletion_grace_s and not is_repairing
+        return is_over and queue.may_work() and level_at_least(self._tables, AT_REST)
+
+    # -- one round
+
+    async def _round(self) -> None:
+        self._due_at, self._is_running, self._is_urgent = math.inf, True, False
+        problems, before = list[str](), self.adoptions.changes
+        try:
+            await self._search(problems)
+        except Failure as failure:
+            problems.append(failure.message)
+        self._quiet_since = now = self._env.clock.monotonic()
+        if problems and problems[0] != self.problem:
+            log.warning("%s: the search for packs is not complete: %s", self._env.name, problems[0])
+        self._is_running, self.problem = False, "".join(problems[:1])
+        if problems:
+            self._due_at = min(self._due_at, now + self._again_s)
+        self._again_s = min(AGAIN_MAX_S, 2 * self._again_s) if problems else AGAIN_S
+        if self.adoptions.changes > before and recovering(self._tables) is None:
+            self._chunkservers.register_anew()  # so that the new parts are judged
+        self._done.notify_all()
+
+    async def _search(self, problems: list[str]) -> None:
+        inventory, adoptions = self._inventory, self.adoptions
+        if not await self._has_level():
+            return
+        await _each(problems, inventory.read_labels, inventory.unread())
+        await _each(problems, inventory.list_bucket, await inventory.unlisted())
+        before = -1
+        while adoptions.changes != before:  # a chunk's new form may have released another's pack
+            before, self.incomplete = adoptions.changes, 0
+            adoptions.forget()
+            for some in self._found():
+                await _each(problems, adoptions.take_body, some)
+            for some in self._found():
+                await _each(problems, adoptions.take_recipes, some)
+                self.incomplete += sum(map(adoptions.is_incomplete, some))
+            await walk(
+                self._env, partial(packs.after, self._tables), partial(self._visit, problems)
+            )
+
+    def _found(self) -> Iterator[list[int]]:
+        number = NUMBER_END
+        while some := list(
+            dict.fromkeys(islice(leftovers.packs_below(self._tables, number), AT_ONCE))
+        ):
+            number = some[-1]
+            yield some
+
+    async def _visit(self, problems: list[str], value: bytes) -> None:
+        pack, search = storage_classes.decode_row(Pack, value), leftovers.search(self._tables)
+        is_old = search is not None and pack.number < search.below
+        if search and is_old and pack.made_s and pack.made_s >= search.dumped_s - COMMIT_S:
+            await _each(problems, self.adoptions.take_recipes, [pack.number])
+
+    async def _has_level(self) -> bool:
+        """Whether the state can have packs. Raises Failure if it cannot, and there are some."""
+        if level_at_least(self._tables, AT_REST):
+            return True
+        for bucket in await self._inventory.unlisted():
+            self.has_packs |= await self._inventory.has_objects(bucket)
+        if not self.has_packs:
+            return False
+        with self._env.clock.move_on_after(LEVEL_S):
+            while not level_at_least(self._tables, AT_REST):
+                await self._env.clock.sleep(LOOK_S)
+            return True
+        text = "there are packs, and a node or client is too old for them: see `dfs status`"
+        raise Failure(Code.UNAVAILABLE, text)
+
+
+async def _each(
+    problems: list[str], work: Callable[[T], Awaitable[None]], items: Sequence[T]
+) -> None:
+    """Work on several items at a time. The first Failure goes to `problems`."""
+    left = iter(items)
+
+    async def worker() -> None:
+        for item in left:
+            try:
+                await work(item)
+            except Failure as failure:
+                problems[:] = problems or [failure.message]
+
+    async with trio.open_nursery() as nursery:
+        for _ in items[:AT_ONCE]:
+            nursery.start_soon(worker)
