@@ -306,7 +306,8 @@ def unreported(status: RecoveryStatus) -> list[int]:
 def recovery_report(status: RecoveryStatus) -> list[str]:
     """Return the report of `dfs meta recovered`."""
     if not status.under_way:
-        return ["no recovery is in progress"]
+        waits = f"old packs are not compacted or deleted yet: {status.search_problem}"
+        return ["no recovery is in progress", *[waits] * bool(status.search_problem)]
     began = output.timestamp(status.since_ns)
     lines = [f"recovering since {began}, from {status.source}", ""]
     rows = [["chunkserver", "reported", "replicas", "unknown", "bytes of them", "behind"]]

@@ -51,9 +51,9 @@ class Packs:
     def tables(self):
         return self.cluster.leading().tables
 
-    async def write(self, name: bytes, data: bytes) -> int:
+    async def write(self, name: bytes, data: bytes, *, sync: bool = False) -> int:
         self.files[name] = data
-        return await write_file(self.client, name, data)
+        return await write_file(self.client, name, data, sync=sync)
 
     async def remove(self, name: bytes) -> None:
         del self.files[name]

@@ -4,20 +4,28 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
+import trio
+from msgspec.structs import replace
 
 from dfs.client import classes
+from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
-from dfs.messages.cluster import ServerMode, SetServerMode
+from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.recovery import RecoveryStatus
 from dfs.rpc.codec import Message
 from master.backup import actions, refounding
+from master.packs import upkeep
+from master.packs.adoption import Adoptions
 from master.packs.jobs import Jobs
 from master.packs.packer import Packer
-from master.state import leftovers, queries, storage_classes
+from master.packs.search import PackSearch
+from master.state import deferred_sizes, leftovers, queries, recovery, storage_classes
 from master.state.level import level_of
 from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.upgrade import Upgrade
@@ -28,6 +36,7 @@ from tests.support.scenarios import content
 from tests.support.sim_packs import Packs, simulate
 from tests.support.sim_recovery import make_dump
 
+long = partial(pytest.param, marks=pytest.mark.long)
 SLOW_DELETION = Knobs(small_files=False, deletion_grace_s=20.0)
 
 
@@ -64,13 +73,14 @@ async def end(p: Packs) -> None:
     await sim_recovery.recovery(p.client, finish=True)
 
 
-async def settle(p: Packs, *, findings: tuple[str, ...] = ()) -> None:
+async def settle(p: Packs, *, lost: bytes = b"") -> None:
     """Wait for the end of the search. Then all files are right, and nothing is left over."""
     await p.until(lambda: leftovers.search(p.tables) is None)
-    await p.cluster.until_clean()
+    if not lost:  # the records of a lost chunk's replicas stay
+        await p.cluster.until_clean()
     await p.check()
     checked = await p.cluster.fsck(p.client, deep=True)
-    assert sorted({one.kind for one in checked.findings}) == list(findings), checked.findings
+    assert {one.path for one in checked.findings} == ({lost} if lost else set()), checked.findings
 
 
 async def recover(p: Packs, dump: bytes) -> RecoveryStatus:
@@ -86,13 +96,13 @@ async def recover(p: Packs, dump: bytes) -> RecoveryStatus:
 
 async def two_files(p: Packs, k: int = 2, m: int = 2) -> None:
     await p.change(k=k, m=m)
-    await p.write(b"a", content(1, 70_000))
-    await p.write(b"b", content(2, 50_000))
+    await p.write(b"a", content(1, 70_000), sync=True)
+    await p.write(b"b", content(2, 50_000), sync=True)
 
 
 async def overlay(p: Packs) -> None:
     """A file of which one block is in an overlay."""
-    inode = await p.write(b"f", content(3, 3 * BLOCK_BYTES))
+    inode = await p.write(b"f", content(3, 3 * BLOCK_BYTES), sync=True)
     await classes.freeze(p.client)
     file = await p.client.open_file(inode, ROOT, write=True)
     await file.write(0, b"new")
@@ -115,13 +125,13 @@ def at_commit(monkeypatch, kind: type, act: Callable[[], Awaitable[object]]) -> 
     monkeypatch.setattr(Jobs, "commit", interrupted)
 
 
-@pytest.mark.parametrize("code", [(2, 2), (0, 0)])
+@pytest.mark.parametrize("code", [(2, 2), long((0, 0))])
 def test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded(tmp_path, code) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p, *code)
         dump = await dumped(p)
         await p.apply()
-        await p.write(b"later", content(4, 40_000))
+        await p.write(b"later", content(4, 40_000), sync=True)
         await p.apply()
         del p.files[b"later"]
         found = await recover(p, dump)
@@ -136,7 +146,7 @@ def test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded(tmp_
             await p.check()
             assert (await status(p)).missing_chunks == 1
             await end(p)
-            await settle(p, findings=("lost-chunk", "missing-replica"))
+            await settle(p, lost=b"/b")
 
     simulate(tmp_path, 4, scenario)
 
@@ -144,7 +154,7 @@ def test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded(tmp_
 def test_a_pack_is_found_after_it_was_compacted_and_its_pieces_were_rebuilt(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)
-        await p.write(b"gone", content(5, 30_000))
+        await p.write(b"gone", content(5, 30_000), sync=True)
         await p.apply()
         before = await dumped(p)
         await p.remove(b"gone")
@@ -158,7 +168,7 @@ def test_a_pack_is_found_after_it_was_compacted_and_its_pieces_were_rebuilt(tmp_
         async with recovering(p, before):
             assert (await status(p)).missing_chunks == 1
             await end(p)
-            await settle(p, findings=("lost-chunk",))
+            await settle(p, lost=b"/gone")
             await p.change(k=3, m=2)
             await p.until(lambda: p.packs()[0].body.k == 3)
 
@@ -167,7 +177,7 @@ def test_a_pack_is_found_after_it_was_compacted_and_its_pieces_were_rebuilt(tmp_
 
 def test_a_class_and_a_bucket_that_the_dump_lacks_are_found_despite_errors(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
-        inodes = [await p.write(b"%d" % n, content(n, 20_000)) for n in range(3)]
+        inodes = [await p.write(b"%d" % n, content(n, 20_000), sync=True) for n in range(3)]
         await p.apply()
         dump, outside = await dumped(p), await p.put_bucket("cold")
         p.put_key("secret")
@@ -221,7 +231,7 @@ def test_an_overlay_needs_no_bases_once_it_was_packed(
     simulate(tmp_path, 4, scenario)
 
 
-@pytest.mark.parametrize("kind", [CommitPacked, ReplaceBody, CommitUnpacked])
+@pytest.mark.parametrize("kind", [CommitPacked, long(ReplaceBody), long(CommitUnpacked)])
 def test_what_the_dump_would_delete_stays_if_it_was_committed_since(
     tmp_path, monkeypatch, kind
 ) -> None:
@@ -248,6 +258,7 @@ def test_what_the_dump_would_delete_stays_if_it_was_committed_since(
     simulate(tmp_path, 5, scenario)
 
 
+@pytest.mark.long
 def test_replicas_and_bodies_that_await_deletion_are_preferred(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)
@@ -270,8 +281,9 @@ def test_replicas_and_bodies_that_await_deletion_are_preferred(tmp_path) -> None
 
 def test_a_replica_that_is_older_than_the_source_of_a_recipe_is_not_used(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
-        inode = await p.write(b"f", content(1, 30_000))
+        inode = await p.write(b"f", content(1, 30_000), sync=True)
         dump = await dumped(p)
+        await p.world.clock.sleep(60)  # the replicas come to rest
         away = (await p.client.chunk_map(inode, 0, 1)).chunks[0].replicas[-1].server
         p.world.crash(f"chunkserver-{away}", power_loss=False)
         file = await p.client.open_file(inode, ROOT, write=True)
@@ -291,10 +303,10 @@ def test_a_replica_that_is_older_than_the_source_of_a_recipe_is_not_used(tmp_pat
 
 def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
-        await p.write(b"old", content(1, 300_000))
-        await p.write(b"other", content(2, 40_000))
+        await p.write(b"old", content(1, 300_000), sync=True)
+        await p.write(b"other", content(2, 40_000), sync=True)
         await p.apply()
-        await p.write(b"similar", content(1, 300_000) + content(3, 200_000))
+        await p.write(b"similar", content(1, 300_000) + content(3, 200_000), sync=True)
         dump = await dumped(p)
         await p.change(k=3, m=2)
         await p.until(lambda: p.packs()[0].body.m)
@@ -310,7 +322,7 @@ def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tm
             p.world.restart("chunkserver-3")
             await p.world.clock.sleep(15)
             await p.check()
-            assert leftovers.search(p.tables) is not None
+            assert "chunkservers 4, 5" in actions.recovery_report(await status(p))[-1]
             for server in (4, 5):
                 p.world.restart(f"chunkserver-{server}")
             await settle(p)
@@ -318,12 +330,13 @@ def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tm
     simulate(tmp_path, 5, scenario)
 
 
+@pytest.mark.long
 def test_no_item_is_compacted_away_that_a_late_recipe_needs(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
-        await p.write(b"old", content(1, 300_000))
-        await p.write(b"other", content(2, 40_000))
+        await p.write(b"old", content(1, 300_000), sync=True)
+        await p.write(b"other", content(2, 40_000), sync=True)
         await p.apply()
-        await p.write(b"similar", content(1, 300_000) + b"more")
+        await p.write(b"similar", content(1, 300_000) + b"more", sync=True)
         dump, early = await dumped(p), p.servers(p.packs()[0])
         for server in early:
             await p.client.cluster_call(SetServerMode(server, ServerMode.MAINTENANCE, "", 600.0))
@@ -346,7 +359,7 @@ def test_no_item_is_compacted_away_that_a_late_recipe_needs(tmp_path) -> None:
     simulate(tmp_path, 6, scenario)
 
 
-@pytest.mark.parametrize("away", [(), (4,)])
+@pytest.mark.parametrize("away", [long(()), (4,)])
 def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch, away) -> None:
     world, rise, may_rise = World(1), Upgrade._raise, []
 
@@ -362,7 +375,7 @@ def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch
             await cluster.until_registered(client, 4)
             p = Packs(cluster, client, {})
             await p.until(lambda: level_of(p.tables) == 3)
-            inode = await p.write(b"a", content(1, 70_000))
+            inode = await p.write(b"a", content(1, 70_000), sync=True)
             dump = await dumped(p)
             may_rise.append(True)
             await p.until(lambda: level_of(p.tables) == 4)
@@ -381,6 +394,7 @@ def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch
     world.run(main)
 
 
+@pytest.mark.long
 def test_a_surviving_master_that_lags_finds_the_packs(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)
@@ -400,3 +414,101 @@ def test_a_surviving_master_that_lags_finds_the_packs(tmp_path) -> None:
             await settle(p)
 
     simulate(tmp_path, 4, scenario, masters=3)
+
+
+@pytest.mark.parametrize("has_labels", [long(False), True])
+def test_the_body_of_a_job_that_was_never_committed_is_deleted(
+    tmp_path, monkeypatch, has_labels
+) -> None:
+    async def scenario(p: Packs) -> None:
+        await two_files(p)
+        await p.apply()
+        dump, stopped = await dumped(p), trio.Event()
+
+        async def stop(*_) -> None:
+            stopped.set()
+            await trio.sleep_forever()
+
+        monkeypatch.setattr(Jobs, "commit" if has_labels else "verify", stop)
+        await p.remove(b"b")
+        await p.until(lambda: p.packs()[0].users == 1)
+        p.cluster.leadership().packs.upkeep.rewrite(body := p.packs()[0].body)
+        await stopped.wait()
+        monkeypatch.undo()
+        p.files[b"b"] = content(2, 50_000)
+        await recover(p, dump)
+        assert p.packs()[0].body == body
+
+    simulate(tmp_path, 4, scenario)
+
+
+def test_a_missing_piece_is_rebuilt_and_removing_its_server_ends_the_search(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await two_files(p)
+        dump = await dumped(p)
+        await p.apply()
+        gone = p.servers(p.packs()[0])[0]
+        async with recovering(p, dump, away=(gone,)):
+            await end(p)
+            await p.until(lambda: len(p.servers(p.packs()[0])) == 4)
+            assert leftovers.search(p.tables) is not None
+            await p.client.cluster_call(RemoveServer(gone))
+            del p.cluster.chunkservers[gone]
+            await settle(p)
+
+    simulate(tmp_path, 5, scenario)
+
+
+def test_a_size_that_only_the_replicas_had_is_taken_from_the_recipe(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        inode = await p.write(b"log", b"")
+        file = await p.client.open_file(inode, ROOT, write=True)
+        for n in range(12):
+            await file.write(len(p.files[b"log"]), content(n, 3000))
+            p.files[b"log"] += content(n, 3000)
+            await file.sync()
+        dump = await make_dump(p.cluster)
+        assert deferred_sizes.find(p.tables, inode)
+        await file.close()
+        await p.apply()
+        async with recovering(p, dump):
+            await end(p)
+            await settle(p)
+
+    simulate(tmp_path, 3, scenario)
+
+
+def without_version(needs):
+    return lambda self, chunk, packed: needs(self, chunk, replace(packed, version=0))
+
+
+LATE = test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover
+STALE = test_a_replica_that_is_older_than_the_source_of_a_recipe_is_not_used
+COMPACTED = test_no_item_is_compacted_away_that_a_late_recipe_needs
+BUCKET = test_a_class_and_a_bucket_that_the_dump_lacks_are_found_despite_errors
+TWICE = partial(
+    test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded, code=(2, 2)
+)
+BROKEN_RULES = {
+    "old replicas beat recipes": (Adoptions, "_needs", without_version(Adoptions._needs), STALE),
+    "reads do not wait": (PackSearch, "is_settled", True, BUCKET),
+    "handles repeat": (recovery, "HANDLES_PER_S", 0, TWICE),
+    "leftovers are deleted": (leftovers, "is_held", lambda *_: False, LATE),
+    "no server is awaited": (PackSearch, "awaited", lambda _: [], LATE),
+    "old packs are compacted": (
+        upkeep,
+        "leftovers",
+        SimpleNamespace(held_below=lambda _: 0),
+        COMPACTED,
+    ),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", BROKEN_RULES)
+def test_a_broken_rule_is_noticed(tmp_path, monkeypatch, expected_logs, rule) -> None:
+    expected_logs(".")
+    *planted, test = BROKEN_RULES[rule]
+    monkeypatch.setattr(*planted)
+    with pytest.raises((AssertionError, Failure)):
+        test(tmp_path)
