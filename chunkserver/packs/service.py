@@ -16,7 +16,7 @@ import trio
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.store import Store
 from chunkserver.packs import rewriting, verifying
-from chunkserver.packs.access import STEP_BYTES, BodyAccess
+from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.busy import BusyChunks
 from chunkserver.packs.packing import PackJob
 from chunkserver.packs.reader import Ask, PackReader, Parts
@@ -61,7 +61,7 @@ from dfs.runtime import Env
 
 T = TypeVar("T")
 
-JOB_CACHE_BYTES = 16 << 20
+JOB_CACHE_BYTES, AHEAD_BYTES = 16 << 20, 256 << 10
 
 
 class PackService:
@@ -149,7 +149,7 @@ class PackService:
         return {kind: partial(self._at_work, handler) for kind, handler in handlers.items()}
 
     def _sources(self) -> tuple[Sources, PackReader]:
-        reader = PackReader(self._parts, JOB_CACHE_BYTES, STEP_BYTES // 4)
+        reader = PackReader(self._parts, JOB_CACHE_BYTES, AHEAD_BYTES)
         return Sources(self._limits, self._pool, reader, self._address), reader
 
     async def _pack(self, request: Request) -> Packed:
@@ -163,7 +163,7 @@ class PackService:
     async def _verify(self, request: Request) -> Verified:
         order: VerifyBodies = request.message
         async with self._verifying:
-            reader = PackReader(self._parts, JOB_CACHE_BYTES, STEP_BYTES, order.places)
+            reader = PackReader(self._parts, JOB_CACHE_BYTES, AHEAD_BYTES, order.places)
             return await verifying.verify(self.access, order, self._sources()[0], reader)
 
     async def _rebuild(self, request: Request) -> Done:

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from functools import partial
 
 import xxhash
+from msgspec.structs import replace
 
 from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
@@ -45,7 +46,7 @@ async def verify(
     left_out, is_right = [], True
     for at in range(0, len(order.chunks), GROUP_CHUNKS):
         some = order.chunks[at : at + GROUP_CHUNKS]
-        shapes = await sources.shapes([location for location, _, _ in some])
+        shapes = await sources.shapes([replace(one, replicas=one.replicas[-1:]) for one, _, _ in some])
         for (location, pack, item), shape in zip(some, shapes, strict=True):
             try:
                 await _check_chunk(reader, location.handle, (pack, item), shape)

@@ -79,19 +79,21 @@ def plain_bytes(tables: Tables, chunk: Chunk) -> int:
 class Census:
     """By class: the bytes of packed chunks, and of the others.
 
-    `left` and `left_bytes` are the chunks below the handle `below` that lack their form.
+    `left` and `left_bytes` are the chunks below the handle `below` that lack their form. `done`
+    is `Packer.done` at the beginning.
     """
 
     below: int
+    done: tuple[int, int] = (0, 0)
     plain: Counter[int] = field(default_factory=Counter)
     waiting: Counter[int] = field(default_factory=Counter)
     left: Counter[int] = field(default_factory=Counter)
     left_bytes: int = 0
 
 
-async def take(shared: Shared, below: int) -> Census:
-    """Walk through all chunks."""
-    tables, rules, census = shared.tables, Rules(shared), Census(below)
+async def take(shared: Shared, census: Census) -> Census:
+    """Walk through all chunks, and add them to an empty census."""
+    tables, rules = shared.tables, Rules(shared)
 
     async def visit(value: bytes) -> None:
         chunk = Chunk.decode(value)
@@ -100,7 +102,7 @@ async def take(shared: Shared, below: int) -> Census:
             census.waiting[chunk.storage_class] += size
         else:
             census.plain[chunk.packing.storage_class] += size
-        if chunk.handle < below and rules.goal(chunk, is_asked=True):
+        if chunk.handle < census.below and rules.goal(chunk, is_asked=True):
             census.left[chunk.storage_class] += 1
             census.left_bytes += size
 

@@ -79,6 +79,7 @@ class Packer:
         self._similar = Similar(shared.tables, jobs, self._is_alone)
         self.finding = Repeated(shared.env, self._find, lambda: self._limits.pack_interval_s)
         self._asked = 0, 0.0  # all chunks below a handle, until a time
+        self.done = 0, 0  # chunks that were packed or unpacked, and their bytes
         self.on_committed: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
@@ -86,10 +87,17 @@ class Packer:
 
     # -- finding chunks
 
-    def ask_for_all(self, below: int) -> None:
-        """An operator wants all chunks below that handle in their form now."""
+    def ask_for_all(self, below: int) -> bool:
+        """An operator wants all chunks below that handle in their form now.
+
+        Returns whether that was known, and jobs are at work.
+        """
+        is_at_work = any(self._due.values()) or self._unpacking.count(WorkKind.UNPACKING) > 0
+        is_at_work = is_at_work and below <= self.asked_below()
         self._asked = max(below, self.asked_below()), self._now() + ASKED_S
-        self.finding.wake()
+        if not is_at_work:
+            self.finding.wake()
+        return is_at_work
 
     def asked_below(self) -> int:
         return self._asked[0] if self._now() < self._asked[1] else 0
@@ -272,6 +280,7 @@ class Packer:
                 del self._due[number][chunk.handle]
                 self._chunkservers.notes.drop_chunk(chunk.handle)
                 self._meter.packed_bytes += chunk.plain_bytes
+                self.done = self.done[0] + 1, self.done[1] + chunk.plain_bytes
                 self._jobs.succeeded(number, Goal.PACK.name)
         self.on_committed()
 
@@ -313,6 +322,7 @@ class Packer:
                 await jobs.order(server, UnpackChunk(handle, version, packing[:2]))
             await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted))
         self._meter.unpacked_bytes += packing.plain_bytes
+        self.done = self.done[0] + 1, self.done[1] + packing.plain_bytes
         jobs.succeeded(one.number, Goal.UNPACK.name)
         self.on_committed()
 

@@ -93,7 +93,9 @@ class PackService:
         self.upkeep.surveys.wake()
 
     async def _take_census(self) -> census.Census:
-        return await census.take(self._shared, self.packer.asked_below())
+        return await census.take(
+            self._shared, census.Census(self.packer.asked_below(), self.packer.done)
+        )
 
     def _must_be_possible(self) -> None:
         if not level_at_least(self._tables, AT_REST):
@@ -143,13 +145,7 @@ class PackService:
         if len(message.inodes) > INODES_MAX:
             raise Failure(Code.BAD_MESSAGE, f"more than {INODES_MAX} files in one request")
         if message.everything:
-            self.packer.ask_for_all(below)
-            found = await self._census.fresh()
-            if found is None or found.below < below:
-                return Remaining(1, 0, below)
-            problems = (self.jobs.problem(number) for number in found.left)
-            problem = next(filter(None, problems), "")
-            return Remaining(found.left.total(), found.left_bytes, below, problem)
+            return await self._apply_to_all(below)
         count, size, problem = 0, 0, ""
         for page in self._chunks_of(message.inodes):
             for chunk in self.packer.ask_for(chunk for chunk in page if chunk.handle < below):
@@ -158,6 +154,21 @@ class PackService:
             request.is_at_work()
             await trio.lowlevel.checkpoint()
         return Remaining(count, size, below, problem)
+
+    async def _apply_to_all(self, below: int) -> Remaining:
+        """Walks are costly. So while jobs get on, their work is taken off the last count."""
+        packer, found = self.packer, self._census.last
+        is_at_work = packer.ask_for_all(below) and found is not None and found.below >= below
+        if not is_at_work:
+            found = await self._census.fresh()
+        if found is None or found.below < below:
+            return Remaining(1, 0, below)
+        count, size = found.left.total(), found.left_bytes
+        if is_at_work:
+            count = max(1, count + found.done[0] - packer.done[0])
+            size = max(0, size + found.done[1] - packer.done[1])
+        problems = (self.jobs.problem(number) for number in found.left)
+        return Remaining(count, size, below, next(filter(None, problems), ""))
 
     def _chunks_of(self, inodes: tuple[int, ...]) -> Iterator[list[Chunk]]:
         """Yield the chunks of these files, a page at a time."""

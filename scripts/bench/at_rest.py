@@ -123,7 +123,7 @@ def files_of(directory: Path) -> list[Path]:
 
 @contextmanager
 def cluster(work: Path | None, servers: int) -> Iterator[Path]:
-    """One master, which has old replicas deleted at once and does not repair."""
+    """One master, which has old replicas deleted at once. There is no repair and no scrub."""
     with tempfile.TemporaryDirectory(prefix="dfs-at-rest-", dir=work) as directory:
         root = Path(directory).resolve() / "root"
         try:
@@ -131,6 +131,9 @@ def cluster(work: Path | None, servers: int) -> Iterator[Path]:
             local(root, "down")
             with (root / "master-1.toml").open("a") as file:
                 file.write("\n[limits]\ndeletion_grace_s = 0\nrepair_grace_s = 3600\n")
+            for path in root.glob("chunkserver-*.toml"):
+                with path.open("a") as file:
+                    file.write("\n[limits]\nscrub_bytes_per_s = 0\nrest_after_s = 1\n")
             local(root, "up")
             yield root
         finally:
@@ -173,6 +176,7 @@ def parts_of(path: Path, size_bytes: int = MIB) -> Iterator[bytes]:
 async def pack(client: Client, root: Path) -> float:
     """Pack and compact all, and wait for the old replicas to go. Returns the processor time."""
     await classes.freeze(client)
+    await trio.sleep(3)  # so that the servers are done with what was written
     serving = processes.of_cluster(root)
     before = processes.read(serving)
     await classes.apply(client, None)
