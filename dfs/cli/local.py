@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -17,6 +18,7 @@ from dfs.local.layout import MOUNT, Root, default_root
 from dfs.local.report import Row
 from dfs.local.state import CHUNKSERVERS_MAX, MASTERS_MAX, State
 from dfs.local.up import UpOptions, up
+from dfs.messages.classes import NAME
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 
@@ -39,6 +41,21 @@ def command() -> None:
     """
 
 
+def _tiers(
+    _context: click.Context, _parameter: click.Parameter, values: tuple[str, ...]
+) -> tuple[tuple[int, str], ...]:
+    """Return the label of each chunkserver that is named."""
+    found: dict[int, str] = {}
+    for value in values:
+        label, _, servers = value.rpartition("=")
+        ids = re.fullmatch(r"([1-9][0-9]?)(?:-([1-9][0-9]?))?", servers)
+        numbers = range(int(ids[1]), int(ids[2] or ids[1]) + 1) if ids else range(0)
+        if "=" not in value or not numbers or (label and not NAME.fullmatch(label)):
+            raise click.BadParameter(f"{value!r} is not like hdd=4 or hdd=4-9.")
+        found |= dict.fromkeys(numbers, label)
+    return tuple(found.items())
+
+
 @command.command("up")
 @_root_option
 @click.option("--mount", metavar="DIR", help="Mount at this directory too; remembered.")
@@ -47,6 +64,14 @@ def command() -> None:
 @click.option("--masters", type=click.IntRange(1, MASTERS_MAX), help="At the first start; 3.")
 @click.option(
     "--chunkservers", type=click.IntRange(1, CHUNKSERVERS_MAX), help="3; more may follow later."
+)
+@click.option(
+    "--tier",
+    "tiers",
+    multiple=True,
+    callback=_tiers,
+    metavar="LABEL=IDS",
+    help="Label chunkservers for storage classes, as in hdd=4-9; remembered. =4-9 removes it.",
 )
 @click.option(
     "--base-port",

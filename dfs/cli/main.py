@@ -69,6 +69,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "lease": "What clients hold, and what they fight over.",
         "quota": "Limit what directories may have.",
         "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
+        "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
         "key": "The cluster's keys: which process uses which.",
         "info": "Where a file's chunks are, and whether its replicas agree.",
         "fsck": "Check that all is sound and fully redundant; --repair fixes it.",
@@ -90,6 +91,7 @@ PACKAGES = {
     "S3": "dfs.cli.operators",
     "In the browser": "dfs.cli.operators",
 }
+MODULES = {"class": "classes"}  # commands whose names cannot be those of modules
 EVERYWHERE = ("Files, without a mount", "The shell")  # the small installation has these sections
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is
 # harmless.
@@ -125,7 +127,8 @@ class LazyGroup(click.Group):
                 raise Failure(Code.CONFIG, f"`dfs {cmd_name}` {NEEDS_FULL}")
         if cmd_name in FROM_ENTRY_POINTS:
             return _from_entry_points(cmd_name)
-        module = importlib.import_module(f"{PACKAGES.get(section, 'dfs.cli')}.{cmd_name}")
+        package = PACKAGES.get(section, "dfs.cli")
+        module = importlib.import_module(f"{package}.{MODULES.get(cmd_name, cmd_name)}")
         command: click.Command = module.command
         return command
 

@@ -6,13 +6,16 @@ under a new leader, and end with the client.
 
 from __future__ import annotations
 
+import errno
+import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from dfs.client import snapshots
 from dfs.client.client import Client
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.classes import (
+    TOO_EARLY,
     ApplyClasses,
     ClassDefined,
     Classes,
@@ -26,9 +29,11 @@ from dfs.messages.common import Credentials
 from dfs.messages.metadata import ClassSet
 from dfs.messages.operations import SetClass
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import AT_REST
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail
+_FREEZING = re.compile(rb"class-apply-[0-9a-f]{8}")
 
 Progress = Callable[[Remaining], None]
 
@@ -36,6 +41,19 @@ Progress = Callable[[Remaining], None]
 async def listed(client: Client, *, counts: bool = False) -> Classes:
     found: Classes = await _call(client, ListClasses(counts))
     return found
+
+
+async def available(client: Client, *, counts: bool = False) -> Classes:
+    """Like `listed`, but raises Failure EBUSY in a cluster that has no classes yet."""
+    if not await snapshots.has_level(client, AT_REST):
+        raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+    return await listed(client, counts=counts)
+
+
+async def names(client: Client) -> dict[int, str]:
+    """Return the names of the classes by number; none in a cluster that has no classes yet."""
+    found = (await listed(client)).classes if await snapshots.has_level(client, AT_REST) else ()
+    return {one.number: one.name for one in found}
 
 
 async def define(
@@ -56,11 +74,16 @@ async def set_class(client: Client, inode: int, number: int, caller: Credentials
 
 
 async def freeze(client: Client) -> None:
-    """Make all present chunks ready for packing, by a snapshot that is removed at once."""
+    """Make all present chunks ready for packing, by a snapshot that is removed at once.
+
+    Those that killed callers have left are removed too.
+    """
     name = b"class-apply-" + client.shared.env.random.token(4).hex().encode()
-    taken = (await snapshots.create(client, name)).snapshot
-    assert taken is not None
-    await snapshots.remove(client, taken)
+    await snapshots.create(client, name)
+    for one in (await snapshots.listed(client)).snapshots:
+        if _FREEZING.fullmatch(one.name):
+            with ignoring(errno.ENOENT):  # another caller was faster
+                await snapshots.remove(client, one)
 
 
 async def apply(

@@ -48,7 +48,7 @@ async def create(
 
 async def listed(client: Client) -> Snapshots:
     """Return all snapshots, the newest first, with the schedules."""
-    if not await _are_possible(client):
+    if not await has_level(client, LEVEL):
         return Snapshots((), True, (), False, 0)
     found: Snapshots = await client.cluster_call(ListSnapshots())
     while not found.ends:
@@ -82,18 +82,18 @@ async def set_access(client: Client, *, root_only: bool) -> None:
 
 
 async def _change(client: Client, message: Message) -> Any:
-    if not await _are_possible(client):
+    if not await has_level(client, LEVEL):
         raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
     return await client.cluster_call(message)
 
 
-async def _are_possible(client: Client) -> bool:
-    """Whether the cluster has the level of snapshots. Older masters do not know the messages."""
-    if client.shared.sessions.level >= LEVEL:
+async def has_level(client: Client, level: int) -> bool:
+    """Whether the cluster has that level. Older masters do not know its messages."""
+    if client.shared.sessions.level >= level:
         return True
     for _ in range(LOOKS):
         status: ClusterStatus = await client.cluster_call(GetClusterStatus())
-        if status.level >= LEVEL or status.release.level < LEVEL or status.level_awaits:
+        if status.level >= level or status.release.level < level or status.level_awaits:
             break
         await client.shared.env.clock.sleep(LOOK_S)  # a new cluster is about to reach it
-    return status.level >= LEVEL
+    return status.level >= level

@@ -1,8 +1,8 @@
 """Writes the configuration files of `dfs local up`: a TOML file for each process, and the key.
 
-Existing files are not changed, so users' changes stay. There is one exception: with few
+Existing files are not changed, so users' changes stay. There are two exceptions. With few
 chunkservers, `up` writes a smaller number of copies than usual. When there are more chunkservers,
-it raises that number.
+it raises that number. And it sets the tiers that the user gives it.
 """
 
 from __future__ import annotations
@@ -106,6 +106,19 @@ def raise_replicas(root: Root, before: int, state: State) -> list[Member]:
                 write_file(root.config(member), made)
                 raised.append(member)
     return raised
+
+
+def set_tier(root: Root, member: Member, tier: str) -> bool:
+    """Write a chunkserver's tier into its file. Returns whether that has changed it."""
+    path = root.config(member)
+    if config.load(config.Chunkserver, path).tier == tier:
+        return False
+    with open(path, encoding="utf-8") as file:
+        rest = re.sub(r'^ *"?tier"? *=.*\n?', "", file.read(), flags=re.MULTILINE)
+    first_key = re.search(r"^[^#]", rest, flags=re.MULTILINE)
+    at = first_key.start() if first_key else 0
+    write_file(path, rest[:at] + to_toml({"tier": tier}) + rest[at:])
+    return True
 
 
 def _chunkserver(root: Root, state: State, member: Member) -> dict[str, TomlValue]:

@@ -14,7 +14,7 @@ from dfs import config
 from dfs.errors import Code, Failure
 from dfs.local import configure, gateway, mounts, processes, readiness, state
 from dfs.local.launcher import Launcher
-from dfs.local.layout import Member, Root
+from dfs.local.layout import CHUNKSERVER, Member, Root
 from dfs.local.state import HOST, State
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -40,6 +40,7 @@ class UpOptions:
     s3: bool = False  # with an S3 gateway from now on
     timeout_s: float = 60.0
     web: bool = False  # with a web gateway from now on
+    tiers: tuple[tuple[int, str], ...] = ()  # chunkservers and their labels from now on
 
 
 async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
@@ -49,6 +50,7 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
         wanted, known = await wanted_state(env, root, options, held), state.load(root)
         member = wanted.mount_at(options.mount) if options.mount else None
         _check_mount_points(root, wanted, member)
+        _check_tiers(wanted, options)
         if known is not None:
             before = configure.servers_reckoned_with(root, known)
             if options.chunkservers is not None:
@@ -60,6 +62,7 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
             # First, since files without this state would belong to no cluster.
             state.save(root, wanted)
         configure.write_all(env, root, wanted)
+        await _set_tiers(env, root, options)
         with Launcher() as launcher:
             await _start_servers(env, root, wanted, launcher, options.timeout_s, report)
             for mount in wanted.mount_members():
@@ -109,6 +112,21 @@ async def _raise_replicas(env: Env, root: Root, before: int, wanted: State, repo
     for master in raised:
         process = processes.running(root, master)
         if process is not None:
+            await processes.end(env, process, _END_S)
+
+
+def _check_tiers(wanted: State, options: UpOptions) -> None:
+    last = max((server for server, _ in options.tiers), default=0)
+    if last > wanted.chunkservers:
+        text = f"--tier names chunkserver {last}, and there are {wanted.chunkservers}"
+        raise Failure(Code.CONFIG, f"{text}: add --chunkservers {last}")
+
+
+async def _set_tiers(env: Env, root: Root, options: UpOptions) -> None:
+    """Label chunkservers. Stop those whose label changes, since they read it at a start."""
+    for server, tier in options.tiers:
+        member = Member(CHUNKSERVER, server)
+        if configure.set_tier(root, member, tier) and (process := processes.running(root, member)):
             await processes.end(env, process, _END_S)
 
 

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import re
+
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
 
 NEVER = -1  # as `after_s` and `then`
 INODES_MAX = 4096  # of one ApplyClasses
+STANDARD_AFTER_S = 86_400
+SECONDS_MAX = 100 * 366 * 86_400
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")  # of classes, tiers, keys and buckets
+NAME_RULE = "use up to 63 letters, digits, '.', '_' and '-'"
+TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 
 
 class StorageClass(Message, tag=510):

@@ -8,13 +8,21 @@ whether a file may move (`dfs.namespace.storage_classes`).
 from __future__ import annotations
 
 import errno
-import re
 
 from msgspec.structs import replace
 
 from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, ClassDefined, DefineClass, Storage, StorageClass
+from dfs.messages.classes import (
+    NAME,
+    NAME_RULE,
+    NEVER,
+    SECONDS_MAX,
+    ClassDefined,
+    DefineClass,
+    Storage,
+    StorageClass,
+)
 from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
 from dfs.namespace.storage_classes import KEY_SHIFT, key_of
@@ -27,9 +35,7 @@ from master.state import queries, storage_classes
 from master.state.pack_commands import PutClass
 
 CLASSES_MAX = 4096
-SECONDS_MAX = 100 * 366 * 86_400
 INSPECT_S = 10.0  # for one server to try a bucket
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 Known = dict[int, StorageClass]
 
@@ -137,9 +143,8 @@ def _check_name(
         ("key", one.key),
         ("bucket", one.bucket),
     ):
-        if (name or what == "class") and not _NAME.fullmatch(name):
-            rule = "use up to 63 letters, digits, '.', '_' and '-'"
-            raise refused(f"{name[:80]!r} cannot be the name of a {what}: {rule}")
+        if (name or what == "class") and not NAME.fullmatch(name):
+            raise refused(f"{name[:80]!r} cannot be the name of a {what}: {NAME_RULE}")
     if old is None and not creates:
         raise refused(f"there is no class {one.name}: see `dfs class list`")
     if old is not None and creates and one != old:

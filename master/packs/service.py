@@ -15,6 +15,7 @@ import trio
 from dfs.errors import Code, Failure
 from dfs.messages.classes import (
     INODES_MAX,
+    TOO_EARLY,
     ApplyClasses,
     ClassDefined,
     Classes,
@@ -96,7 +97,7 @@ class PackService:
 
     def _must_be_possible(self) -> None:
         if not level_at_least(self._tables, AT_REST):
-            raise Failure(Code.ERRNO, storage_classes.TOO_EARLY, errno=errno.EBUSY)
+            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
             text = "storage classes wait for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)

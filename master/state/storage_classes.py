@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, StorageClass
+from dfs.messages.classes import NEVER, STANDARD_AFTER_S, TOO_EARLY, StorageClass
 from dfs.messages.common import Done
 from dfs.namespace.records import decode_blob, encode_blob, key
 from dfs.namespace.storage_classes import NUMBER_END
@@ -25,8 +25,6 @@ from master.tables import SETTINGS, Tables
 M = TypeVar("M", bound=Message)
 
 CLASSES = b"pack c"
-STANDARD_AFTER_S = 86_400
-TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 
 
 def decode_row(cls: type[M], value: bytes) -> M:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+from typing import Any
 
 import click
 
@@ -10,7 +11,10 @@ from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict, group_name, owner_name
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
+from dfs.layout import CHUNK_BYTES
+
+CHUNKS_COUNTED = 1024  # from the start of a file; `dfs info` shows all
 
 
 @click.command("stat")
@@ -26,12 +30,14 @@ def command(target: Target, paths: tuple[str, ...], follow: bool, as_json: bool)
 async def show(session: FileSession, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
+    names = await _class_names(session)
     for path in await all_in_cluster(session, paths):
         with outcome.attempt():
             row = await _row(session, path, follow)
-            found.append(as_dict(row, b""))
+            storage = await _storage(session, row, names)
+            found.append(as_dict(row, b"") | storage)
             if not as_json:
-                output.lines(block(row))
+                output.lines(block(row, storage))
     if as_json:
         output.emit_json(found)
     return outcome.exit_code()
@@ -44,7 +50,37 @@ async def _row(session: FileSession, path: bytes, follow: bool) -> Row:
     return Row(path, attributes)
 
 
-def block(row: Row) -> list[str]:
+async def _class_names(session: FileSession) -> dict[int, str]:
+    """Return the names of the storage classes. A gateway does not report any."""
+    if not isinstance(session, CommandSession):
+        return {}
+    from dfs.client import classes
+
+    return await classes.names(session.client)
+
+
+async def _storage(session: FileSession, row: Row, names: dict[int, str]) -> dict[str, Any]:
+    """Return the class, and how many of a file's chunks are packed."""
+    if not (names and isinstance(session, CommandSession)):
+        return {}
+    found = await session.client.attributes(row.attributes.inode)
+    made: dict[str, Any] = {"class": names.get(found.storage_class, str(found.storage_class))}
+    if stat.S_ISREG(found.mode) and found.allocated_bytes:
+        chunks = (await session.client.chunk_map(found.inode, 0, CHUNKS_COUNTED)).chunks
+        made["counted_chunks"] = len(chunks)
+        made["packed_chunks"] = sum(chunk.recipe is not None for chunk in chunks)
+    return made
+
+
+def _storage_in_words(storage: dict[str, Any], size_bytes: int) -> str:
+    if not storage.get("counted_chunks"):
+        return str(storage["class"])
+    chunks = output.counted(storage["counted_chunks"], "chunk")
+    first = "the first " * (size_bytes > CHUNKS_COUNTED * CHUNK_BYTES)
+    return f"{storage['class']}, {storage['packed_chunks']} of {first}{chunks} packed"
+
+
+def block(row: Row, storage: dict[str, Any] | None = None) -> list[str]:
     """Return the lines about one file."""
     a = row.attributes
     link = f" -> {output.shown(row.target)}" if row.target else ""
@@ -61,4 +97,6 @@ def block(row: Row) -> list[str]:
         ("changed", output.timestamp(a.ctime_ns)),
         ("born", output.timestamp(a.btime_ns)),
     ]
+    if storage:
+        rows.append(("class", _storage_in_words(storage, a.size_bytes)))
     return output.table(rows)

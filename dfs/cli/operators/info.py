@@ -19,6 +19,7 @@ from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.client import classes
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaInfo
@@ -81,7 +82,7 @@ def command(target: Target, paths: tuple[str, ...], as_json: bool) -> int:
 
 async def show(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
     """Show each file. A file with differing replicas counts as failed."""
-    outcome, made = Outcome(), []
+    outcome, made, names = Outcome(), [], await classes.names(session.client)
     for path in await all_in_cluster(session, paths):
         try:
             attributes = await session.tree.find(path)
@@ -91,9 +92,10 @@ async def show(session: CommandSession, paths: tuple[str, ...], as_json: bool) -
             continue
         outcome.failed += any(chunk.problems for chunk in chunks)
         outcome.done += not any(chunk.problems for chunk in chunks)
-        made.append(as_dict(path, attributes, chunks))
+        name = names.get(attributes.storage_class, "")
+        made.append(as_dict(path, attributes, chunks) | {"class": name or None})
         if not as_json:
-            output.lines(report(path, attributes, chunks))
+            output.lines(report(path, attributes, chunks, name))
     if as_json:
         output.emit_json(made)
     return outcome.exit_code()
@@ -130,11 +132,14 @@ async def _inspect(session: CommandSession, location: ChunkLocation, replica: Re
     return Inspected(replica, found)
 
 
-def report(path: bytes, attributes: Attributes, chunks: list[Chunk]) -> list[str]:
+def report(
+    path: bytes, attributes: Attributes, chunks: list[Chunk], class_name: str = ""
+) -> list[str]:
     """Return the report for people."""
     kind, size = output.kind(attributes.mode), output.human_bytes(attributes.size_bytes)
     where = "with the masters" if _is_small(attributes, chunks) else f"{len(chunks)} chunks"
     summary = f"{size}, {where}, data version {attributes.data_version}"
+    summary += f", class {class_name}" * bool(class_name)
     made = [f"{output.shown(path)}: {kind}, inode {attributes.inode}, {summary}"]
     rows = [["chunk", "handle", "version", "server", "address", "bytes", "digest"]]
     for chunk in chunks:
@@ -143,6 +148,7 @@ def report(path: bytes, attributes: Attributes, chunks: list[Chunk]) -> list[str
     if len(rows) > 1:
         made += [f"  {text}" for text in output.table(rows, right=frozenset({0, 5}))]
     for chunk in chunks:
+        made += [_packed(one.location) for one in (chunk, *chunk.bases) if one.location.recipe]
         for base, blocks in chunk.borrowed:
             size = output.human_bytes(blocks.bit_count() * BLOCK_BYTES)
             made.append(
@@ -150,6 +156,14 @@ def report(path: bytes, attributes: Attributes, chunks: list[Chunk]) -> list[str
             )
         made += [f"  ! chunk {chunk.location.index}: {problem}" for problem in chunk.problems]
     return made
+
+
+def _packed(location: ChunkLocation) -> str:
+    assert location.recipe is not None
+    pack, item = location.recipe
+    servers = ", ".join(str(replica.server) for replica in location.replicas) or "none"
+    text = f"  chunk {location.index}: {location.handle:#x} is packed"
+    return f"{text}, as item {item} of pack {pack:#x}; servers that read it: {servers}"
 
 
 def _columns(location: ChunkLocation, inspected: Inspected) -> list[str]:
@@ -187,6 +201,7 @@ def _chunk_dict(chunk: Chunk) -> dict[str, Any]:
         "generation": location.generation,
         "cut_bytes": location.cut_bytes,
         "problems": chunk.problems,
+        "packed": location.recipe and dict(zip(("pack", "item"), location.recipe, strict=True)),
         "replicas": [_replica_dict(inspected) for inspected in chunk.replicas],
         "bases": [
             _chunk_dict(base) | {"borrowed_blocks": bitmaps.runs(blocks)}

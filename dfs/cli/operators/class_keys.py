@@ -1,0 +1,72 @@
+"""Makes the key file of a storage class, as `chunkserver.packs.storage` reads it.
+
+An existing file is never replaced, since packs may need it. A new one is durable, and private to
+the user as whom the chunkserver runs.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+from contextlib import suppress
+
+from dfs.errors import Code, Failure
+from dfs.messages.classes import NAME, NAME_RULE
+from dfs.runtime.real import RealEnv
+
+KEY_BYTES = 32
+SERVERS_USER = "dfs"  # of the Debian package
+
+
+def make(name: str, directory: str | None, cluster_key: str) -> str:
+    """Return the new file's path. Without a `directory` it is in `keys` beside `cluster_key`."""
+    if not NAME.fullmatch(name):
+        raise Failure(Code.CONFIG, f"{name[:80]!r} cannot be the name of a key: {NAME_RULE}")
+    directory = os.path.abspath(directory or os.path.join(os.path.dirname(cluster_key), "keys"))
+    path = os.path.join(directory, f"{name}.key")
+    try:
+        owner = _owner(cluster_key or (directory if os.path.isdir(directory) else "/"))
+        with suppress(FileExistsError):
+            os.mkdir(directory, 0o700)
+            os.chown(directory, *owner)
+        _write(path, RealEnv("cli").random.token(KEY_BYTES).hex() + "\n", owner)
+    except FileExistsError:
+        raise Failure(Code.CONFIG, f"{path} exists already: use it, or another name") from None
+    except OSError as error:
+        text = f"{path}: {error.strerror}: try it with sudo, or give another --dir"
+        raise Failure(Code.CONFIG, text) from None
+    return path
+
+
+def _owner(like: str) -> tuple[int, int]:
+    """Return uid and gid of the user who reads that file. -1: the caller, unless that is root."""
+    if os.geteuid():
+        return -1, -1
+    found = os.stat(like)
+    with suppress(KeyError):
+        user = pwd.getpwnam(SERVERS_USER)
+        if not found.st_uid and found.st_gid == user.pw_gid:
+            return user.pw_uid, user.pw_gid
+    return found.st_uid, found.st_gid
+
+
+def _write(path: str, text: str, owner: tuple[int, int]) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    try:
+        with open(descriptor, "w", encoding="ascii") as file:
+            os.fchown(descriptor, *owner)
+            file.write(text)
+    except BaseException:
+        os.unlink(path)
+        raise
+    directory = os.path.dirname(path)
+    for each in (path, directory, os.path.dirname(directory)):
+        _sync(each)
+
+
+def _sync(path: str) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,292 @@
+"""`dfs class`: defines and lists storage classes, gives them to files, and has packing done now.
+
+The leader checks a definition. `class_trees` works on paths, and `class_keys` makes key files.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+from msgspec.structs import asdict, replace
+
+from dfs.admin import storage_classes
+from dfs.admin.storage_classes import named
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.operators import class_keys, class_trees
+from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster, in_cluster
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.client import classes
+from dfs.config import units
+from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+NO_SCHEDULE = (
+    "there is no snapshot schedule, so only `dfs class apply` packs:"
+    " add one with `dfs snapshot schedule --every 1d --keep 7`"
+)
+HELD = "what snapshots and the trash still hold is not dead, and stays"
+
+json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+
+
+@click.group("class")
+def command() -> None:
+    """Store data that no longer changes on a fraction of the disks.
+
+    A file's storage class says when its chunks are packed: deduplicated, compressed and, with
+    enough chunkservers, erasure-coded. It may also name a tier, a key and an outside bucket. Packed
+    files are read and written like any others.
+    """
+
+
+# -- definitions
+
+
+def _time(_context: click.Context, _parameter: click.Parameter, value: str | None) -> int | None:
+    if value is None or value.lower() == "never":
+        return None if value is None else NEVER
+    try:
+        seconds = units.seconds(value)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}, nor `never`.") from None
+    if seconds > SECONDS_MAX:
+        raise click.BadParameter("that is more than 100 years: say `never`.")
+    return round(seconds)
+
+
+def _period(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
+    """Like `_time`, for fields in which 0 stands for never."""
+    seconds = _time(context, parameter, value)
+    if seconds == 0:
+        raise click.BadParameter("it has to be a second or more, or `never`.")
+    return 0 if seconds == NEVER else seconds
+
+
+def _code(
+    _context: click.Context, _parameter: click.Parameter, value: str | None
+) -> tuple[int, int] | None:
+    if value is None or value.lower() == "auto":
+        return None if value is None else (0, 0)
+    found = re.fullmatch(r"([1-9][0-9]{0,2})\+([0-9]{1,3})", value)
+    if found is None:
+        raise click.BadParameter(f"{value!r} is neither `auto` nor a code such as 4+2 or 6+3.")
+    return int(found[1]), int(found[2])
+
+
+def _text(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
+    """Escape bytes that are not UTF-8, which no message can carry. The leader refuses the name."""
+    return None if value is None else os.fsencode(value).decode(errors="backslashreplace")
+
+
+def _definition(function: F) -> F:
+    """Decorator: adds the name and the options of a class."""
+    options: tuple[tuple[str, str, str, Any, str], ...] = (
+        ("--after", "after_s", "TIME", _time, "Pack chunks of this age, or `never`; at first 1d."),
+        ("--code", "code", "K+M", _code, "K pieces of data and M of parity; at first `auto`."),
+        ("--tier", "tier", "LABEL", _text, "Put packs on the chunkservers with this `tier`."),
+        ("--then", "then", "CLASS", _text, "The next class of files that nobody uses for --idle."),
+        ("--idle", "idle_s", "TIME", _period, "Such as 90d; `never` ends --then."),
+        ("--erase-within", "erase_within_s", "TIME", _period, "Erase dead data by then."),
+        ("--bucket", "bucket", "NAME", _text, "Put packs into this outside bucket; needs --key."),
+        ("--key", "key", "NAME", _text, "Encrypt packs with this key, which can never change."),
+    )
+    function = click.option("--force", is_flag=True, help="Allow a code with M = 1.")(function)
+    for flag, field, metavar, parse, about in reversed(options):
+        function = click.option(flag, field, metavar=metavar, callback=parse, help=about)(function)
+    return click.argument("name", callback=_text)(function)
+
+
+@command.command("create")
+@in_session
+@_definition
+async def create_command(session: CommandSession, name: str, force: bool, **given: Any) -> None:
+    """Make a class. Only root may. `dfs class set` gives it to files."""
+    known = await classes.available(session.client)
+    one = _with(StorageClass(0, name, STANDARD_AFTER_S), given, known)
+    await _define(session, one, known, creates=True, force=force)
+
+
+@command.command("change")
+@in_session
+@_definition
+async def change_command(session: CommandSession, name: str, force: bool, **given: Any) -> None:
+    """Change the given settings of a class. An empty --tier or --bucket removes it.
+
+    Existing packs follow in the background. With the code `auto` only `compact` recodes them.
+    """
+    if all(value is None for value in given.values()):
+        raise click.UsageError("Say what to change, such as --after 7d or --code 6+3.")
+    known = await classes.available(session.client)
+    one = _with(named(known.classes, name), given, known)
+    await _define(session, one, known, creates=False, force=force)
+
+
+def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageClass:
+    fields = {field: value for field, value in given.items() if value is not None}
+    if "code" in fields:
+        fields["k"], fields["m"] = fields.pop("code")
+    if "then" in fields:
+        fields["then"] = named(known.classes, fields["then"]).number
+    elif fields.get("idle_s") == 0:
+        fields["then"] = NEVER
+    return replace(one, **fields)
+
+
+async def _define(
+    session: CommandSession, one: StorageClass, known: Classes, *, creates: bool, force: bool
+) -> None:
+    made = await classes.define(session.client, one, session.caller, creates=creates, force=force)
+    for warning in made.warnings:
+        output.remark(f"warning: {warning}")
+    output.line(f"class {one.name} {storage_classes.in_words(made.storage_class, known.classes)}")
+    if not known.has_schedule and one.after_s != NEVER:
+        output.remark(f"note: {NO_SCHEDULE}")
+
+
+@command.command("key")
+@cluster_options
+@click.argument("name")
+@click.option("--dir", "directory", metavar="DIR", help="Instead of `keys` beside the key file.")
+def key_command(target: Target, name: str, directory: str | None) -> int:
+    """Make the file NAME.key on this machine, for `create --key NAME`, and print its path.
+
+    Every chunkserver needs a copy in its `keys_dir`. Without the key, packed files are lost.
+    """
+    cluster_key = "" if directory else target.settings().key_file
+    path = class_keys.make(name, directory, cluster_key)
+    output.line(path)
+    output.remark("copy it into `keys_dir` of every chunkserver, readable for the server's user")
+    output.remark("keep a backup outside the cluster: without this file, packed data is lost")
+    return Exit.OK
+
+
+# -- listing
+
+
+@command.command("list")
+@in_session
+@click.argument("paths", metavar="[PATH]...", nargs=-1)
+@json_option
+async def list_command(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
+    """Show all classes and what they hold, or the class of each PATH.
+
+    plain: the data that is packed. waiting: the data that is not, and has whole copies. stored:
+    what the packs take of disks or buckets. dead: the part of that which `compact` would free. Data
+    in snapshots and in the trash counts too; files of up to 16 KiB do not.
+    """
+    known = await classes.available(session.client, counts=not paths)
+    if paths:
+        return await _list_paths(session, paths, known, as_json)
+    found = {"classes": _as_dicts(known), "has_schedule": known.has_schedule}
+    output.result(found, storage_classes.class_table(known), as_json)
+    for one, use in zip(known.classes, known.uses, strict=True):
+        if use.problem and not as_json:
+            output.remark(f"warning: the last job of class {one.name} has failed: {use.problem}")
+    if not (known.has_schedule or as_json):
+        output.remark(f"note: {NO_SCHEDULE}")
+    return Exit.OK
+
+
+async def _list_paths(
+    session: CommandSession, paths: tuple[str, ...], known: Classes, as_json: bool
+) -> int:
+    outcome, found = Outcome(), list[tuple[bytes, str]]()
+    for path in await all_in_cluster(session, paths):
+        with outcome.attempt():
+            number = (await session.tree.find(path)).storage_class
+            found.append((path, storage_classes.name_of(known.classes, number)))
+    rows = [[name, output.shown(path)] for path, name in found]
+    dicts = [{"path": os.fsdecode(path), "class": name} for path, name in found]
+    output.result(dicts, output.table(rows), as_json)
+    return outcome.exit_code()
+
+
+def _as_dicts(known: Classes) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": one.name,
+            "after_s": None if one.after_s == NEVER else one.after_s,
+            "chosen_code": f"{one.k}+{one.m}" if one.k else "auto",
+            "tier": one.tier or None,
+            "then": None if one.then == NEVER else storage_classes.name_of(known.classes, one.then),
+            "idle_s": one.idle_s or None,
+            "erase_within_s": one.erase_within_s or None,
+            "bucket": one.bucket or None,
+            "key": one.key or None,
+            **asdict(use),
+        }
+        for one, use in zip(known.classes, known.uses, strict=True)
+    ]
+
+
+# -- files
+
+
+@command.command("set")
+@in_session
+@click.argument("name", metavar="CLASS")
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True)
+@click.option("-r", "--recursive", is_flag=True, help="Also all that is below a directory.")
+async def set_command(
+    session: CommandSession, name: str, paths: tuple[str, ...], recursive: bool
+) -> int:
+    """Give files or directories a class. Their owner and root may.
+
+    New files get the class of their directory. Data follows in the background, or with `apply`.
+    What only snapshots or the trash have keeps its old class, and so does data shared with the
+    source of a copy.
+    """
+    one, outcome = named((await classes.available(session.client)).classes, name), Outcome()
+    for path in await all_in_cluster(session, paths, "setting"):
+        await class_trees.set_class(session, path, one.number, outcome, recursive=recursive)
+    return outcome.exit_code()
+
+
+@command.command("apply")
+@in_session
+@click.argument("path")
+async def apply_command(session: CommandSession, path: str) -> int:
+    """Pack the files at and below PATH now, whatever their age, and wait.
+
+    Files of a class that never packs are unpacked. This takes a snapshot and removes it at once, so
+    writers pause for a moment. The old copies leave the disks some minutes later. Only for / does
+    it include what snapshots and the trash alone still hold.
+    """
+    await classes.available(session.client)
+    top, outcome = await in_cluster(session, path, "setting"), Outcome()
+    numbers = await class_trees.apply(session, top, outcome)
+    known, said = await classes.available(session.client, counts=True), False
+    for one, use in zip(known.classes, known.uses, strict=True):
+        if (numbers is None or one.number in numbers) and (use.plain_bytes or use.waiting_bytes):
+            output.line(storage_classes.saving(one, use))
+            said = True
+    if not said:
+        output.line("nothing to pack: files of up to 16 KiB stay with the masters")
+    return outcome.exit_code()
+
+
+@command.command("compact")
+@in_session
+@click.argument("name", metavar="[CLASS]", required=False)
+async def compact_command(session: CommandSession, name: str | None) -> None:
+    """Rewrite all packs that have dead data or an outdated code, and wait.
+
+    Data is dead once no file, no snapshot and nothing in the trash has it. Without this command,
+    packs are rewritten when over 5 % of a class is dead.
+    """
+    known = await classes.available(session.client, counts=True)
+    chosen = known.classes if name is None else (named(known.classes, name),)
+    numbers = [one.number for one in chosen]
+    with class_trees.progress("compacting", "pack") as show:
+        await classes.compact(session.client, numbers, show)
+    found = known, await classes.available(session.client, counts=True)
+    before, after = (sum(u.stored_bytes for u in k.uses if u.number in numbers) for k in found)
+    sizes = output.human_bytes(after), output.human_bytes(before)
+    output.line(f"packs take {sizes[0]}, and took {sizes[1]} before; {HELD}")

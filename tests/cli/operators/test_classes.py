@@ -1,0 +1,103 @@
+"""`dfs class` on a real cluster. It has its own, since packing freezes the chunks of all files."""
+
+from __future__ import annotations
+
+import re
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dfs.cli.exits import Exit
+from tests.cli.conftest import Dfs, local
+from tests.local.ports import base_port
+from tests.support.sim_packs import text
+
+DATA = text(1, 300_000)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    root = tmp_path_factory.mktemp("classes")
+    local("up", "--root", root, "--masters", 1, "--base-port", base_port(), "--tier", "hdd=1-3")
+    yield root
+    local("down", "--root", root, "--purge", "--yes")
+
+
+def listed(dfs: Dfs) -> dict[str, dict]:
+    return {one["name"]: one for one in dfs.json("class", "list")["classes"]}
+
+
+def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -> None:
+    assert dfs("class", "key", "vault") == Exit.OK
+    key = cluster / "keys" / "vault.key"
+    made = key.read_text()
+    assert (dfs.out.decode(), stat.S_IMODE(key.stat().st_mode)) == (f"{key}\n", 0o600)
+    assert re.fullmatch("[0-9a-f]{64}\n", made)
+    assert (dfs("class", "key", "vault"), key.read_text()) == (Exit.USAGE, made)
+    assert dfs("class", "create", "secret", "--key", "vault", "--tier", "hdd") == Exit.OK
+    dfs.ok("mkdir", "-p", ":/a/b")
+    for path in (":/a/b/f", ":/a/g", ":/outside"):
+        dfs.write(path, DATA)
+    dfs.ok("class", "set", "-r", "secret", ":/a")
+    found = dfs.json("class", "list", ":/a/b/f", ":/outside")
+    assert [one["class"] for one in found] == ["secret", "standard"]
+    assert dfs("mv", ":/outside", ":/a") == Exit.FAILURE
+
+    assert dfs("class", "apply", ":/a") == Exit.OK
+    assert dfs.out.startswith(b"class secret: 586K of data are stored in ")
+    use = listed(dfs)["secret"]
+    assert (use["plain_bytes"], use["waiting_bytes"]) == (2 * len(DATA), 0)
+    assert use["stored_bytes"] < 1.5 * len(DATA)
+    assert not [one for one in dfs.json("snapshot", "list") if "apply" in one["name"]]
+    assert dfs.ok("stat", ":/a/g")[-1].endswith("secret, 1 of 1 chunk packed")
+    assert dfs.json("stat", ":/outside")[0]["packed_chunks"] == 0
+    assert "is packed" in dfs.ok("info", ":/a/g")[-1]
+    dfs.ok("cat", ":/a/g")
+    assert dfs.out == DATA
+    assert dfs("class", "compact", "secret") == Exit.OK
+    assert b"the trash" in dfs.out
+
+
+def test_apply_says_which_class_never_packs(dfs: Dfs) -> None:
+    dfs.ok("class", "set", "hot", ":")
+    dfs.write(":/f", DATA)
+    assert dfs("class", "apply", "/") == Exit.OK
+    assert b"class hot never packs" in dfs.out
+
+
+def test_a_change_keeps_the_other_settings(dfs: Dfs) -> None:
+    created = "warm", "--after", "2h", "--then", "standard", "--idle", "90d", "--code", "2+1"
+    assert dfs("class", "create", *created, "--force") == Exit.OK
+    assert dfs.err.startswith("warning: 2+1 loses data")
+    assert dfs("class", "change", "warm", "--idle", "never") == Exit.OK
+    found = listed(dfs)["warm"]
+    assert (found["after_s"], found["code"], found["then"]) == (7200, "2+1", None)
+    assert dfs("class", "list") == Exit.OK
+    assert re.search(rb"^warm +2 h +2\+1 ", dfs.out, re.MULTILINE)
+
+
+MISTAKES = (
+    ("create x --after soon", "such as 90s"),
+    ("create x --after 99999999999999999999999d", "100 years"),
+    ("create x --code 4x2", "such as 4+2"),
+    ("create x --code 4+2", "needs 6 chunkservers"),
+    ("create x --tier tape", "choose one of hdd"),
+    ("create x --key absent", "dfs class key absent"),
+    ("create x --then nothing --idle 1d", "no class nothing"),
+    ("create x\udcff", "cannot be the name"),
+    ("change x --after 1d", "no class x"),
+    ("change standard", "what to change"),
+    ("set x :", "no class x"),
+    ("compact x", "no class x"),
+    ("key ../x", "cannot be the name"),
+)
+
+
+def test_mistakes_are_explained_and_change_nothing(dfs: Dfs) -> None:
+    before = list(listed(dfs))
+    for arguments, said in MISTAKES:
+        assert dfs("class", *arguments.split()) == Exit.USAGE, arguments
+        assert said in dfs.err
+    assert list(listed(dfs)) == before
