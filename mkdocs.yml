@@ -37,6 +37,7 @@ nav:
       - operate/accounts.md
       - operate/security.md
       - operate/encrypted-disks.md
+      - operate/storage-classes.md
       - operate/monitoring.md
       - operate/operations.md
       - operate/integrity.md

@@ -54,6 +54,7 @@ class ChunkserverMetrics:
             int(self.control is not None and self.control.registered),
         )
         yield from self._data()
+        yield from self._packs()
         yield from self._replicas()
         yield from self._disks()
         yield from self._scrub()
@@ -86,6 +87,26 @@ class ChunkserverMetrics:
             "Data that did not match its checksum: in transit (packet), on disk (replica).",
             {"packet": store.damaged_packets, "replica": store.damaged_reads},
             ("where",),
+        )
+
+    def _packs(self) -> Iterator[Metric]:
+        packs = self.packs
+        yield counter(
+            "dfs_chunkserver_pack_read_bytes",
+            "Data of packed chunks that was sent to readers.",
+            packs.read_bytes if packs else 0,
+        )
+        yield counter(
+            "dfs_chunkserver_pack_decoded_bytes",
+            "Data that was decoded from other pieces, as its own was silent or damaged.",
+            packs.access.decoded_bytes if packs else 0,
+        )
+        buckets = packs.storage.report().buckets if packs else ()
+        yield gauge(
+            "dfs_chunkserver_bucket_healthy",
+            "0 while this server cannot use an outside bucket.",
+            {one.name: int(not one.problem) for one in buckets},
+            ("bucket",),
         )
 
     def _replicas(self) -> Iterator[Metric]:

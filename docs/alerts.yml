@@ -9,6 +9,24 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} chunks have no complete replica"
+      - alert: DfsUnreadablePacks
+        expr: max(dfs_master_degraded_packs{state="unreadable"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} packs have too few pieces to be read"
+      - alert: DfsClassUnreadable
+        expr: dfs_master_class_problem == 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Class {{ $labels.class }} cannot be read: its {{ $labels.kind }} is lost"
+      - alert: DfsClassProblem
+        expr: dfs_master_class_problem == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Class {{ $labels.class }} has a problem with its {{ $labels.kind }}"
       - alert: DfsEndangeredChunks
         expr: max(dfs_master_repair_chunks{class="endangered"}) > 0
         for: 5m

@@ -23,10 +23,11 @@ from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.leadership import Leadership
 from master.leases.leases import Leases
+from master.packs.service import PackService
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
-from master.state import queries
+from master.state import queries, storage_classes
 
 log = logging.getLogger(__name__)
 
@@ -72,6 +73,8 @@ class MasterMetrics:
             yield from self._repair(leadership.maintenance.repair_status())
             yield from self._leases(leadership.leases)
             yield from self._history()
+            yield from self._packs(leadership.packs)
+            yield from self._classes(leadership.packs)
 
     # -- Raft
 
@@ -212,6 +215,30 @@ class MasterMetrics:
         yield _of_leader("evicted_names", about, sum(day.names for day in found.evicted))
         about = "snapshots that were removed early in the last week."
         yield _of_leader("evicted_snapshots", about, sum(day.snapshots for day in found.evicted))
+
+    def _packs(self, packs: PackService) -> Iterator[Metric]:
+        meter, status = self._meter, packs.status()
+        done = {
+            "packing": meter.packed_bytes,
+            "unpacking": meter.unpacked_bytes,
+            "rewriting": meter.rewritten_bytes,
+        }
+        yield counter("dfs_master_pack_job_bytes", "Finished by jobs on packs.", done, ("kind",))
+        yield counter("dfs_master_rebuilt_pieces", "Pieces made anew.", meter.rebuilt_pieces)
+        states = {one: getattr(status, one) for one in ("lacking", "endangered", "unreadable")}
+        yield _of_leader("degraded_packs", "coded packs that lack pieces.", states, "state")
+        problems = {(one.name, one.kind): 1 + one.is_unreadable for one in status.problems}
+        about = "1 for a missing key, a failing bucket or failing jobs; 2 if files are unreadable."
+        yield _of_leader("class_problem", about, problems, "class", "kind")
+
+    def _classes(self, packs: PackService) -> Iterator[Metric]:
+        kinds = ("stored", "dead", *(("plain", "waiting") if packs.is_counted else ()))
+        known = storage_classes.by_number(self._store).values()
+        uses = {one.name: packs.use_of(one) for one in known}
+        sizes = {(name, k): getattr(use, f"{k}_bytes") for name, use in uses.items() for k in kinds}
+        yield _of_leader("class_bytes", "as in `dfs class list`.", sizes, "class", "kind")
+        counts = {name: use.packs for name, use in uses.items()}
+        yield _of_leader("class_packs", "packs of a storage class.", counts, "class")
 
     def _leases(self, leases: Leases) -> Iterator[Metric]:
         table, now = leases.table, leases.lease_clock.now()

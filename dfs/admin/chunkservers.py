@@ -87,6 +87,12 @@ class Chunkserver:
         return self.status.version
 
     @property
+    def tier(self) -> str:
+        """Its label for storage classes; "" if it has none, or is dead."""
+        setup = self.status.setup
+        return setup.storage.tier if setup and setup.storage else ""
+
+    @property
     def alive(self) -> bool:
         return self.status.alive
 
@@ -210,6 +216,9 @@ def server_table(servers: Sequence[Chunkserver]) -> list[str]:
                 printable(server.version or "-"),
             ]
         )
+    if any(server.tier for server in servers):
+        tiers = ["tier", *(printable(server.tier or "-") for server in servers)]
+        rows = [[*row, tier] for row, tier in zip(rows, tiers, strict=True)]
     return formatting.table(rows, right=frozenset({4, 5, 6, 7}))
 
 
@@ -255,6 +264,7 @@ def as_dict(server: Chunkserver) -> dict[str, Any]:
         "id": server.id,
         "address": server.status.address,
         "zone": server.status.zone,
+        "tier": server.tier or None,
         "alive": server.alive,
         "problem": server.status.problem,
         "awaited": server.awaited,

@@ -4,6 +4,7 @@ These functions use only the masters' answers. The cluster has the worst state t
 
     unavailable  no master leads: nothing can be read or changed.
     endangered   some chunk has one complete live replica left though more are wanted, or none.
+                 The same for a coded pack without a spare piece, or if a key or bucket is lost.
     degraded     everything can be read and exists more than once (unless only one copy was
                  wanted), but something is missing: copies, a master, a server with data, a disk
                  with data on it, blocks that match their checksums, free space. Or names or data
@@ -16,14 +17,15 @@ with the state safe is a note. It reports something that is no problem: a drain,
 an empty server that may be removed. A dead server or a failed disk without chunks is a note, too,
 since the data does not need it.
 
-This module judges chunks and chunkservers; `master_health` and `setup_health` judge the rest.
+This module judges chunks and chunkservers; `master_health`, `pack_health` and `setup_health` judge
+the rest.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs.admin import chunkservers, master_health, setup_health
+from dfs.admin import chunkservers, master_health, pack_health, setup_health
 from dfs.admin.chunkservers import Chunkserver, Disk
 from dfs.admin.findings import STALLED_S
 from dfs.admin.findings import Finding as Finding
@@ -34,6 +36,7 @@ from dfs.admin.master_health import AWAITED_MAX as AWAITED_MAX
 from dfs.admin.master_health import CLOCK_OFF_S as CLOCK_OFF_S
 from dfs.admin.master_health import LATE_S as LATE_S
 from dfs.client.masters.direct_queries import Answer, best_view, leader_among
+from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import ClusterStatus, RepairStatus, ServerMode
 
 DISK_FULL_PERCENT = 95
@@ -92,12 +95,15 @@ def _chunks(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Find
         yield Finding(State.DEGRADED, "GATHERING", text)
         return
     queued = {c.name: c.chunks for c in repair.classes} if repair is not None else {}
+    packs = status.packs or PackStatus()
+    yield from (*pack_health.of_pieces(packs), *pack_health.of_classes(packs))
     # The leader counts live servers, and its repair queue counts usable replicas. The worse number
-    # counts.
-    unreadable = max(status.unreadable, repair.unreadable if repair is not None else 0)
-    endangered = max(status.endangered, queued.get("endangered", 0))
+    # counts. Both include coded packs.
+    unreadable = max(status.unreadable - packs.unreadable, repair.unreadable if repair else 0)
+    endangered = max(status.endangered, queued.get("endangered", 0)) - packs.endangered
     fewer = status.under_replicated - status.endangered - status.unreadable
     lacking = max(fewer, queued.get("under-replicated", 0))
+    lacking -= packs.lacking - packs.endangered - packs.unreadable
     for count, state, code, text in (
         (unreadable, State.ENDANGERED, "UNREADABLE", "cannot be read: no complete copy is up"),
         (endangered, State.ENDANGERED, "LAST_COPY", "down to the last copy"),

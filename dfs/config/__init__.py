@@ -217,14 +217,10 @@ class MasterLimits:
     clock_doubt_s: float = 86_400.0
     pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
     pack_job_timeout_s: float = 1800.0  # time for one job on packs
-    pack_interval_s: float = (
-        600.0  # longest time between two searches for chunks and packs that are due
-    )
+    pack_interval_s: float = 600.0  # longest time between two searches for due chunks and packs
     pack_bytes: int = 64 << 20  # size of a full pack; 64 MiB at most
     coded_pack_bytes: int = 1 << 20  # smaller packs are replicated, whatever their class's code
-    dead_fraction: float = (
-        0.05  # share of a class's packs that may be dead before some are rewritten
-    )
+    dead_fraction: float = 0.05  # share of a class that may be dead before packs are rewritten
     quiet_s: float = 7 * 86_400.0  # a busy chunk is packed once it has been quiet for this long
 
 

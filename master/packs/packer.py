@@ -102,11 +102,13 @@ class Packer:
         return lacking
 
     async def _find(self) -> None:
-        rules = Rules(self._shared)
+        rules, to_unpack = Rules(self._shared), set[int]()
 
         async def visit(value: bytes) -> None:
             chunk = Chunk.decode(value)
             goal = self._consider(rules, chunk, is_asked=chunk.handle < self.asked_below())
+            if goal is Goal.UNPACK:
+                to_unpack.add(chunk.storage_class)
             while goal and self._is_full(goal, chunk.storage_class):
                 self._queue_jobs()
                 await self._env.clock.sleep(WAIT_S)
@@ -114,6 +116,9 @@ class Packer:
         if rules.classes and rules.frontier:
             await walk(self._env, partial(chunks_after, self._tables), visit)
             self._queue_jobs()
+        for number in rules.classes:
+            if number not in to_unpack:  # a chunk that has failed is gone, or stays packed
+                self._jobs.succeeded(number, Goal.UNPACK.name)
 
     def _consider(self, rules: Rules, chunk: Chunk, *, is_asked: bool) -> Goal | None:
         goal = rules.goal(chunk, is_asked=is_asked)

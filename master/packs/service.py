@@ -7,7 +7,6 @@ left, so it goes on under a new leader.
 from __future__ import annotations
 
 import errno
-import math
 from collections.abc import Iterator
 
 import trio
@@ -50,6 +49,7 @@ from master.state.records import Chunk
 from master.state.recovery import recovering
 
 EXTENTS_AT_ONCE = 1024
+CENSUS_INTERVALS = 6  # of `pack_interval_s` between two counts of all chunks, for the metrics
 
 
 class PackService:
@@ -64,7 +64,7 @@ class PackService:
         self.packer = Packer(shared, chunkservers, resync, self.jobs)
         self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
-        self._census = Repeated(shared.env, self._take_census, lambda: math.inf)
+        self._census = Repeated(shared.env, self._take_census, self._census_interval_s)
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
 
@@ -91,6 +91,14 @@ class PackService:
         """Look for work soon: chunks were frozen, classes have changed, or a server is back."""
         self.packer.finding.wake()
         self.upkeep.surveys.wake()
+
+    def _census_interval_s(self) -> float:
+        return self._shared.limits.pack_interval_s * (CENSUS_INTERVALS if self.is_counted else 1)
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether `use_of` knows the plain and the waiting bytes yet."""
+        return self._census.last is not None
 
     async def _take_census(self) -> census.Census:
         return await census.take(self._shared, self.packer.asked_below())

@@ -16,16 +16,21 @@ import pytest
 import trio
 
 from dfs.admin.health import Health, State
+from dfs.client import classes
 from dfs.config import MasterLimits
+from dfs.messages.classes import StorageClass
 from dfs.messages.cluster import AcceptDisk, ResetTime, TransferLeadership
+from dfs.messages.common import ROOT
 from dfs.messages.snapshots import Schedule, SetSchedule
 from master.state import clock_jumps
+from master.state.pack_commands import PutClass
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
-from tests.simulation.cluster import PORT
+from tests.simulation.cluster import KEYS_DIR, PORT
 from tests.simulation.world.network import SimNetwork
 from tests.support.scenarios import content, write_file
+from tests.support.sim_packs import Packs
 
 SAFE, DEGRADED, UNAVAILABLE = State.SAFE, State.DEGRADED, State.UNAVAILABLE
 MIB = 1 << 20
@@ -364,6 +369,77 @@ async def two_chunkservers_are_restarted_during_a_write(site: Site) -> None:
     await site.until(lambda health: health.state is SAFE, 10)
 
 
+# -- storage classes
+
+
+async def put_keys(site: Site) -> None:
+    Packs(site, None, {}).put_key("vault")
+
+
+async def pack_a_file(site: Site, **fields: object) -> None:
+    async with site.client("operator") as client:
+        packs = Packs(site, client, {})
+        one, inode = await packs.create("cold", **fields), await packs.write(b"f", content(1, MIB))
+        await classes.set_class(client, inode, one.number, ROOT)
+        await packs.apply()
+
+
+async def lose_keys(site: Site, *servers: int) -> None:
+    await put_keys(site)
+    await pack_a_file(site, key="vault")
+    for server in servers:
+        site.world.disk(f"chunkserver-{server}").wipe(KEYS_DIR)
+
+
+@row(DEGRADED, "CLASS_KEY_MISSING", "on chunkserver 2;", remedy=put_keys, masters=1)
+async def one_server_has_lost_the_key_of_a_class(site: Site) -> None:
+    await lose_keys(site, 2)
+
+
+@row(State.ENDANGERED, "CLASS_KEY_MISSING", "cannot be read", remedy=put_keys, masters=1)
+async def all_servers_have_lost_the_key_of_a_class(site: Site) -> None:
+    await lose_keys(site, 1, 2, 3)
+
+
+@row(DEGRADED, "BUCKET_FAILING", "far.toml", masters=1)
+async def the_settings_of_a_bucket_are_gone(site: Site) -> None:
+    await site.leading().raft.propose(PutClass(StorageClass(2, "cold", 0, bucket="far")))
+
+
+async def change_to_auto(site: Site) -> None:
+    async with site.client("operator") as client:
+        await Packs(site, client, {}).change(k=0, m=0)
+
+
+@row(DEGRADED, "PACKING_FAILS", "needs 6 chunkservers", remedy=change_to_auto, masters=1)
+async def a_code_has_too_few_servers(site: Site) -> None:
+    await site.leading().raft.propose(PutClass(StorageClass(0, "standard", 0, 4, 2)))
+    async with site.client("operator") as client:
+        await write_file(client, b"f", content(1, 70_000), sync=True)
+        await classes.freeze(client)
+
+
+async def stop_with_pieces(site: Site, *servers: int) -> None:
+    await pack_a_file(site, k=2, m=2)
+    for server in servers:
+        site.world.crash(f"chunkserver-{server}")
+
+
+@row(DEGRADED, "LACKS_COPIES", "with fewer pieces", masters=1, chunkservers=4)
+async def a_server_with_a_piece_is_stopped(site: Site) -> None:
+    await stop_with_pieces(site, 1)
+
+
+@row(State.ENDANGERED, "LAST_COPY", "without a piece to spare", masters=1, chunkservers=4)
+async def two_servers_of_2_plus_2_are_stopped(site: Site) -> None:
+    await stop_with_pieces(site, 1, 2)
+
+
+@row(State.ENDANGERED, "UNREADABLE", "few pieces", writes=None, masters=1, chunkservers=4)
+async def three_servers_of_2_plus_2_are_stopped(site: Site) -> None:
+    await stop_with_pieces(site, 1, 2, 3)
+
+
 # -- limits and schedules
 
 
@@ -392,6 +468,10 @@ SLOW_ROWS = (
     "the_data_directories_belong_to_root",
     "master_1_is_cloned_with_its_address",
     "master_2_is_cloned_with_its_address",
+    "one_server_has_lost_the_key_of_a_class",
+    "a_code_has_too_few_servers",
+    "a_server_with_a_piece_is_stopped",
+    "three_servers_of_2_plus_2_are_stopped",
 )
 
 

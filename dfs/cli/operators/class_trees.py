@@ -23,6 +23,7 @@ from dfs.client.tree import join, naming
 from dfs.errors import Failure, ignoring
 from dfs.messages.classes import INODES_MAX, Remaining
 from dfs.messages.common import Attributes
+from dfs.namespace.storage_classes import key_of
 
 SET_AT_ONCE = 64  # files
 
@@ -55,25 +56,30 @@ async def set_class(
     except Failure as failure:
         outcome.fail(failure)
         return
-    batch = [] if recursive else [(path, top)]
+    batch, encrypted = [] if recursive else [(path, top)], 0
     if recursive:
         async for found in _walk(session, (path, top), outcome):
             batch.append(found)
             if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
-                await _set_all(session, batch, number, outcome)
+                encrypted += await _set_all(session, batch, number, outcome)
                 batch = []
-    await _set_all(session, batch, number, outcome)
+    encrypted += await _set_all(session, batch, number, outcome)
+    if encrypted and not key_of(number):
+        text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
+        output.remark(f"warning: {text}: that data will be stored unencrypted")
 
 
 async def _set_all(
     session: CommandSession, batch: list[Found], number: int, outcome: Outcome
-) -> None:
-    failures: list[Failure] = []
+) -> int:
+    """Returns how many of them had a class with a key."""
+    failures, had_key = list[Failure](), list[bool]()
 
     async def set_one(path: bytes, found: Attributes) -> None:
         try:
             with ignoring(errno.ENOENT), naming(path):
                 await classes.set_class(session.client, found.inode, number, session.caller)
+                had_key.append(bool(key_of(found.storage_class)))
                 outcome.succeed()
         except Failure as failure:
             failures.append(failure)
@@ -83,6 +89,7 @@ async def _set_all(
             nursery.start_soon(set_one, *found)
     for failure in failures:
         outcome.fail(failure)
+    return sum(had_key)
 
 
 async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[int] | None:

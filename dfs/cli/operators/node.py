@@ -17,6 +17,7 @@ from dfs.cli.output import counted, duration
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.config import units
 from dfs.errors import Code, Failure
+from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 
 AWAY_END_S = 1e9  # end of the times that masters accept
@@ -61,8 +62,9 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
 async def drain_command(session: CommandSession, id: int, wait: bool) -> int:
     """Move all chunks of chunkserver ID elsewhere; it gets no new ones.
 
-    Every chunk keeps all its copies meanwhile. Ends by `dfs node back ID`, or when the empty server
-    is stopped and removed. With --wait, Ctrl-C ends the waiting and not the drain.
+    Every chunk keeps all its copies meanwhile, and every pack its pieces, which count as chunks.
+    Ends by `dfs node back ID`, or when the empty server is stopped and removed. With --wait, Ctrl-C
+    ends the waiting and not the drain.
     """
     view = await look(session)
     server = find(view.servers, id)
@@ -170,9 +172,16 @@ def _warn_of_too_few(view: Overview, leaving: Chunkserver) -> None:
 
 
 def _warn_of_lacking_copies(view: Overview, _server: Chunkserver) -> None:
-    lacking = view.status.under_replicated
-    if lacking:
-        output.remark(
-            f"note: {counted(lacking, 'chunk')} with fewer copies than wanted already; before you "
-            "stop this one, better wait until `dfs status` says SAFE"
-        )
+    packs, wait = view.status.packs or PackStatus(), "better wait until `dfs status` says SAFE"
+    fewer = packs.lacking - packs.endangered
+    for count, noun, text in (
+        (view.status.under_replicated - packs.lacking, "chunk", "with fewer copies than wanted"),
+        (fewer, "pack", "with fewer pieces than wanted"),
+    ):
+        if count > 0:
+            output.remark(
+                f"note: {counted(count, noun)} {text} already; before you stop this one, {wait}"
+            )
+    if packs.endangered:
+        text = f"{counted(packs.endangered, 'pack')} without a piece to spare"
+        output.remark(f"warning: {text}: stopping this one may make files unreadable; {wait}")

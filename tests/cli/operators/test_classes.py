@@ -58,6 +58,8 @@ def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -
     assert dfs.out == DATA
     assert dfs("class", "compact", "secret") == Exit.OK
     assert b"the trash" in dfs.out
+    assert dfs("class", "set", "standard", ":/a/g") == Exit.OK
+    assert "stored unencrypted" in dfs.err
 
 
 def test_apply_says_which_class_never_packs(dfs: Dfs) -> None:

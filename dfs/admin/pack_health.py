@@ -1,0 +1,40 @@
+"""Judges packs and storage classes, for `dfs.admin.health`.
+
+A coded pack gets the codes of a chunk that is in as much danger, so monitors need no new ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dfs.admin.findings import Finding, State
+from dfs.admin.formatting import counted
+from dfs.messages.classes import PackStatus
+
+# By `ClassProblem.kind`: the code, and the remedy.
+_PROBLEMS = {
+    "key": ("CLASS_KEY_MISSING", "; put its file back into `keys_dir`"),
+    "bucket": ("BUCKET_FAILING", ""),
+    "jobs": ("PACKING_FAILS", ""),
+}
+
+
+def of_pieces(packs: PackStatus) -> Iterator[Finding]:
+    fewer = packs.lacking - packs.endangered - packs.unreadable
+    for count, state, code, text in (
+        (packs.unreadable, State.ENDANGERED, "UNREADABLE", "cannot be read: too few pieces are up"),
+        (packs.endangered, State.ENDANGERED, "LAST_COPY", "without a piece to spare"),
+        (fewer, State.DEGRADED, "LACKS_COPIES", "with fewer pieces than wanted"),
+    ):
+        if count > 0:
+            yield Finding(state, code, f"{counted(count, 'pack')} {text}")
+
+
+def of_classes(packs: PackStatus) -> Iterator[Finding]:
+    for problem in packs.problems:
+        code, remedy = _PROBLEMS.get(problem.kind, _PROBLEMS["jobs"])
+        if problem.is_unreadable:
+            state, effect = State.ENDANGERED, "its packed files cannot be read: "
+        else:
+            state, effect = State.DEGRADED, "its jobs keep failing: " * (code == "PACKING_FAILS")
+        yield Finding(state, code, f"class {problem.name}: {effect}{problem.text}{remedy}")
