@@ -388,7 +388,7 @@ async def lose_keys(site: Site, *servers: int) -> None:
     await put_keys(site)
     await pack_a_file(site, key="vault")
     for server in servers:
-        site.world.disk(f"chunkserver-{server}").wipe(KEYS_DIR)
+        site.world.env(f"chunkserver-{server}").disk.unlink(f"{KEYS_DIR}/vault.key")
 
 
 @row(DEGRADED, "CLASS_KEY_MISSING", "on chunkserver 2;", remedy=put_keys, masters=1)

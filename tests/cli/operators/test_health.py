@@ -9,6 +9,7 @@ import pytest
 from dfs.admin.chunkservers import joined
 from dfs.admin.health import Health, State, judge
 from dfs.client.masters.direct_queries import Answer, leader_among
+from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import History, RepairStatus, ServerMode
 from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
@@ -152,6 +153,13 @@ def test_last_copies_are_seen_before_repair_begins() -> None:
         (DEGRADED, "LACKS_COPIES"),
     ]
     assert [finding.text.split()[0] for finding in health.findings] == ["1", "4", "5"]
+
+
+def test_packs_are_counted_apart_from_chunks() -> None:
+    both = status(under_replicated=10, endangered=2, unreadable=1, packs=PackStatus(6, 2, 1))
+    health = judge(answers(both, but(IDLE, classes=queue(endangered=2, under_replicated=7))))
+    counts = [" ".join(finding.text.split()[:2]) for finding in health.findings]
+    assert counts == ["1 pack", "2 packs", "3 packs", "4 chunks"]
 
 
 def test_of_two_counts_the_worse_holds() -> None:
