@@ -46,7 +46,9 @@ async def verify(
     left_out, is_right = [], True
     for at in range(0, len(order.chunks), GROUP_CHUNKS):
         some = order.chunks[at : at + GROUP_CHUNKS]
-        shapes = await sources.shapes([replace(one, replicas=one.replicas[-1:]) for one, _, _ in some])
+        shapes = await sources.shapes(
+            [replace(one, replicas=one.replicas[-1:]) for one, _, _ in some]
+        )
         for (location, pack, item), shape in zip(some, shapes, strict=True):
             try:
                 await _check_chunk(reader, location.handle, (pack, item), shape)

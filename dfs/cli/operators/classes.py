@@ -106,7 +106,7 @@ def _definition(function: F) -> F:
 @command.command("create")
 @in_session
 @_definition
-async def create_command(session: CommandSession, name: str, force: bool, **given: Any) -> None:
+async def create_command(session: CommandSession, /, name: str, force: bool, **given: Any) -> None:
     """Make a class. Only root may. `dfs class set` gives it to files."""
     known = await classes.available(session.client)
     one = _with(StorageClass(0, name, STANDARD_AFTER_S), given, known)
@@ -116,7 +116,7 @@ async def create_command(session: CommandSession, name: str, force: bool, **give
 @command.command("change")
 @in_session
 @_definition
-async def change_command(session: CommandSession, name: str, force: bool, **given: Any) -> None:
+async def change_command(session: CommandSession, /, name: str, force: bool, **given: Any) -> None:
     """Change the given settings of a class. An empty --tier or --bucket removes it.
 
     Existing packs follow in the background. With the code `auto` only `compact` recodes them.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import stat
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfs.cli.exits import Exit
+from dfs.cli.operators import class_keys
 from tests.cli.conftest import Dfs, local
 from tests.local.ports import base_port
 from tests.support.sim_packs import text
@@ -103,3 +105,11 @@ def test_mistakes_are_explained_and_change_nothing(dfs: Dfs) -> None:
         assert dfs("class", *arguments.split()) == Exit.USAGE, arguments
         assert said in dfs.err
     assert list(listed(dfs)) == before
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
+def test_a_key_belongs_to_the_user_of_the_clusters_key(tmp_path: Path) -> None:
+    (tmp_path / "key").touch()
+    os.chown(tmp_path / "key", 1234, 5678)
+    made = Path(class_keys.make("vault", None, str(tmp_path / "key")))
+    assert [(p.stat().st_uid, p.stat().st_gid) for p in (made, made.parent)] == [(1234, 5678)] * 2

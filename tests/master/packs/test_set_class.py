@@ -40,3 +40,23 @@ def test_chunks_follow_the_class_of_their_file_and_so_does_its_replacement(tmp_p
         assert not p.on_disks(of_packs=True)
 
     simulate(tmp_path, 3, scenario)
+
+
+def test_a_failure_to_unpack_is_forgotten_when_the_chunk_may_stay_packed(
+    tmp_path, expected_logs
+) -> None:
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        inode = await p.write(b"f", text(1, 200_000))
+        await p.apply()
+        [pack], jobs = p.packs(), p.cluster.leadership().packs.jobs
+        for server in p.servers(pack):
+            p.damage(server, pack.body.handles[0], 100)
+        await classes.set_class(p.client, inode, HOT, ROOT)
+        await p.until(lambda: jobs.problem(HOT))
+        await classes.set_class(p.client, inode, 0, ROOT)
+        await p.until(lambda: not jobs.problem(HOT))
+        await p.remove(b"f")
+
+    simulate(tmp_path, 3, scenario)
