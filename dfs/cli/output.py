@@ -72,7 +72,7 @@ def lines(texts: Sequence[str]) -> None:
 def emit_json(value: object) -> None:
     """Print a result for programs: one JSON document, with names as text with surrogate escapes.
 
-    Messages become objects with the names of their fields.
+    Messages become objects with the names of their fields, and bytes hexadecimal digits.
     """
     line(json.dumps(value, indent=2, ensure_ascii=True, default=_fields))
 
@@ -88,7 +88,7 @@ def result(value: object, texts: Sequence[str], as_json: bool) -> None:
 def _fields(message: Any) -> object:
     import msgspec
 
-    return msgspec.structs.asdict(message)
+    return message.hex() if isinstance(message, bytes) else msgspec.structs.asdict(message)
 
 
 def complain(text: str) -> None:

@@ -48,7 +48,7 @@ class PackedCluster(Cluster):
                 path.write_text(f"{path.read_text()}\n[limits]\n{lines}")
         self.ok("up", "--mount", self.mount)
         self.until(lambda: self.overview()["leader"]["level"] >= AT_REST)
-        self.run("trash", "keep", "0", "/")
+        self.run("trash", "keep", "/", "--days", 0)
 
     def attempt(self, *arguments: object):
         return self.dfs("--config", self.root / "client.toml", *arguments)
