@@ -41,6 +41,7 @@ class ServerView:
     free_bytes: int = 0
     copies: int = 0  # copies in progress to it and from it
     moved_bytes: int = 0  # growth of its used space once all moves are complete
+    tier: str = ""  # as this leader has last heard
 
 
 Fleet = Mapping[int, ServerView]
@@ -113,7 +114,7 @@ class FleetWatch:
         modes: Mapping[tuple[int, str], Mode],
         spared: bool,
     ) -> ServerView:
-        live = self._chunkservers.connected(server)
+        live, last = self._chunkservers.connected(server), self._chunkservers.registration(server)
         mode = modes[server, ""].mode if (server, "") in modes else ServerMode.IN_SERVICE
         dead_for_s = self._chunkservers.dead_for_s(server)
         ready = live is not None and live.reported
@@ -130,4 +131,5 @@ class FleetWatch:
             takes=ready and fit and not spared,
             total_bytes=live.total_bytes if live is not None else 0,
             free_bytes=live.free_bytes if live is not None else 0,
+            tier=last.storage.tier if last is not None else "",
         )

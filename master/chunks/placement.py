@@ -1,9 +1,10 @@
 """Chooses the servers for a new chunk's replicas.
 
 This is one pure decision: which of the known chunkservers get the next chunk, in the order of the
-chain. Different zones come first, then servers that are not slow, then free space and recent load.
-The caller knows which servers are alive, and remembers what they were given. `repair_plan` chooses
-the place for a copy of an existing chunk. `capacity` computes how much data can be placed at all.
+chain. Different zones come first, then servers without a tier, then those that are not slow, then
+free space and recent load. The caller knows which servers are alive, and remembers what they were
+given. `repair_plan` chooses the place for a copy of an existing chunk. `capacity` computes how much
+data can be placed at all; since chunks overflow into tiers, these count.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ class Candidate:
     free_bytes: int
     recent: int  # chunks that it was given lately
     is_slow: bool = False  # all its disks with free space are
+    has_tier: bool = False  # it is meant for packs
 
 
 def score(candidate: Candidate, jitter: float) -> float:
@@ -45,10 +47,15 @@ def choose(
     `jitters` has a number in [0, 1) for each candidate. Servers in `avoid` are left out, because
     they have just failed the client.
     """
-    has_slow = any(c.is_slow for c in candidates)
+    has_slow, has_tiers = any(c.is_slow for c in candidates), any(c.has_tier for c in candidates)
     ranked = sorted(
         (c for c in zip(candidates, jitters, strict=True) if c[0].server not in avoid),
-        key=lambda c: (has_slow and _is_second_best(c[0]), -score(*c), c[0].server),
+        key=lambda c: (
+            has_tiers and (c[0].has_tier or c[0].free_bytes < CHUNK_BYTES),
+            has_slow and _is_second_best(c[0]),
+            -score(*c),
+            c[0].server,
+        ),
     )
     chosen: list[Candidate] = []
     zones: list[str] = []

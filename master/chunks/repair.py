@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
@@ -28,6 +29,7 @@ from dfs.messages.chunks import ReplicaState
 from dfs.namespace import queries as namespace
 from master.chunks.fleet import Fleet, FleetWatch, ServerView
 from master.chunks.repair_plan import (
+    UNBOUNDED,
     Copy,
     Needs,
     Pause,
@@ -36,7 +38,7 @@ from master.chunks.repair_plan import (
     Shift,
     choose_target,
     classify,
-    find_shift,
+    find_shifts,
     is_taken,
     may_shift,
     plan,
@@ -56,7 +58,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import BUSY, Answer, Group, Start, WorkKind
 from master.shared import Shared
-from master.state import packs, queries
+from master.state import packs, queries, storage_classes
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -64,7 +66,6 @@ log = logging.getLogger(__name__)
 NS = 1_000_000_000
 SLICES = 4  # slices of the walk between two checks for other work
 BUSY_S = 0.02  # pause between them
-UNBOUNDED = 1 << 30
 FRUITLESS_MAX = 5  # doublings of the pause after walks that found no work
 UNSEEN_AT_ONCE = 128
 UNSEEN_S = 0.25  # seconds between two checks of chunks with notes
@@ -330,7 +331,16 @@ class Repair:
             # A dropped server may rejoin, but only after `repair_rejoin_s`.
             leaving=[s for s in leaving if s in chunk.servers],
             avoid=self._work.avoided(chunk.handle),
+            tier=self._tier_of(chunk),
         )
+
+    def _tier_of(self, chunk: Chunk) -> str:
+        """The tier of a body's class. Damaged records must not stop its repair."""
+        with suppress(Failure):
+            if is_of_pack(chunk.handle) and (pack := packs.find(self._tables, chunk.inode)):
+                one = storage_classes.find(self._tables, pack.storage_class)
+                return one.tier if one else ""
+        return ""
 
     def _dropped(self, handle: int, fleet: Fleet) -> dict[int, float]:
         """The dropped servers that still have their replica, with the seconds since the drop.
@@ -481,7 +491,7 @@ class Repair:
     # -- rebalancing
 
     def _rebalance(self) -> None:
-        """Queue a chunk of the next page that can move from the fullest server to the emptiest.
+        """Queue a chunk of the next page that can move from its tier's fullest server.
 
         This waits until the servers' figures include the moves of an earlier leader.
         """
@@ -490,27 +500,34 @@ class Repair:
         if is_early or self._queue.waiting(Group.REPAIR) or not self._queue.has_slot(kind):
             return
         fleet = self.views(self.copies())
-        if shift := self._find_shift(fleet):
+        if shifts := self._find_shifts(fleet):
             for chunk in self._chunks.next_page(limits.repair_scan_chunks):
-                if self._queue_shift(chunk, shift, fleet):
+                if any(self._queue_shift(chunk, shift, fleet) for shift in shifts):
                     return
 
     def _queue_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
+        if shift.source not in chunk.servers:
+            return False
         if chunk.redundancy.is_piece:
-            return shift.source in chunk.servers and self.move_piece(chunk.handle, shift.target)
-        needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
-        may_move = is_repairable(chunk) and may_shift(shift, needs, fleet)
+            return self.move_piece(chunk.handle, shift.target)
+        may_move = is_repairable(chunk) and self._may_shift(chunk, shift, fleet)
         return may_move and self._work.add(WorkKind.REBALANCING, chunk.handle)
 
-    def _find_shift(self, fleet: Fleet) -> Shift | None:
+    def _may_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
+        needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES, tier=self._tier_of(chunk))
+        return may_shift(shift, needs, fleet)
+
+    def _find_shifts(self, fleet: Fleet) -> list[Shift]:
         if self.assessment.possible:
-            return None
-        return find_shift(fleet, self.mean_size_bytes(), self._limits.rebalance_band)
+            return []
+        return find_shifts(fleet, self.mean_size_bytes(), self._limits.rebalance_band)
 
     def _shift(self, chunk: Chunk, size_bytes: int, fleet: Fleet) -> Start | None:
         """The chunk's copy to the emptiest server, if that is still right."""
-        shift, needs = self._find_shift(fleet), Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
-        if shift is None or not may_shift(shift, needs, fleet):
+        shift = next(
+            (s for s in self._find_shifts(fleet) if self._may_shift(chunk, s, fleet)), None
+        )
+        if shift is None:
             return None
         step = Copy(shift.target, tuple(s for s in chunk.servers if fleet[s].ready))
         job = Job(RepairClass.REBALANCING, step, size_bytes)

@@ -6,6 +6,10 @@ space). Each step is a copy or a removal, after which the set is classified agai
 server takes a copy and then a removal. So no replica is removed before its replacement is in sync,
 and an interrupted plan needs no rollback. Removals also wait for the servers' reports: until then a
 new leader may take a dead server for alive, or half a copy for a whole replica.
+
+A file's chunk prefers servers without a tier, unless another zone can be had. A body prefers the
+tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any server
+rather than lack a copy. Rebalancing never leaves a tier.
 """
 
 from __future__ import annotations
@@ -16,6 +20,8 @@ from dataclasses import dataclass
 
 from dfs.chunk.redundancy import Redundancy
 from master.chunks.fleet import Fleet, ServerView
+
+UNBOUNDED = 1 << 30  # as a limit of copies
 
 
 class RepairClass(enum.IntEnum):
@@ -46,6 +52,7 @@ class Needs:
     leaving: Collection[int] = ()  # members that it has to leave, besides draining ones
     stale: Collection[int] = ()  # servers that have an older replica of it, not deleted yet
     avoid: Collection[int] = ()  # servers that have just failed to take it
+    tier: str = ""  # of the servers that it prefers
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +109,7 @@ def classify(needs: Needs, fleet: Fleet) -> RepairClass | None:
         return RepairClass.DRAINING
     if len(members.kept) < len(needs.servers) or redundancy.exceeds(len(members.kept)):
         return RepairClass.SURPLUS
-    if _new_zones(members.kept, needs, fleet):
+    if _in_new_zones(members.kept, needs, fleet):
         return RepairClass.MISPLACED
     return None
 
@@ -137,7 +144,7 @@ def choose_target(
     fleet: Fleet,
     copies_per_server: int,
 ) -> ServerView | None:
-    """The target of a copy: another zone first, then an older replica, then free space and load.
+    """The target of a copy: by zone and tier, then an older replica, then free space and load.
 
     Where a disk has failed, others may be about to: that server comes last in its zone.
     """
@@ -146,7 +153,9 @@ def choose_target(
     return min(
         fit,
         key=lambda v: (
+            bool(needs.tier) and v.tier != needs.tier,
             v.zone in zones,
+            v.tier != needs.tier,
             v.id in needs.disk_failed,
             v.id not in needs.stale and v.id not in needs.missing,
             -v.free_bytes / (v.copies + 1),
@@ -167,18 +176,27 @@ def _target(
     needs: Needs, members: _Members, fleet: Fleet, copies_per_server: int, kind: RepairClass
 ) -> ServerView | None:
     remaining = members.kept or members.present
+    if kind == RepairClass.MISPLACED:
+        fleet = _in_new_zones(members.kept, needs, fleet)
     target = choose_target(needs, remaining, fleet, copies_per_server)
-    if kind == RepairClass.MISPLACED and target is not None:
-        return target if target.zone in _new_zones(members.kept, needs, fleet) else None
-    return target
+    if target is None or target.tier == needs.tier or kind == RepairClass.ENDANGERED:
+        return target
+    best = choose_target(needs, remaining, fleet, UNBOUNDED)
+    return None if best and best.tier == needs.tier else target  # wait for a busy one
 
 
-def _new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> list[str]:
-    """Zones with space that have none of the replicas, when another zone has two of them."""
+def _in_new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> Fleet:
+    """Servers with space in zones without a replica, when another zone has two replicas.
+
+    A set that is all in one tier stays in it. This does not depend on `needs.tier`, which the
+    judgement of whole sets does not know.
+    """
     zones = [v.zone for v in kept]
     if len(frozenset(zones)) == len(zones):
-        return []
-    return sorted({v.zone for v in fleet.values() if _fits(v, needs) and v.zone not in zones})
+        return {}
+    tier = kept[0].tier if all(v.tier == kept[0].tier for v in kept) else ""
+    others = (v for v in fleet.values() if v.zone not in zones and tier in ("", v.tier))
+    return {v.id: v for v in others if _fits(v, needs)}
 
 
 def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
@@ -193,10 +211,10 @@ def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
 def _dispensable(
     view: ServerView, staying: Sequence[ServerView], needs: Needs
 ) -> tuple[object, ...]:
-    """The member to remove first: absent or behind, then one of two in a zone, then the fullest."""
+    """The member to remove first: absent or behind, one of two in a zone, off its tier, full."""
     serves = view.ready and view.id not in needs.behind
     twins = sum(v.zone == view.zone for v in staying)
-    return not serves, twins > 1, used_fraction(view), view.id
+    return not serves, twins > 1, view.tier != needs.tier, used_fraction(view), view.id
 
 
 # -- rebalancing
@@ -215,6 +233,14 @@ class Shift:
 
     source: int
     target: int
+
+
+def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
+    """The shift within each tier that needs one. The servers without a tier count as one."""
+    tiers: dict[str, dict[int, ServerView]] = {}
+    for view in fleet.values():
+        tiers.setdefault(view.tier, {})[view.id] = view
+    return [shift for some in tiers.values() if (shift := find_shift(some, size_bytes, band))]
 
 
 def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
@@ -243,6 +269,8 @@ def may_shift(shift: Shift, needs: Needs, fleet: Fleet) -> bool:
         return False
     if shift.target not in fleet or not _fits(fleet[shift.target], needs):
         return False
+    if needs.tier not in ("", fleet[shift.target].tier):
+        return False  # it is about to be rewritten
     others = [fleet[s].zone for s in needs.servers if s != shift.source and s in fleet]
     zone = fleet[shift.target].zone
     return zone not in others or fleet[shift.source].zone in others

@@ -67,6 +67,7 @@ UNGROUPED_MAX = 64
 GROUP_MIN = 8
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
+_NO_STORAGE = Storage()
 
 
 @dataclass(slots=True)
@@ -99,7 +100,7 @@ class LiveServer:
 
     @property
     def storage(self) -> Storage:
-        return (self.setup and self.setup.storage) or Storage()
+        return (self.setup and self.setup.storage) or _NO_STORAGE
 
     def bucket_problem(self, name: str) -> str:
         return self.storage.bucket_problem(name)
@@ -483,7 +484,9 @@ class Chunkservers:
         apart."""
         copies, chosen = self._limits.chunk_replicas, tuple[int, ...]()
         if len(alive) > UNGROUPED_MAX:
-            chosen = self._choose(*self._rated(_fit(self._group(alive))), avoid | spared)
+            plain = [server for server in alive if not server.storage.tier] or alive
+            if len(plain) > UNGROUPED_MAX:
+                chosen = self._choose(*self._rated(_fit(self._group(plain))), avoid | spared)
         zones = {server.zone for server in alive}
         apart = len({self._live[server].zone for server in chosen})
         if len(chosen) < copies or apart < min(copies, len(zones)):
@@ -531,7 +534,10 @@ class Chunkservers:
     def _rated(self, servers: list[LiveServer]) -> tuple[list[placement.Candidate], list[float]]:
         """The servers as `placement.choose` takes them, with a random number for each."""
         found = [
-            placement.Candidate(s.id, s.zone, s.free_bytes, s.recent, s.is_slow) for s in servers
+            placement.Candidate(
+                s.id, s.zone, s.free_bytes, s.recent, s.is_slow, bool(s.storage.tier)
+            )
+            for s in servers
         ]
         return found, [self._env.random.random() for _ in found]
 

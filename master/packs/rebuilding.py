@@ -91,7 +91,7 @@ class Rebuilding:
     ) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._notes, self._repair, self._jobs = chunkservers.notes, repair, jobs
-        self._meter = shared.meter
+        self._meter, self._spared = shared.meter, chunkservers.spared
         self.work = jobs.queue.owner(self._turn)
         # By handle: the server to which a piece should move (0: any other), and until when.
         self._moves: dict[int, tuple[int, float]] = {}
@@ -132,9 +132,9 @@ class Rebuilding:
         taken = [view.id for view in others]
         if old.view and (old.note is None or old.is_leaving):
             taken.append(old.view.id)
-        fleet = self._repair.views()
+        fleet, spared = self._repair.views(), self._spared()
         free = [live for live in placing.ready() if live.id not in taken and live.id in fleet]
-        free = [live for live in free if not (fleet[live.id].draining or fleet[live.id].excused)]
+        free = [live for live in free if live.id not in spared]
         zones = [view.zone for view in others]
         for servers in ([live for live in free if live.storage.tier == one.tier], free):
             ranked = placing.ranked(servers, pack.body.piece_bytes)
