@@ -16,6 +16,7 @@ are:
     drain         has repair move all replicas off disks
     deletions     has servers delete replicas that no chunk needs
     packs         packs cold chunks, compacts packs, and rebuilds their pieces
+    idleness      gives files that nobody uses the next storage class
     trash         brings lost names back, and purges them in time
     names         lists the names of an inode
     feed          lists what has changed
@@ -92,6 +93,7 @@ from master.locks.overview import LocksOverview
 from master.locks.service import LockService
 from master.locks.table import LockTable
 from master.operators import Maintenance
+from master.packs.idleness import Idleness
 from master.packs.service import PackService
 from master.shared import Shared
 from master.state import queries
@@ -130,6 +132,7 @@ class Leadership:
             shared, self.chunkservers, self.resync, self.repair, self.deletions
         )
         self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
+        self.idleness = Idleness(shared, self.leases)
         self._connect_packs()
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
@@ -144,6 +147,7 @@ class Leadership:
     def _connect_packs(self) -> None:
         packs, limits = self.packs, self.trash.limits
         self.maintenance.check_drain = packs.check_drain
+        packs.on_defined = self.idleness.read_classes
         self.snapshots.on_frozen = packs.wake
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes
@@ -153,6 +157,7 @@ class Leadership:
         reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_reported = self._reported
         clients = Clients(shared, self.sessions, self.leases, self.reaper, self.chunkservers)
+        clients.use_report_s = self.idleness.report_s
         operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
@@ -169,6 +174,7 @@ class Leadership:
             **self.checking.handlers(),
             **self.locks.handlers(),
             **self.packs.handlers(),
+            **self.idleness.handlers(),
             **self._names.handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
@@ -205,6 +211,7 @@ class Leadership:
                 nursery.start_soon(self.repair.run)
                 nursery.start_soon(self.deletions.run)
                 nursery.start_soon(self.packs.run)
+                nursery.start_soon(self.idleness.walks.run)
                 nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)

@@ -118,6 +118,7 @@ class Client(Files):
         if known is None:
             return None
         self.shared.meter.read_bytes += row.size_bytes
+        self.use.note(inode)
         return known.ljust(row.size_bytes, b"\0")
 
     async def lookup(self, parent: int, name: bytes) -> Attributes:
@@ -505,6 +506,7 @@ async def open_client(
                 await shared.leader.begin(begin_after_s)
                 for work in (shared.sessions.keep, shared.access_times.run, shared.quotas.run):
                     nursery.start_soon(work)
+                nursery.start_soon(client.use.run)
                 yield client
             finally:
                 with trio.CancelScope(shield=True):

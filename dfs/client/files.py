@@ -28,6 +28,7 @@ from dfs.client.file.open_file import OpenFile
 from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
 from dfs.client.file.write_back import WriteBack
+from dfs.client.file_use import FileUse
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials
@@ -63,6 +64,7 @@ class Files:
         self.gives_up = False  # the client ends without writing out what is left
         self.shared = Shared(env, config, endpoint, nursery, description, self)
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
+        self.use = FileUse(self.shared, self._files)
 
     @property
     def open_count(self) -> int:
@@ -95,6 +97,8 @@ class Files:
             self._files[row.inode] = file
         unchanged = file.learn(row)
         file.handles += 1
+        if not created:
+            self.use.note(row.inode)
         shown = row if created else self._shown(row)  # a new file has nothing beside its row
         kind = SnapshotFile if is_history(row.inode) else OpenFile
         return kind(file, shown, caller, unchanged=unchanged, write=write)
@@ -298,6 +302,7 @@ class Files:
             log.error(text, env.name, self.unwritten() or "nothing, as far as is known")
         self.log_unreported_errors()
         if not scope.cancelled_caught:
+            await self.use.end()
             # Else the masters end the session once it is silent. They first have chunkservers
             # refuse its data that is still in flight: it would replace what others write.
             await shared.sessions.end()

@@ -17,6 +17,7 @@ import os
 from collections.abc import Callable
 
 from dfs.client import OpenFile
+from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import ChangedError as ChangedError
 from dfs.errors import Code, ignoring
@@ -26,6 +27,7 @@ from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
 from dfs.namespace.snapshot_inodes import is_history
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 LATELY_NS = 300 * 10**9
@@ -155,6 +157,9 @@ class Version:
         create = Create(files.client.root_inode, b"", 0o600, True, ROOT, nameless=True)
         other = await files.client.create_file(create)
         try:
+            own = self.attributes.storage_class
+            if key_of(own) != key_of(other.attributes.storage_class):  # or it could share nothing
+                await set_class(files.client, other.inode, own, ROOT)
             await self.file.sync()  # a clone needs that, and it may take long
             with files.env.clock.move_on_after(HOLD_S):
                 await shared.rows.begin_write(self.file.inode)

@@ -1,4 +1,4 @@
-"""Requests of operators about storage classes, from level 4 on. Wire ids 510 to 529."""
+"""Requests about storage classes, from level 4 on. Wire ids 510 to 529, 600."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dfs.rpc.codec import Message
 
 NEVER = -1  # as `after_s` and `then`
 INODES_MAX = 4096  # of one ApplyClasses
+USED_MAX = 100_000  # of one ReportUse
 
 
 class StorageClass(Message, tag=510):
@@ -31,13 +32,14 @@ class StorageClass(Message, tag=510):
     bucket: str = ""
     key: str = ""
     key_digest: bytes = b""
+    then_since_s: int = 0  # since when it has a `then`, and use is recorded; since 1970
 
 
 class DefineClass(Message, tag=511):
     """Create a class, or change the one with that name. Answers ClassDefined.
 
-    The leader fills in `number` and `key_digest`. `force` allows a code with one piece of parity.
-    Errors: EPERM unless the caller is root; CONFIG, with the cause and the remedy.
+    The leader fills in `number`, `key_digest` and `then_since_s`. `force` allows a code with one
+    piece of parity. Errors: EPERM unless the caller is root; CONFIG, with the cause and the remedy.
     """
 
     storage_class: StorageClass
@@ -159,3 +161,10 @@ class PackStatus(Message, tag=522):
     endangered: int = 0
     unreadable: int = 0
     problems: tuple[ClassProblem, ...] = ()
+
+
+class ReportUse(Message, tag=600):
+    """The session has used these files since its last report. Answers Done."""
+
+    session: int
+    inodes: tuple[int, ...]

@@ -88,6 +88,7 @@ class Registered(Message, tag=62):
     snapshots: int = 0
     paused: bool = False
     passes_sizes: bool = False
+    use_report_s: float = 0.0  # how often to send `classes.ReportUse`; 0: never
 
 
 class ReportAccess(Message, tag=75):

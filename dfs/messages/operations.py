@@ -397,8 +397,9 @@ class TakeRoom(Message, tag=39):
 
 
 class SetClass(Message, tag=40):
-    """Give an inode and its chunks a storage class, from level 4 on. No time of the inode changes.
+    """Give an inode and its chunks a storage class, from level 4 on.
 
+    No time of the inode changes, except the atime if the class passes idle files on.
     EPERM unless the caller is the owner or root; CONFIG for an unknown class. One operation looks
     at a bounded number of chunks, from `first_index` on. Answers `metadata.ClassSet`, which says
     where the next operation has to go on.

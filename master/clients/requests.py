@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import logging
+from collections.abc import Callable
 
 from dfs.errors import Code, Failure, os_failure
 from dfs.layout import ROOT_INODE
@@ -63,6 +64,7 @@ class Clients:
         self._reaper, self._chunkservers = reaper, chunkservers
         self._disk_space = DiskSpace(shared)
         self._sizes = SizeRelay(shared, sessions, leases)
+        self.use_report_s: Callable[[], float] = lambda: 0.0
 
     def handlers(self) -> Handlers:
         return {
@@ -128,7 +130,7 @@ class Clients:
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
-        return Registered(introduced, holds, ttl_s, *about, *pause, passes_sizes=True)
+        return Registered(introduced, holds, ttl_s, *about, *pause, True, self.use_report_s())
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

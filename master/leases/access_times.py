@@ -29,19 +29,23 @@ class AccessTimes:
         return {ReportAccess: self._report}
 
     async def _report(self, request: Request) -> Done:
-        """Commit access times.
-
-        If another client owns the inode, that client changes the row itself.
-        """
         message: ReportAccess = request.message
         numbers = message.accesses
         if len(numbers) % 3 or len(numbers) > MAX_NUMBERS:
             raise Failure(Code.BAD_MESSAGE, f"{len(numbers)} numbers of access times")
+        await self.commit(message.session, numbers)
+        return Done()
+
+    async def commit(self, session: int, numbers: tuple[int, ...]) -> None:
+        """Commit access times.
+
+        If another client owns the inode, that client changes the row itself.
+        """
         self._leases.check_leading()
         good = tuple(
             number
             for at in range(0, len(numbers), 3)
-            if self._is_free(numbers[at], message.session)
+            if self._is_free(numbers[at], session)
             for number in numbers[at : at + 3]
         )
         if good:
@@ -55,7 +59,6 @@ class AccessTimes:
                 raise
             waiter.on_done = partial(self._leases.release, inodes)
             await waiter.wait()
-        return Done()
 
     def _is_free(self, inode: int, session: int) -> bool:
         owner = self._leases.table.owner(inode)

@@ -42,7 +42,7 @@ class ClassDefinitions:
     """The changes of classes, one at a time."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers, jobs: Jobs) -> None:
-        self._env, self._tables = shared.env, shared.tables
+        self._env, self._tables, self._clock = shared.env, shared.tables, shared.raft.clock
         self._chunkservers, self._jobs, self._turn = chunkservers, jobs, Lock()
 
     async def define(self, message: DefineClass) -> ClassDefined:
@@ -54,6 +54,7 @@ class ClassDefinitions:
             old = next((c for c in known.values() if c.name.lower() == one.name.lower()), None)
             if old is not None:
                 one = replace(one, number=old.number, key_digest=old.key_digest)
+            one = replace(one, then_since_s=self._then_since_s(one, old))
             _check_name(one, old, known, creates=message.creates)
             _check_fields(one, known)
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
@@ -62,6 +63,11 @@ class ClassDefinitions:
                 one = replace(one, number=_next_number(known, digest), key_digest=digest)
             await self._jobs.propose(PutClass(one))
         return ClassDefined(one, warnings)
+
+    def _then_since_s(self, one: StorageClass, old: StorageClass | None) -> int:
+        if one.then == NEVER:
+            return 0
+        return (old and old.then_since_s) or self._clock.now_ns() // 10**9
 
     async def _check_servers(self, one: StorageClass, old: StorageClass | None) -> bytes:
         """Raise Failure CONFIG unless the servers have all that the class needs.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import trio
 
@@ -66,6 +66,7 @@ class PackService:
         self._census = Repeated(shared.env, self._take_census, lambda: math.inf)
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
+        self.on_defined: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
         return {
@@ -105,11 +106,12 @@ class PackService:
 
     async def _define(self, request: Request) -> ClassDefined:
         self._must_be_possible()
-        answer = await at_work(
-            self._shared.env.clock, request, self._definitions.define(request.message)
-        )
-        self.wake()
-        return answer
+        try:
+            defining = self._definitions.define(request.message)
+            return await at_work(self._shared.env.clock, request, defining)
+        finally:
+            self.wake()
+            self.on_defined()
 
     async def _list(self, request: Request) -> Classes:
         classes = tuple(storage_classes.by_number(self._tables).values())

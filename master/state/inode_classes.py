@@ -6,10 +6,12 @@ anybody who may read a file could clone it, and then give its data a weaker code
 
 from __future__ import annotations
 
+from dfs.messages.classes import NEVER
 from dfs.messages.metadata import ClassSet
 from dfs.messages.operations import SetClass
 from dfs.namespace import extents
 from dfs.namespace import storage_classes as rules
+from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
 from master.state import effects, storage_classes
@@ -41,8 +43,28 @@ def change(
     Returns the index at which to go on, or 0 if no chunk is left. The caller has checked the class
     and the permission, and has recalled the leases on the inode. Raises ENOENT.
     """
-    rules.assign(rows, rows.inode(inode), storage_class)
+    change_inode(transaction, rows, inode, storage_class)
+    return change_chunks(transaction, inode, storage_class, first_index, limit)
+
+
+def change_inode(transaction: Transaction, rows: Rows, number: int, storage_class: int) -> None:
+    """The first half of `change`. In a class with `then` it counts as a use (`idleness`)."""
+    inode, one = rows.inode(number), storage_classes.find(transaction.tables, storage_class)
+    stored = find_inode(transaction.tables, number)  # `rows` may have the new class already
+    if one and one.then != NEVER and stored and stored.storage_class != storage_class:
+        inode.atime_ns = max(inode.atime_ns, transaction.now_ns)
+    rules.assign(rows, inode, storage_class)
     effects.carry_out(transaction, rows)
+
+
+def change_chunks(
+    transaction: Transaction,
+    inode: int,
+    storage_class: int,
+    first_index: int,
+    limit: int = CHUNKS_AT_ONCE,
+) -> int:
+    """The second half of `change`."""
     found = extents.some(transaction.tables, inode, min(first_index, extents.INDEX_END), limit + 1)
     for _, extent in found[:limit]:
         chunk = find_chunk(transaction.tables, extent.handle)

@@ -32,6 +32,7 @@ from master.state import (
     deferred_sizes,
     effects,
     feed,
+    idleness,
     inode_classes,
     level,
     name_index,
@@ -200,6 +201,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.CommitUnpacked: packing.commit_unpacked,
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
+    pack_commands.PassOnIdle: idleness.pass_on,
 }
 
 

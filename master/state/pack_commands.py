@@ -1,4 +1,4 @@
-"""The commands of the log about classes and packs, from level 4 on. Wire ids 570 to 599.
+"""The commands of the log about classes and packs, from level 4 on. Wire ids 570 to 599, 601.
 
 `master.state.packing` applies them. The leader decides on a state that may be a moment old, so each
 command names what it relies on, and is skipped or refused if that has changed.
@@ -111,3 +111,14 @@ class ForgetObjects(Message, tag=579):
 
     bucket: str
     numbers: tuple[int, ...]
+
+
+class PassOnIdle(Message, tag=601):
+    """Give a file the class after its own, if it is idle at `now_ns`.
+
+    It concerns a bounded number of chunks from `first_index` on. Answers `metadata.ClassSet`.
+    """
+
+    inode: int
+    now_ns: int
+    first_index: int = 0

@@ -128,6 +128,7 @@ class Sessions:
         self._ends = False
         self.pause: Pause  # `Shared` sets it
         self.level = 0  # of the state; all chunkservers know it
+        self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
@@ -461,6 +462,7 @@ class Sessions:
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
         self.leader_passes_sizes = registered.passes_sizes
+        self.use_report_s = registered.use_report_s
         self.pause.answered(registered, turn)
         self._leases.confirmed(registered, sent_at)
         if introduces and registered.introduced:

@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 
 from dfs.errors import os_failure
 from dfs.files.leftovers import Leftovers
-from dfs.files.replacing import FinalName, NewFile
+from dfs.files.replacing import FinalName, Namer, NewFile
 from dfs.files.user_files import CHANGE, Files
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name, spellings
@@ -57,12 +57,10 @@ class Destination:
 
     async def save(self, body: Body) -> tuple[Node, bool]:
         """Write the body as the file. Returns the file, and whether it has replaced one."""
-        replaces, piece = (await self.place()).old is not None, await body.read()
+        old, piece = (await self.place()).old, await body.read()
         is_long = len(piece) != body.length_bytes or len(piece) > FIRST_BYTES
-        namer, folder, offset = self.leftovers.temporary_name, self.folder.inode, 0
-        async with await NewFile.begin(
-            self.files, folder, MODE, replaces=replaces, is_long=is_long, namer=namer
-        ) as new:
+        offset = 0
+        async with await self._begin(old, self.leftovers.temporary_name, is_long=is_long) as new:
             while len(piece):
                 await new.file.write(offset, piece)
                 offset, piece = offset + len(piece), await body.read()
@@ -71,9 +69,18 @@ class Destination:
 
     async def begin(self) -> NewFile:
         """Begin the file of an upload in pieces. Raises what `publish` would raise now."""
-        replaces, namer = (await self.place()).old is not None, self.leftovers.new_name
-        folder = self.folder.inode
-        return await NewFile.begin(self.files, folder, MODE, replaces=replaces, namer=namer)
+        return await self._begin((await self.place()).old, self.leftovers.new_name)
+
+    async def _begin(
+        self, old: Attributes | None, namer: Namer, *, is_long: bool = False
+    ) -> NewFile:
+        """A replacement gets its class at once, or it might be packed without the class's key."""
+        about = self.files, self.folder.inode, MODE
+        new = await NewFile.begin(*about, replaces=old is not None, is_long=is_long, namer=namer)
+        if old is not None:
+            async with new:
+                await new.take_class(old.storage_class)
+        return new
 
     async def place(self) -> FinalName:
         """Return the name that the file would get now, and the file that it would replace."""

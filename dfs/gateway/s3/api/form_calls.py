@@ -13,12 +13,12 @@ from dfs.gateway.s3.auth.keys import ANYBODY
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response
-from dfs.gateway.s3.store import encryption
+from dfs.gateway.s3.store import classes, encryption
 from dfs.gateway.s3.store.record import Found, Record
 from dfs.runtime import Buffer
 
 _KEPT = ("host", "origin", "referer", "user-agent")
-_AS_HEADERS = (*headers.KEPT, "x-amz-tagging")
+_AS_HEADERS = (*headers.KEPT, "x-amz-tagging", classes.HEADER)
 
 
 async def post_object(call: Call) -> Response:
@@ -80,7 +80,9 @@ async def _put(call: Call, form: forms.Form, allowed: forms.Allowed) -> Found:
         record.etag, record.sums = encryption.etag_of(record.sealed, sums.md5), sums.encoded()
         return record
 
-    return await store(call, await sealed(call, record, summed()), complete, "Post")
+    return await store(
+        call, await sealed(call, record, summed()), complete, "Post", record.storage_class
+    )
 
 
 def _answer(call: Call, form: forms.Form, found: Found) -> Response:

@@ -191,7 +191,7 @@ def _untoken(token: str) -> str:
 async def _contents(call: Call, page: Page, names: Names, *, with_owner: bool) -> dict[str, Any]:
     contents = []
     for found in page.objects:
-        shown = {"Key": names(found.key), **_described(found)}
+        shown = {"Key": names(found.key), **await _described(call, found)}
         if with_owner:
             shown["Owner"] = await acls.owner_of(call, call.owner_of(found))
         contents.append(shown)
@@ -199,14 +199,14 @@ async def _contents(call: Call, page: Page, names: Names, *, with_owner: bool) -
     return {"Contents": contents, "CommonPrefixes": prefixes}
 
 
-def _described(found: Found) -> dict[str, Any]:
+async def _described(call: Call, found: Found) -> dict[str, Any]:
     kinds = [kind.upper() for kind in found.sums]
     return {
         "LastModified": iso_time(found.attributes.mtime_ns),
         "ETag": f'"{found.etag}"',
         "ChecksumAlgorithm": kinds or None,
         "Size": found.size_bytes,
-        "StorageClass": "STANDARD",
+        "StorageClass": await call.parts.objects.classes.shown(call.bucket, found),
     }
 
 
@@ -309,7 +309,7 @@ async def _shown_version(call: Call, one: _Listed, names: Names) -> dict[str, An
     if one.is_marker:
         shown["LastModified"] = iso_time(found.attributes.mtime_ns)
     else:
-        shown |= _described(found)
+        shown |= await _described(call, found)
     shown["Owner"] = await acls.owner_of(call, call.owner_of(found))
     return shown
 

@@ -19,7 +19,7 @@ from dfs.gateway.s3.auth.policy_context import of_tags
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Pieces, Response, number_in
-from dfs.gateway.s3.store import encryption, lifecycle, locks, non_utf8_keys
+from dfs.gateway.s3.store import classes, encryption, lifecycle, locks, non_utf8_keys
 from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import Rules
@@ -40,7 +40,7 @@ READ_ATTEMPTS = 10  # attempts to read an object that is being replaced
 _MISSING = ("x-amz-write-offset-bytes", "x-amz-object-lock-event-hold")
 _CHANGING = (  # headers that justify a copy of an object onto itself
     "x-amz-tagging-directive",
-    "x-amz-storage-class",
+    classes.HEADER,
     "x-amz-website-redirect-location",
     "x-amz-checksum-algorithm",
     encryption.HEADER,
@@ -81,6 +81,7 @@ async def get_object(call: Call) -> Response:
         found, sealer = await to_read(call, found)
         response, start, stop = described(call, found)
         try:
+            of_class = await _class_headers(call, found)
             small = None if sealer else await call.parts.objects.cached(call.files, found)
             if small is not None and len(small) == found.size_bytes:
                 response.body = small if stop - start == len(small) else small[start:stop]
@@ -88,6 +89,7 @@ async def get_object(call: Call) -> Response:
                 response = await _of_present_version(call, found)
             else:
                 response.pieces = await _plain(call, found, sealer, start, stop)
+            response.headers |= of_class
             return response
         except Failure as failure:
             if failure.errno not in (errno.ENOENT, errno.ESTALE):
@@ -121,7 +123,24 @@ async def head_object(call: Call) -> Response:
     """HeadObject."""
     found = call.must_object("s3:GetObject", "READ", await find(call))
     found, _ = await to_read(call, found)
-    return described(call, found)[0]
+    response = described(call, found)[0]
+    response.headers |= await _class_headers(call, found)
+    return response
+
+
+async def _class_headers(call: Call, found: Found) -> dict[str, str]:
+    name = await call.parts.objects.classes.shown(call.bucket, found)
+    restored = {"x-amz-restore": 'ongoing-request="false"'} if name in classes.ARCHIVES else {}
+    return {} if name == classes.STANDARD else {classes.HEADER: name, **restored}
+
+
+async def restore_object(call: Call) -> Response:
+    """RestoreObject. Every class can be read at once, so each object counts as restored."""
+    call.must_object("s3:RestoreObject", "READ", await find(call))
+    body = await call.payload.whole(TAGS_MAX_BYTES)
+    if body and xml.read(body, "RestoreRequest").keys() & {"SelectParameters", "OutputLocation"}:
+        raise S3Error("NotImplemented", "there is no S3 Select: read the object with GetObject")
+    return Response(200)
 
 
 def described(call: Call, found: Found) -> tuple[Response, int, int]:
@@ -179,7 +198,7 @@ async def get_attributes(call: Call) -> Response:
         "ETag": found.etag,
         "Checksum": sums or None,
         "ObjectParts": _parts(call, found.record) if found.record.parts else None,
-        "StorageClass": "STANDARD",
+        "StorageClass": await call.parts.objects.classes.shown(call.bucket, found),
         "ObjectSize": found.size_bytes,
     }
     if not asked <= known.keys():
@@ -228,7 +247,13 @@ async def put_object(call: Call) -> Response:
         described.sums = payload.sums
         return described
 
-    found = await store(call, await sealed(call, described, payload.pieces()), complete, "Put")
+    found = await store(
+        call,
+        await sealed(call, described, payload.pieces()),
+        complete,
+        "Put",
+        described.storage_class,
+    )
     fields = {"ETag": f'"{found.etag}"', **headers.sums_of(found), **_version(call, found)}
     fields |= encryption.shown(call, found.sealed)
     return Response(200, fields | lifecycle.shown_expiry(call.bucket.settings, found))
@@ -243,6 +268,8 @@ async def describe(call: Call) -> Record:
     record = headers.described(call)
     record.acl = await acls.of_headers(call, call.identity.uid, call.bucket.owner)
     record.lock = locks.of_headers(call)
+    asked = call.header(classes.HEADER)
+    record.storage_class = await call.parts.objects.classes.asked(asked, call.bucket, call.key)
     return record
 
 
@@ -256,12 +283,16 @@ async def sealed(call: Call, record: Record, data: AsyncIterator[Buffer]) -> Asy
 
 
 async def store(
-    call: Call, data: AsyncIterator[Buffer], complete: Callable[[], Record], how: str
+    call: Call,
+    data: AsyncIterator[Buffer],
+    complete: Callable[[], Record],
+    how: str,
+    storage_class: int | None = None,
 ) -> Found:
     """Put the object. The replaced version is kept if the bucket keeps versions."""
     async with call.notice(f"ObjectCreated:{how}") as notice:
         found = await call.parts.objects.put(
-            call.files, call.bucket, call.key, data, complete, rules_of(call, notice)
+            call.files, call.bucket, call.key, data, complete, rules_of(call, notice, storage_class)
         )
         await drop_null(call)
         return found
@@ -292,11 +323,13 @@ class _Archive:
         await call.files.set_record(new.attributes.inode, new.record.encode())
 
 
-def rules_of(call: Call, notice: Notice) -> Rules:
+def rules_of(call: Call, notice: Notice, storage_class: int | None = None) -> Rules:
     """The checks and steps before a new object replaces an old one."""
     check = partial(headers.check_write, call) if headers.has_write_condition(call) else None
     taker = call.bucket.owner if call.bucket.ownership == "BucketOwnerPreferred" else None
-    return Rules(check, _Archive(call), notice, taker, still=call.request.still)
+    return Rules(
+        check, _Archive(call), notice, taker, still=call.request.still, storage_class=storage_class
+    )
 
 
 def _version(call: Call, found: Found) -> dict[str, str]:
@@ -376,7 +409,7 @@ def reads_on(copy: Handler) -> Handler:
 
 @reads_on
 async def copy_object(call: Call) -> Response:
-    """CopyObject. Chunks are shared, unless the copy needs another encryption or checksum."""
+    """CopyObject. Chunks are shared, unless the copy has another class, encryption or checksum."""
     call.must("s3:PutObject", "WRITE")
     origin, record = await source_of(call), await describe(call)
     source = origin.found
@@ -393,11 +426,17 @@ async def copy_object(call: Call) -> Response:
     if _copies_tags(call):
         record.tags = old.tags
     record.etag, record.sums, record.composite = source.etag, source.sums, old.composite
-    if origin.is_as_good(new) and (not kind or (kind in source.sums and not old.composite)):
+    has_sum = not kind or (kind in source.sums and not old.composite)
+    if origin.is_as_good(new) and has_sum and await _has_class(call, source, record):
         record.sealed = source.sealed
         async with call.notice("ObjectCreated:Copy") as notice:
             found = await call.parts.objects.copy(
-                call.files, source, call.bucket, call.key, record, rules_of(call, notice)
+                call.files,
+                source,
+                call.bucket,
+                call.key,
+                record,
+                rules_of(call, notice, record.storage_class),
             )
             await drop_null(call)
     else:
@@ -411,10 +450,18 @@ async def copy_object(call: Call) -> Response:
     return document("CopyObjectResult", answer, fields)
 
 
+async def _has_class(call: Call, source: Found, record: Record) -> bool:
+    """Whether the source has the class of its copy. Shared chunks would stay in the source's."""
+    wanted = record.storage_class
+    if wanted is None:
+        wanted = await call.parts.objects.classes.given(call.bucket, call.key)
+    return source.record.is_object or source.attributes.storage_class == wanted
+
+
 async def _copied_anew(
     call: Call, origin: Source, record: Record, new: Sealer | None, kind: str
 ) -> Found:
-    """Copy the bytes, because the copy needs another encryption, or a checksum of this `kind`."""
+    """Copy the bytes, for another class or encryption, or for a checksum of this `kind`."""
     sums = Sums((kind,) if kind else ())
     record.sealed = None if new is None else new.sealed
 
@@ -431,7 +478,7 @@ async def _copied_anew(
 
     async with aclosing(origin.pieces(call, 0, origin.found.size_bytes)) as data:
         written = hashed(data) if new is None else new.seal(hashed(data))
-        return await store(call, written, complete, "Copy")
+        return await store(call, written, complete, "Copy", record.storage_class)
 
 
 def wanted_kind(call: Call) -> str:

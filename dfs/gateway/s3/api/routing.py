@@ -131,6 +131,7 @@ _OBJECT: Mapping[tuple[str, str], Named] = {
     ("PUT", "retention"): ("PutObjectRetention", lock_calls.put_retention),
     ("PUT", "legal-hold"): ("PutObjectLegalHold", lock_calls.put_legal_hold),
     ("PUT", "uploadId"): ("UploadPart", upload_calls.upload_part),
+    ("POST", "restore"): ("RestoreObject", object_calls.restore_object),
     ("POST", "uploads"): ("CreateMultipartUpload", upload_calls.create),
     ("POST", "uploadId"): ("CompleteMultipartUpload", upload_calls.complete),
     ("DELETE", ""): ("DeleteObject", removal_calls.delete_object),
@@ -144,7 +145,7 @@ _COPIES: Mapping[str, Named] = {
 }
 _SUBRESOURCES = frozenset(
     name for table in (_BUCKET, _OBJECT) for _, name in table if name
-) | {"accelerate", "analytics", "inventory", "metrics", "replication", "restore", "select",
+) | {"accelerate", "analytics", "inventory", "metrics", "replication", "select",
      "torrent", "website", "intelligent-tiering", "abac", "annotation", "default-storage-class",
      "metadataConfiguration", "metadataTable", "session"}  # fmt: skip
 

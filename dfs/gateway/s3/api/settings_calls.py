@@ -341,10 +341,14 @@ async def get_lifecycle(call: Call) -> Response:
 
 async def put_lifecycle(call: Call) -> Response:
     """PutBucketLifecycleConfiguration."""
-    response, least = await LIFECYCLE.put(call), call.header(_LEAST, _LEAST_DEFAULT)
+    call.must(f"s3:Put{LIFECYCLE.action}")
+    value = LIFECYCLE.parse(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    for name in lifecycle.classes_in(value):
+        await call.parts.objects.classes.named(name, call.bucket)
+    least = call.header(_LEAST, _LEAST_DEFAULT)
+    await _set(call, LIFECYCLE.root, value)
     await _set(call, _LEAST, least)
-    response.headers[_LEAST] = least
-    return response
+    return Response(200, {_LEAST: least})
 
 
 PUBLIC_ACCESS = Kept(

@@ -137,7 +137,11 @@ async def complete(call: Call) -> Response:
         await encryption.for_old(call, upload.record.sealed)
         async with call.notice("ObjectCreated:CompleteMultipartUpload") as notice:
             found = await call.parts.uploads.complete(
-                call.files, call.bucket, upload, wanted, rules_of(call, notice)
+                call.files,
+                call.bucket,
+                upload,
+                wanted,
+                rules_of(call, notice, upload.record.storage_class),
             )
             await drop_null(call)
     except S3Error as error:
@@ -216,7 +220,7 @@ async def list_parts(call: Call) -> Response:
         "UploadId": upload.id,
         "Initiator": await owner_of(call, upload.owner),
         "Owner": await owner_of(call, owner),
-        "StorageClass": "STANDARD",
+        "StorageClass": await call.parts.objects.classes.name(upload.record.storage_class),
         "PartNumberMarker": after,
         "NextPartNumberMarker": found[:limit][-1].number if found[:limit] else 0,
         "MaxParts": limit,
@@ -281,6 +285,6 @@ async def _listed(call: Call, upload: Upload, names: Names) -> dict[str, Any]:
         "UploadId": upload.id,
         "Initiator": owner,
         "Owner": owner,
-        "StorageClass": "STANDARD",
+        "StorageClass": await call.parts.objects.classes.name(upload.record.storage_class),
         "Initiated": iso_time(upload.begun_ns),
     }

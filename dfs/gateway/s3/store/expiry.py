@@ -89,6 +89,8 @@ class Expiry:
         await self._end_uploads(bucket, rules)
         if not rules and not bucket.locks:
             return
+        if any(rule.transitions or rule.old_transitions for rule in rules):
+            await self._parts.objects.classes.refresh()
         now_s = self._env.clock.wall_ns() / 1e9
         async for found in Walk(call.files, lambda _: True).keys(bucket.directory, b""):
             # A retention may have ended, or a gateway may have died before it set the protection.
@@ -97,6 +99,8 @@ class Expiry:
             due = (r.expires_s(found, self._day_s) for r in rules if r.concerns(found))
             if any(at is not None and at <= now_s for at in due):
                 await self._remove(call, found.key, "", found)
+            elif name := lifecycle.class_due(rules, found, now_s, self._day_s):
+                await self._move(bucket, found, name)
         if bucket.keeps_versions:
             async for key in self._parts.versions.keys(bucket, b""):
                 await self._apply_to_versions(call, key, rules, now_s)
@@ -104,7 +108,7 @@ class Expiry:
     async def _apply_to_versions(
         self, call: Call, key: str, rules: list[Rule], now_s: float
     ) -> None:
-        """Remove old versions that are due. Their age counts from when the next version came."""
+        """Remove or move old versions that are due. Their age counts from the next one's coming."""
         versions = await self._parts.versions.of_key(call.bucket, key)
         current = await self._parts.objects.find(call.files, call.bucket, key)
         successor = current
@@ -122,6 +126,10 @@ class Expiry:
                 if any(self._is_over(r, version.found, since_s, kept, now_s) for r in rules):
                     await self._remove(call, key, version.id)
                 else:
+                    age_days = (now_s - since_s) / self._day_s
+                    name = lifecycle.old_class_due(rules, version.found, age_days, kept)
+                    if name and not version.is_marker:
+                        await self._move(call.bucket, version.found, name)
                     kept += 1
             successor = version.found
 
@@ -194,6 +202,12 @@ class Expiry:
             await remove(call, key, version_id, check)
         except (Failure, S3Error) as error:
             log.debug("%s: %s stays: %s", self._env.name, key, error)
+
+    async def _move(self, bucket: Bucket, found: Found, name: str) -> None:
+        try:
+            await self._parts.objects.classes.move(bucket, found, name)
+        except (Failure, S3Error) as error:
+            log.debug("%s: %s keeps its class: %s", self._env.name, found.key, error)
 
     def _call(self, bucket: Bucket) -> Call:
         """A call as if root had sent a request."""

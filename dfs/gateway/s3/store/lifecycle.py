@@ -1,4 +1,4 @@
-"""Lifecycle rules: when objects, old versions and abandoned uploads are removed."""
+"""Lifecycle rules: when objects and old versions change class, and when they or uploads go."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ RULES_MAX = 1000
 ID_MAX = 255
 DAYS_MAX = 1_000_000  # larger numbers mean never, since calendars end there
 _DAY_S = 24 * 3600
+_CURRENT, _OLD = "Transition", "NoncurrentVersionTransition"
 
 
 @xml.expected(CONFIGURATION)
@@ -39,9 +40,6 @@ def configuration_in(body: bytes) -> dict[str, Any]:
 def _check(rule: dict[str, Any]) -> None:
     if len(rule["ID"]) > ID_MAX:
         raise S3Error("InvalidArgument", f"a rule's ID has {ID_MAX} characters at most")
-    if "Transition" in rule or "NoncurrentVersionTransition" in rule:
-        text = "there is one storage class: nothing moves to another one"
-        raise S3Error("InvalidStorageClass", text)
     expiration = rule.get("Expiration") or {}
     for name, holder in (
         ("Days", expiration),
@@ -52,14 +50,69 @@ def _check(rule: dict[str, Any]) -> None:
         if not days.isascii() or not days.isdigit() or not int(days):
             raise S3Error("InvalidArgument", f"{name} is a number of days, 1 at least")
     if "Date" in expiration:
-        seconds = seconds_of(str(expiration["Date"]))
-        if seconds is None:
-            raise S3Error("MalformedXML", "a Date is as 2030-01-01T00:00:00Z")
-        if seconds % _DAY_S:
-            raise S3Error("InvalidArgument", "'Date' must be at midnight GMT")
+        _check_date(str(expiration["Date"]))
+    _check_transitions(xml.items(rule.get(_CURRENT)), ("Days", "Date"), expiration)
+    old = rule.get("NoncurrentVersionExpiration") or {}
+    _check_transitions(xml.items(rule.get(_OLD)), ("NoncurrentDays",), old)
+
+
+def _check_date(date: str) -> int:
+    seconds = seconds_of(date)
+    if seconds is None:
+        raise S3Error("MalformedXML", "a Date is as 2030-01-01T00:00:00Z")
+    if seconds % _DAY_S:
+        raise S3Error("InvalidArgument", "'Date' must be at midnight GMT")
+    return seconds
+
+
+def _check_transitions(
+    transitions: list[dict[str, Any]], units: tuple[str, ...], expiration: dict[str, Any]
+) -> None:
+    """`units` are the elements that may say when one is due."""
+    used = [[unit for unit in units if unit in one] for one in transitions]
+    if not transitions:
+        return
+    if any(len(some) != 1 for some in used) or not all(t.get("StorageClass") for t in transitions):
+        raise S3Error("MalformedXML", f"a transition has a StorageClass, and {' or '.join(units)}")
+    [unit] = used[0]
+    if any(other in one for one in (*transitions, expiration) for other in units if other != unit):
+        raise S3Error("InvalidRequest", "a rule has Days or Dates: put the others into a new rule")
+    times = [_time_in(one, unit) for one in transitions]
+    names = {one["StorageClass"].upper() for one in transitions}
+    if min(len(names), len(set(times))) < len(transitions):
+        raise S3Error("InvalidArgument", f"a rule's transitions differ in StorageClass and {unit}")
+    if unit in expiration and _time_in(expiration, unit) <= max(times):
+        raise S3Error("InvalidArgument", "a rule's expiration comes after its transitions")
+
+
+def _time_in(holder: dict[str, Any], unit: str) -> int:
+    value = str(holder[unit])
+    if unit == "Date":
+        return _check_date(value)
+    if not value.isascii() or not value.isdigit():
+        raise S3Error("InvalidArgument", f"{unit} is a number of days, 0 at least")
+    return int(value)
+
+
+def classes_in(configuration: dict[str, Any]) -> list[str]:
+    """The names of the classes to which checked rules move objects."""
+    rules = map(_rule, configuration["Rule"])
+    return sorted(
+        {one.name for rule in rules for one in (*rule.transitions, *rule.old_transitions)}
+    )
 
 
 # -- what rules mean for an object
+
+
+@dataclass(frozen=True, slots=True)
+class Transition:
+    """A change to the storage class of that name: after `days`, or else at `date_s`."""
+
+    name: str
+    days: int | None
+    date_s: int | None = None
+    newer_kept: int = 0  # number of old versions that it spares
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +130,8 @@ class Rule:
     newer_kept: int  # number of old versions that always stay
     upload_days: int | None
     drops_markers: bool  # removes delete markers that hide nothing
+    transitions: tuple[Transition, ...] = ()
+    old_transitions: tuple[Transition, ...] = ()
 
     def concerns(self, found: Found) -> bool:
         """Whether the rule applies to the object."""
@@ -89,10 +144,34 @@ class Rule:
 
     def expires_s(self, found: Found, day_s: float) -> float | None:
         """When the current version is due, in seconds since 1970. A day has `day_s` seconds."""
-        if self.days is None:
-            return self.date_s
-        after = _came_ns(found) / 1e9 + self.days * day_s
-        return -(-after // day_s) * day_s if day_s == _DAY_S else after  # rounded up to midnight
+        return self.date_s if self.days is None else _after_s(found, self.days, day_s)
+
+
+def _after_s(found: Found, days: int, day_s: float) -> float:
+    after = _came_ns(found) / 1e9 + days * day_s
+    return -(-after // day_s) * day_s if day_s == _DAY_S else after  # rounded up to midnight
+
+
+def class_due(rules: list[Rule], found: Found, now_s: float, day_s: float) -> str:
+    """The class of the transition that was last due for a current version; "" for none."""
+    times = (
+        (one.date_s or 0 if one.days is None else _after_s(found, one.days, day_s), one.name)
+        for rule in rules
+        for one in rule.transitions
+        if rule.concerns(found)
+    )
+    return max((due for due in times if due[0] <= now_s), default=(0, ""))[1]
+
+
+def old_class_due(rules: list[Rule], found: Found, age_days: float, newer: int) -> str:
+    """The same for an old version, which has that many newer old ones."""
+    times = (
+        (one.days or 0, one.name)
+        for rule in rules
+        for one in rule.old_transitions
+        if rule.concerns(found) and newer >= one.newer_kept
+    )
+    return max((due for due in times if due[0] <= age_days), default=(0, ""))[1]
 
 
 def _came_ns(found: Found) -> int:
@@ -124,12 +203,20 @@ def _rule(parsed: dict[str, Any]) -> Rule:
         int(both.get("ObjectSizeGreaterThan", -1)),
         int(both.get("ObjectSizeLessThan", 2**63)),
         _days(expiration, "Days"),
-        seconds_of(str(expiration["Date"])) if "Date" in expiration else None,
+        seconds_of(str(expiration.get("Date", ""))),
         _days(old, "NoncurrentDays"),
         int(old.get("NewerNoncurrentVersions", 0)),
         _days(uploads, "DaysAfterInitiation"),
         expiration.get("ExpiredObjectDeleteMarker") == "true",
+        tuple(_transition(one, "Days") for one in xml.items(parsed.get(_CURRENT))),
+        tuple(_transition(one, "NoncurrentDays") for one in xml.items(parsed.get(_OLD))),
     )
+
+
+def _transition(parsed: dict[str, Any], days: str) -> Transition:
+    date_s = seconds_of(str(parsed.get("Date", "")))
+    newer_kept = int(parsed.get("NewerNoncurrentVersions", 0))
+    return Transition(parsed["StorageClass"], _days(parsed, days), date_s, newer_kept)
 
 
 def _days(parsed: dict[str, Any], name: str) -> int | None:

@@ -30,6 +30,7 @@ from dfs.gateway.s3.store import directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.cipher import BEGIN_BYTES
+from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.files import Files, is_errno, pieces
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.paths import split
@@ -39,6 +40,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.permissions import READ, WRITE, may
+from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Buffer, Env
 
 MODE = 0o644
@@ -72,6 +74,7 @@ class Rules:
     taker: int | None = None  # the user who becomes the owner if granted full control
     like: Attributes | None = None  # the file whose attributes the new one gets
     still: Callable[[], Awaitable[None]] = nothing  # has the client wait during long work
+    storage_class: int | None = None  # None: that of the directory
 
     async def are_idle(self) -> bool:
         """Whether the object may get its name without any check."""
@@ -83,6 +86,7 @@ class Objects:
 
     def __init__(self, env: Env, client: Client) -> None:
         self._env, self._client = env, client
+        self.classes = Classes(env, client)
 
     def files(self, identity: Identity) -> Files:
         """The file system as this user may use it, for one request."""
@@ -155,7 +159,7 @@ class Objects:
         """
         if split(key)[1]:
             return await self._put_directory(files, bucket, key, data, describe, rules)
-        new = await self.begin(files, bucket, key)
+        new = await self.begin(files, bucket, key, storage_class=rules.storage_class)
         try:
             offset = 0
             async for piece in data:
@@ -167,7 +171,13 @@ class Objects:
             raise
 
     async def begin(
-        self, files: Files, bucket: Bucket, key: str, *, lasts: bool = False
+        self,
+        files: Files,
+        bucket: Bucket,
+        key: str,
+        *,
+        lasts: bool = False,
+        storage_class: int | None = None,
     ) -> NewFile:
         """Create a hidden file in the object's directory. One that `lasts` outlives the gateway.
 
@@ -177,7 +187,9 @@ class Objects:
             try:
                 names = split(key)[0]
                 directory = await directories.above(files, bucket.directory, names)
-                return await self.create(files, bucket, directory, names[-1], lasts=lasts)
+                return await self.create(
+                    files, bucket, directory, names[-1], lasts=lasts, storage_class=storage_class
+                )
             except Failure as failure:
                 if not is_errno(failure, errno.ENOENT):
                     await self._give_up(files, bucket, key)
@@ -185,7 +197,14 @@ class Objects:
         raise S3Error("OperationAborted", "the object's directory is removed again and again")
 
     async def create(
-        self, files: Files, bucket: Bucket, directory: int, name: bytes, *, lasts: bool = False
+        self,
+        files: Files,
+        bucket: Bucket,
+        directory: int,
+        name: bytes,
+        *,
+        lasts: bool = False,
+        storage_class: int | None = None,
     ) -> NewFile:
         """Create a hidden file that will get that name.
 
@@ -204,7 +223,11 @@ class Objects:
             return files.hidden_name()
 
         namer = lasting_name if lasts else None
-        return await NewFile.begin(files, directory, MODE, replaces=old is not None, namer=namer)
+        new = await NewFile.begin(files, directory, MODE, replaces=old is not None, namer=namer)
+        if storage_class is not None:
+            async with new:
+                await new.take_class(when_restored(storage_class, new.attributes.storage_class))
+        return new
 
     async def _give_up(
         self, files: Files, bucket: Bucket, key: str, new: NewFile | None = None
@@ -302,7 +325,10 @@ class Objects:
             if bucket.as_mounted:
                 may_write = place.old is not None and may(place.old, files.caller, WRITE)
                 files.replaces_in = new.directory if may_write else 0
-                if not await file.inherit(place):
+                # An object does not take over the class of the one that it replaces.
+                own = new.attributes.storage_class
+                old = place.old and msgspec.structs.replace(place.old, storage_class=own)
+                if not await file.inherit(FinalName(name, old)):
                     continue
             locked = None if current is None or current.record.lock == Lock() else current
             try:
@@ -422,7 +448,7 @@ class Objects:
         except BaseException as error:
             await self._give_up(files, bucket, new.key, there)
             if isinstance(error, Failure) and is_errno(error, errno.EXDEV):
-                text = "the object's directory was renamed into another quota; send it again"
+                text = "the object's directory was renamed to another quota or key; send it again"
                 raise S3Error("OperationAborted", text) from None
             raise
         await files.discard(there.directory, b"", there.file)
@@ -469,7 +495,7 @@ class Objects:
             content = await self.content(files, source, 0, source.size_bytes)
             async with aclosing(content):
                 return await self.put(files, bucket, key, content, lambda: record, rules)
-        new = await self.begin(files, bucket, key)
+        new = await self.begin(files, bucket, key, storage_class=rules.storage_class)
         try:
             is_sure = await self.copy_bytes(files, source, new.file)
             return await self._end(files, bucket, key, new, record, rules, is_sure=is_sure)

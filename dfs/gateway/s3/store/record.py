@@ -73,6 +73,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     body: bytes = b""
     # The directory was made for an object in it, and is removed with the last one.
     implicit: bool = False
+    storage_class: int | None = None  # that the request has named; the file may have another now
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)

@@ -28,6 +28,7 @@ from itertools import groupby
 import msgspec
 
 from dfs.client import Client, OpenFile
+from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.content import claim_reading
@@ -136,7 +137,9 @@ class Uploads:
 
     async def begin(self, files: Files, bucket: Bucket, upload: Upload) -> str:
         """Begin an upload. Returns its id. Raises EACCES if the user may not write."""
-        new = await self._objects.begin(files, bucket, upload.key, lasts=True)
+        new = await self._objects.begin(
+            files, bucket, upload.key, lasts=True, storage_class=upload.record.storage_class
+        )
         await new.file.close()
         upload.directory, upload.file = new.directory, new.temporary.decode()
         id_ = self._env.random.token(ID_BYTES).hex()
@@ -193,6 +196,8 @@ class Uploads:
         else:
             own, file = await files.create(upload.directory, PRIVATE)
         try:
+            if own and upload.record.storage_class is not None:
+                await set_class(self._client, file.inode, upload.record.storage_class, ROOT)
             kinds = (upload.checksum,) if upload.checksum else ()
             digest, sums, size_bytes = await _write(file, offset, data, payload, kinds, seal)
             await files.finish(file)
@@ -436,7 +441,14 @@ class Uploads:
     ) -> bytes:
         """Copy these parts into a new hidden file, one after the other. Returns its name."""
         own_name = split(upload.key)[0][-1]
-        new = await self._objects.create(files, bucket, upload.directory, own_name, lasts=True)
+        new = await self._objects.create(
+            files,
+            bucket,
+            upload.directory,
+            own_name,
+            lasts=True,
+            storage_class=upload.record.storage_class,
+        )
         name, target = new.temporary, new.file
         try:
             await self._hold_on(bucket, upload, name.decode())

@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 from dfs.client import Client
+from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.inheritance import take_after
@@ -32,6 +33,7 @@ from dfs.gateway.s3.store.objects import ATTEMPTS, MODE, Objects, Rules
 from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found, Lock, Record
 from dfs.messages.common import ROOT
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Env
 
 NULL = "null"
@@ -79,10 +81,13 @@ class Versions:
         name = self._name(id_, b"o") if id_ else await self._drop_old_null(bucket, found)
         directory = await self._node(bucket, found.key, make=True)
         assert directory is not None
+        own = found.attributes.storage_class
+        if key_of(own) != key_of((await files.attributes(directory)).storage_class):
+            await set_class(self._client, directory, own, ROOT)  # a link needs the same key
         try:
             await files.link(found.attributes.inode, directory, name)
         except Failure as failure:
-            # The bucket has a quota, so this is a copy that shares the chunks.
+            # The bucket has a quota, or a class has just changed. The copy shares the chunks.
             if is_errno(failure, errno.EXDEV):
                 await self._copy(files, bucket, found, directory, name)
             elif not is_errno(failure, errno.EEXIST):  # another request has kept it already
@@ -108,6 +113,7 @@ class Versions:
         self, files: Files, bucket: Bucket, found: Found, directory: int, name: bytes
     ) -> None:
         async with await NewFile.begin(files, directory, MODE) as new:
+            await new.take_class(found.attributes.storage_class)
             is_sure = await self._objects.copy_bytes(files, found, new.file)
             attributes = await new.finish()
             await self._objects.describe(files, attributes, found.handed_on(), is_sure=is_sure)
@@ -253,7 +259,9 @@ class Versions:
 
         record = newest.found.handed_on()
         record.id = "" if newest.id == NULL else newest.id
-        rules, files = Rules(check, like=newest.found.attributes), self._files.anew()
+        like, files = newest.found.attributes, self._files.anew()
+        is_given = like.storage_class == await self._objects.classes.given(bucket, key)
+        rules = Rules(check, like=like, storage_class=None if is_given else like.storage_class)
         try:
             back = await self._objects.copy(files, newest.found, bucket, key, record, rules)
         except S3Error as error:
