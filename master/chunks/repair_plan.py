@@ -8,8 +8,8 @@ and an interrupted plan needs no rollback. Removals also wait for the servers' r
 new leader may take a dead server for alive, or half a copy for a whole replica.
 
 A file's chunk prefers servers without a tier, unless another zone can be had. A body prefers the
-tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any server
-rather than lack a copy. Rebalancing never leaves a tier.
+tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any
+server rather than lack a copy. Rebalancing never leaves a tier.
 """
 
 from __future__ import annotations

@@ -486,7 +486,7 @@ class Chunkservers:
         if len(alive) > UNGROUPED_MAX:
             plain = [server for server in alive if not server.storage.tier] or alive
             if len(plain) > UNGROUPED_MAX:
-                chosen = self._choose(*self._rated(_fit(self._group(plain))), avoid | spared)
+                chosen = self._choose(*self._rated(_fit(self.group(plain))), avoid | spared)
         zones = {server.zone for server in alive}
         apart = len({self._live[server].zone for server in chosen})
         if len(chosen) < copies or apart < min(copies, len(zones)):
@@ -495,7 +495,7 @@ class Chunkservers:
             self._live[server].recent += 1
         return chosen
 
-    def _group(self, alive: list[LiveServer]) -> list[LiveServer]:
+    def group(self, alive: list[LiveServer]) -> list[LiveServer]:
         """A random group. A server keeps its group until the cluster doubles."""
         groups = 1 << (len(alive) // GROUP_MIN).bit_length() - 1
         chosen = alive[self._env.random.randrange(len(alive))].id % groups
