@@ -1,0 +1,43 @@
+"""Storage classes through the web gateway: the class of uploads, and reads as use."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dfs.client import classes
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import ROOT
+from tests.gateway.web.site import ANN, Site, on_site
+from tests.support.web_files import id_at, names_in
+from tests.support.web_uploads import INITIATE, new
+
+
+async def create(site: Site, name: str, **fields: int) -> int:
+    one = StorageClass(0, name, 86_400, **fields)
+    return (await classes.define(site.mount, one, ROOT, creates=True)).storage_class.number
+
+
+def test_the_hidden_file_of_an_upload_has_the_class_of_the_file_it_replaces(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, cold = await site.user(ANN), await create(site, "cold")
+        await classes.set_class(site.mount, int(await site.put(ANN, "/ann/a")), cold, ROOT)
+        home = await id_at(ann, "/ann")
+        await ann.good("POST", INITIATE, new(home, 3, on_conflict="replace"))
+        found = [await site.mount.lookup(int(home), name) for name in await names_in(site, home)]
+        assert [one.storage_class for one in found] == [cold, cold]
+
+    on_site(tmp_path, work)
+
+
+def test_files_that_are_downloaded_are_not_idle(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, cold = await site.user(ANN), await create(site, "cold")
+        warm = await create(site, "warm", then=cold, idle_s=12)
+        await classes.set_class(site.mount, int(await id_at(ann, "/ann")), warm, ROOT)
+        files = [int(await site.put(ANN, f"/ann/{name}", b"data")) for name in ("idle", "read")]
+        for _ in range(6):
+            assert (await ann.ask("GET", "content/ann/read")).data == b"data"
+            await site.scene.clock.sleep(3)
+        assert [(await site.mount.attributes(one)).storage_class for one in files] == [cold, warm]
+
+    on_site(tmp_path, work)
