@@ -39,9 +39,9 @@ def test_a_copy_is_never_said_to_be_what_it_is_not(
         await one.good("PUT", "/k", bytes(size), x_amz_sdk_checksum_algorithm="sha256")
         begin = Objects.begin
 
-        async def begin_later(*arguments: object) -> object:
+        async def begin_later(*arguments: object, **named: object) -> object:
             await one.env.clock.sleep(1)
-            return await begin(*arguments)  # type: ignore[arg-type]
+            return await begin(*arguments, **named)  # type: ignore[arg-type]
 
         monkeypatch.setattr(Objects, "begin", begin_later)
         async with trio.open_nursery() as nursery:
