@@ -87,7 +87,7 @@ class Rebuilding:
     ) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._notes, self._repair, self._jobs = chunkservers.notes, repair, jobs
-        self._meter = shared.meter
+        self._meter, self._spared = shared.meter, chunkservers.spared
         self.work = jobs.queue.owner(self._turn)
         # By handle: the server to which a piece should move (0: any other), and until when.
         self._moves: dict[int, tuple[int, float]] = {}
@@ -144,11 +144,11 @@ class Rebuilding:
         placing, old, size = self._jobs.placing, pieces[number], pack.body.piece_bytes
         one = storage_classes.find(self._tables, pack.storage_class) or StorageClass(0, "")
         others = [p.view for at, p in enumerate(pieces) if at != number and p.view]
-        taken = [view.id for view in others]
+        taken, spared = [view.id for view in others], self._spared()
         if old.view and (old.note is None or old.is_leaving):
             taken.append(old.view.id)
         free = [live for live in placing.ready() if live.id not in taken and live.id in fleet]
-        free = [live for live in free if not (fleet[live.id].draining or fleet[live.id].excused)]
+        free = [live for live in free if live.id not in spared]
         free = [live for live in free if live.free_bytes > size or kind is WorkKind.ENDANGERED]
         zones = [view.zone for view in others]
         for servers in ([live for live in free if live.storage.tier == one.tier], free):
