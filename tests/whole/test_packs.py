@@ -129,7 +129,7 @@ def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(cluster, job, monkey
         cluster.until(lambda: is_safe(cluster))
         cluster.check()
     cluster.run("fsck", "--deep")
-    for line in json.loads(cluster.run("snapshot", "list", "--json"))["snapshots"]:
+    for line in json.loads(cluster.run("snapshot", "list", "--json")):
         cluster.run("snapshot", "remove", line["name"])
     cluster.until_empty()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import json
 import re
 import stat
 from collections.abc import Iterator
@@ -39,6 +40,7 @@ def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -
     assert re.fullmatch("[0-9a-f]{64}\n", made)
     assert (dfs("class", "key", "vault"), key.read_text()) == (Exit.USAGE, made)
     assert dfs("class", "create", "secret", "--key", "vault", "--tier", "hdd") == Exit.OK
+    assert '"vault"' in json.dumps(dfs.json("status"))
     dfs.ok("mkdir", "-p", ":/a/b")
     for path in (":/a/b/f", ":/a/g", ":/outside"):
         dfs.write(path, DATA)
