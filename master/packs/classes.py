@@ -8,13 +8,21 @@ whether a file may move (`dfs.namespace.storage_classes`).
 from __future__ import annotations
 
 import errno
-import re
 
 from msgspec.structs import replace
 
 from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, ClassDefined, DefineClass, Storage, StorageClass
+from dfs.messages.classes import (
+    NAME,
+    NAME_RULE,
+    NEVER,
+    SECONDS_MAX,
+    ClassDefined,
+    DefineClass,
+    Storage,
+    StorageClass,
+)
 from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
 from dfs.runtime.lock import Lock
@@ -26,9 +34,7 @@ from master.state import queries, storage_classes
 from master.state.pack_commands import PutClass
 
 CLASSES_MAX = 4096
-SECONDS_MAX = 100 * 366 * 86_400
 INSPECT_S = 10.0  # for one server to try a bucket
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 Known = dict[int, StorageClass]
 
@@ -41,7 +47,7 @@ class ClassDefinitions:
     """The changes of classes, one at a time."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers, jobs: Jobs) -> None:
-        self._env, self._tables = shared.env, shared.tables
+        self._env, self._tables, self._clock = shared.env, shared.tables, shared.raft.clock
         self._chunkservers, self._jobs, self._turn = chunkservers, jobs, Lock()
 
     async def define(self, message: DefineClass) -> ClassDefined:
@@ -53,6 +59,7 @@ class ClassDefinitions:
             old = next((c for c in known.values() if c.name.lower() == one.name.lower()), None)
             if old is not None:
                 one = replace(one, number=old.number, key_digest=old.key_digest)
+            one = replace(one, then_since_s=self._then_since_s(one, old))
             _check_name(one, old, known, creates=message.creates)
             _check_fields(one, known)
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
@@ -63,6 +70,11 @@ class ClassDefinitions:
                 )
             await self._jobs.propose(PutClass(one))
         return ClassDefined(one, warnings)
+
+    def _then_since_s(self, one: StorageClass, old: StorageClass | None) -> int:
+        if one.then == NEVER:
+            return 0
+        return (old and old.then_since_s) or self._clock.now_ns() // 10**9
 
     async def _check_servers(self, one: StorageClass, old: StorageClass | None) -> bytes:
         """Raise Failure CONFIG unless the servers have all that the class needs.
@@ -138,9 +150,8 @@ def _check_name(
         ("key", one.key),
         ("bucket", one.bucket),
     ):
-        if (name or what == "class") and not _NAME.fullmatch(name):
-            rule = "use up to 63 letters, digits, '.', '_' and '-'"
-            raise refused(f"{name[:80]!r} cannot be the name of a {what}: {rule}")
+        if (name or what == "class") and not NAME.fullmatch(name):
+            raise refused(f"{name[:80]!r} cannot be the name of a {what}: {NAME_RULE}")
     if old is None and not creates:
         raise refused(f"there is no class {one.name}: see `dfs class list`")
     if old is not None and creates and one != old:

@@ -7,14 +7,14 @@ left, so it goes on under a new leader.
 from __future__ import annotations
 
 import errno
-import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.classes import (
     INODES_MAX,
+    TOO_EARLY,
     ApplyClasses,
     ClassDefined,
     Classes,
@@ -50,6 +50,7 @@ from master.state.records import Chunk
 from master.state.recovery import recovering
 
 EXTENTS_AT_ONCE = 1024
+CENSUS_INTERVALS = 6  # of `pack_interval_s` between two counts of all chunks, for the metrics
 
 
 class PackService:
@@ -65,9 +66,10 @@ class PackService:
         self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
         self.search = PackSearch(shared, chunkservers, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
-        self._census = Repeated(shared.env, self._take_census, lambda: math.inf)
+        self._census = Repeated(shared.env, self._take_census, self._census_interval_s)
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
+        self.on_defined: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
         return {
@@ -94,12 +96,22 @@ class PackService:
         self.packer.finding.wake()
         self.upkeep.surveys.wake()
 
+    def _census_interval_s(self) -> float:
+        return self._shared.limits.pack_interval_s * (CENSUS_INTERVALS if self.is_counted else 1)
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether `use_of` knows the plain and the waiting bytes yet."""
+        return self._census.last is not None
+
     async def _take_census(self) -> census.Census:
-        return await census.take(self._shared, self.packer.asked_below())
+        return await census.take(
+            self._shared, census.Census(self.packer.asked_below(), self.packer.done)
+        )
 
     def _must_be_possible(self) -> None:
         if not level_at_least(self._tables, AT_REST):
-            raise Failure(Code.ERRNO, storage_classes.TOO_EARLY, errno=errno.EBUSY)
+            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
             text = "storage classes wait for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
@@ -108,11 +120,12 @@ class PackService:
 
     async def _define(self, request: Request) -> ClassDefined:
         self._must_be_possible()
-        answer = await at_work(
-            self._shared.env.clock, request, self._definitions.define(request.message)
-        )
-        self.wake()
-        return answer
+        try:
+            defining = self._definitions.define(request.message)
+            return await at_work(self._shared.env.clock, request, defining)
+        finally:
+            self.wake()
+            self.on_defined()
 
     async def _list(self, request: Request) -> Classes:
         classes = tuple(storage_classes.by_number(self._tables).values())
@@ -145,13 +158,7 @@ class PackService:
         if len(message.inodes) > INODES_MAX:
             raise Failure(Code.BAD_MESSAGE, f"more than {INODES_MAX} files in one request")
         if message.everything:
-            self.packer.ask_for_all(below)
-            found = await self._census.fresh()
-            if found is None or found.below < below:
-                return Remaining(1, 0, below)
-            problems = (self.jobs.problem(number) for number in found.left)
-            problem = next(filter(None, problems), "")
-            return Remaining(found.left.total(), found.left_bytes, below, problem)
+            return await self._apply_to_all(below)
         count, size, problem = 0, 0, ""
         for page in self._chunks_of(message.inodes):
             for chunk in self.packer.ask_for(chunk for chunk in page if chunk.handle < below):
@@ -160,6 +167,21 @@ class PackService:
             request.is_at_work()
             await trio.lowlevel.checkpoint()
         return Remaining(count, size, below, problem)
+
+    async def _apply_to_all(self, below: int) -> Remaining:
+        """Walks are costly. So while jobs get on, their work is taken off the last count."""
+        packer, found = self.packer, self._census.last
+        is_at_work = packer.ask_for_all(below) and found is not None and found.below >= below
+        if not is_at_work:
+            found = await self._census.fresh()
+        if found is None or found.below < below:
+            return Remaining(1, 0, below)
+        count, size = found.left.total(), found.left_bytes
+        if is_at_work:
+            count = max(1, count + found.done[0] - packer.done[0])
+            size = max(0, size + found.done[1] - packer.done[1])
+        problems = (self.jobs.problem(number) for number in found.left)
+        return Remaining(count, size, below, next(filter(None, problems), ""))
 
     def _chunks_of(self, inodes: tuple[int, ...]) -> Iterator[list[Chunk]]:
         """Yield the chunks of these files, a page at a time."""

@@ -14,7 +14,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, StorageClass
+from dfs.messages.classes import NEVER, STANDARD_AFTER_S, TOO_EARLY, StorageClass
 from dfs.messages.common import Done
 from dfs.namespace.records import decode_blob, encode_blob, key
 from dfs.namespace.storage_classes import KEY_SHIFT, NUMBER_END, key_of
@@ -27,8 +27,6 @@ from master.tables import SETTINGS, Tables
 M = TypeVar("M", bound=Message)
 
 CLASSES = b"pack c"
-STANDARD_AFTER_S = 86_400
-TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 
 
 def decode_row(cls: type[M], value: bytes) -> M:
