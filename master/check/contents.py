@@ -203,14 +203,17 @@ class Chunks:
 
     tables: Tables
     seen: Extents
-    packs: PackRows
     count: int = 0
     top_handle: int = 0
     sets: Counter[bytes] = field(default_factory=Counter)
 
     def check(self) -> Iterator[Event]:
         """Check that each chunk's record is possible and has the right number of references."""
-        self.top_handle, maps = self.seen.top_handle, Maps(self.tables)
+        self.top_handle, maps, packs = (
+            self.seen.top_handle,
+            Maps(self.tables),
+            PackRows(self.tables),
+        )
         for chunk_key, value in self.tables.scan(names.CHUNKS):
             yield 1
             self.count += 1
@@ -231,11 +234,11 @@ class Chunks:
                 continue
             if not is_of_pack(chunk.handle):
                 yield from self._check_references(about, chunk, value)
-            yield from self.packs.of_chunk(chunk)
+            yield from packs.of_chunk(chunk)
             yield from self._check_doomed(about, chunk)
         yield from maps.check()
-        yield from self.packs.check()
-        self.top_handle = max(self.top_handle, self.packs.top_handle)
+        yield from packs.check()
+        self.top_handle = max(self.top_handle, packs.top_handle)
 
     def _check_references(self, about: str, chunk: Chunk, value: bytes) -> Iterator[Found]:
         found = self.seen.shared[chunk.handle] + self._is_at_origin(chunk)

@@ -86,7 +86,7 @@ class _Pass:
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
         yield from Snapshots(tables, extents, self.counters.next_handle).check()
-        chunks = Chunks(tables, extents, self.packs)
+        chunks = Chunks(tables, extents)
         yield from chunks.check()
         yield from self._deletions(chunks)
         yield from self._modes()

@@ -96,9 +96,12 @@ class Learned:
 class Recovery:
     """The recovery, as one leader sees it."""
 
-    def __init__(self, shared: Shared, chunkservers: Chunkservers, search: PackSearch) -> None:
+    def __init__(
+        self, shared: Shared, chunkservers: Chunkservers, search: PackSearch | None = None
+    ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._chunkservers, self.search = chunkservers, search
+        self._chunkservers = chunkservers
+        self.search = search or PackSearch.idle(shared, chunkservers)
         self._learned = Learned()
         self.overlays = WrittenOverlays(shared)
         # An earlier leader may have taken a version from only some of the servers that have it.

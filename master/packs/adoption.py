@@ -98,7 +98,7 @@ class Adoptions:
     async def _choose(self, number: int) -> ChosenBody | None:
         pack, best, best_rank = packs.find(self._tables, number), None, (0, 0, False)
         copies = min(self._limits.chunk_replicas, len(queries.servers(self._tables)))
-        for found, lacking in self._candidates(number, pack and pack.body):
+        for found, lacking in self._candidates(number, pack.body if pack else None):
             is_own = pack is not None and pack.body.number == found.body.number
             if pack is not None and is_own:
                 items = pack.items
@@ -169,7 +169,7 @@ class Adoptions:
     async def take_body(self, number: int) -> None:
         """Give a pack of the state its best body."""
         pack = packs.find(self._tables, number)
-        chosen = pack and await self.choose(number)
+        chosen = await self.choose(number) if pack else None
         if pack is None or chosen is None:
             return
         own = leftovers.as_found(self._tables, pack.body)
@@ -180,7 +180,7 @@ class Adoptions:
     async def _adopt(self, command: object, bodies: Sequence[ChosenBody]) -> None:
         for one in bodies:
             self._inventory.note_adopted(one.found.body.number)
-        await self._jobs.propose(command)
+        await self._inventory.propose(command)
         for part in (part for one in bodies for part in one.found.parts):
             is_member = queries.replica_version(self._tables, part.handle, part.server)
             if is_member and part.handle in self._inventory.seen:

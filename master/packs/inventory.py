@@ -17,6 +17,7 @@ from dfs.messages.cluster import DiskState, ReplicaReport
 from dfs.messages.packs import BodyPage, ListBodies, ReadLabels
 from dfs.upgrade.levels import AT_REST
 from master.chunks.servers import Chunkservers
+from master.leases.dry_run import dry_run
 from master.packs.jobs import Jobs
 from master.packs.walks import walk
 from master.shared import Shared
@@ -48,6 +49,11 @@ class Inventory:
         self._named: dict[str, None] | None = None  # the buckets of packs
         self._known = HandleSet()  # the bodies that packs have had in buckets
 
+    async def propose(self, command: object) -> None:
+        """Commit a command, unless it needs a damaged row. Raises Failure."""
+        dry_run(self._tables, command, 0)
+        await self._jobs.propose(command)
+
     # -- chunkservers
 
     async def report(self, server: int, replicas: Sequence[ReplicaReport]) -> bool:
@@ -73,7 +79,7 @@ class Inventory:
                     self.sound.add(one.handle)
         for at in range(0, len(unpacked), AT_ONCE):
             some = tuple(unpacked[at : at + AT_ONCE])
-            await self._jobs.propose(AdoptUnpacked(some, self._limits.chunk_replicas))
+            await self.propose(AdoptUnpacked(some, self._limits.chunk_replicas))
         return len(self._unread.get(server, ())) > before
 
     def _note_part(self, server: int, one: ReplicaReport, member_of: Chunk | None) -> None:
@@ -105,7 +111,7 @@ class Inventory:
             some = tuple(unread[first:])
             labels = await self._jobs.order(server, ReadLabels(some))
             replicas = tuple((server, handle) for handle in some)
-            await self._jobs.propose(NoteLeftovers(labels.found, replicas))
+            await self.propose(NoteLeftovers(labels.found, replicas))
             del unread[first : first + len(some)]
 
     # -- buckets
@@ -148,7 +154,7 @@ class Inventory:
                 some = tuple(unknown[at : at + AT_ONCE])
                 labels = await self._jobs.order(server, ReadLabels(some, bucket))
                 objects = tuple((bucket, number) for number in some)
-                await self._jobs.propose(NoteLeftovers(labels.found, (), objects))
+                await self.propose(NoteLeftovers(labels.found, (), objects))
             self._tokens[bucket] = page.token or None
 
     def _is_left(self, number: int) -> bool:

@@ -26,11 +26,13 @@ from dfs.messages.cluster import ReportReplicas
 from dfs.namespace.records import NUMBER_END
 from dfs.runtime.broadcast import Broadcast
 from dfs.upgrade.levels import AT_REST
+from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
 from master.packs.adoption import Adoptions
 from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
+from master.packs.placing import Placing
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import leftovers, packs, queries, storage_classes
@@ -70,6 +72,14 @@ class PackSearch:
         self.problem = ""
         self.incomplete = 0  # packs with too few pieces
         self.is_on = leftovers.search(self._tables) is not None
+
+    @staticmethod
+    def idle(shared: Shared, chunkservers: Chunkservers) -> PackSearch:
+        """Return one that does not search, for a recovery without the leader's other parts."""
+        parts = Resync(shared, chunkservers), Placing(shared, chunkservers)
+        search = PackSearch(shared, chunkservers, Jobs(shared, chunkservers, *parts))
+        search.is_on = False
+        return search
 
     @property
     def is_settled(self) -> bool:

@@ -5,17 +5,20 @@ from __future__ import annotations
 import dataclasses
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from dfs.chunk.checksums import piece_checksums
 from dfs.cli.operators.fsck_client import Checks
-from dfs.client import classes
+from dfs.client import classes, snapshots
+from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
 from dfs.namespace.records import encode_blob, key, key2
 from dfs.rpc.codec import encode
 from master.check.findings import Found
 from master.check.state import check_state
 from master.leases.dry_run import _Scratch
+from master.packs.jobs import Jobs
 from master.state import packs, queries
 from master.state.commands import CommandBatch
 from master.state.machine import StateMachine
@@ -88,6 +91,8 @@ def test_files_are_lost_only_when_more_than_m_servers_are(tmp_path, expected_log
 
     async def scenario(p: Packs) -> None:
         inode = await two_files(p)
+        await snapshots.create(p.client, b"kept")
+        await p.remove(b"b")
         for server in (1, 2):
             p.world.crash(f"chunkserver-{server}")
         await p.world.clock.sleep(10)
@@ -96,7 +101,10 @@ def test_files_are_lost_only_when_more_than_m_servers_are(tmp_path, expected_log
         p.world.crash("chunkserver-3")
         await p.world.clock.sleep(10)
         checked = await p.cluster.fsck(p.client)
-        assert {f.path for f in checked.findings if f.kind == "lost-chunk"} == {b"/a", b"/b"}
+        assert {f.path for f in checked.findings if f.kind == "lost-chunk"} == {
+            b"/a",
+            b"/.snapshots/kept/b",
+        }
         assert not any(f.mend for f in checked.findings)
         p.world.restart("chunkserver-3")
 
@@ -158,3 +166,23 @@ def test_the_files_of_a_class_without_its_key_or_its_objects_are_named(
         await p.world.clock.sleep(12)
 
     simulate(tmp_path, 3, scenario)
+
+
+def test_jobs_in_progress_are_no_findings(tmp_path, monkeypatch) -> None:
+    async def scenario(p: Packs) -> None:
+        commit, checked, turn = Jobs.commit, {}, trio.Lock()
+
+        async def check_first(self: Jobs, job, command) -> None:
+            async with turn:
+                checked[type(command).__name__] = await found(p, deep=True)
+            await commit(self, job, command)
+
+        monkeypatch.setattr(Jobs, "commit", check_first)
+        await two_files(p)
+        await p.change(k=3, m=2)
+        await p.until(lambda: p.packs()[0].body.k == 3)
+        await p.change(after_s=NEVER)
+        await p.apply()
+        assert checked == {"CommitPacked": [], "ReplaceBody": [], "CommitUnpacked": []}
+
+    simulate(tmp_path, 5, scenario)
