@@ -60,6 +60,7 @@ nav:
       - internals/leases.md
       - internals/locks.md
       - internals/clones.md
+      - internals/packs.md
       - internals/raft.md
       - internals/simulation.md
       - internals/mutants.md
