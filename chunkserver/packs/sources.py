@@ -45,7 +45,7 @@ class Sources:
     def __init__(
         self, limits: ChunkserverLimits, pool: Pool, reader: PackReader, address: str
     ) -> None:
-        self._timeout_s, self._pool, self._reader = limits.pack_timeout_s, pool, reader
+        self._limits, self._pool, self._reader = limits, pool, reader
         self._address = address
 
     async def shapes(self, chunks: Sequence[ChunkLocation]) -> list[Shape | Failure]:
@@ -74,7 +74,9 @@ class Sources:
         with suppress(Failure):  # the rest stays undescribed
             for at in range(0, len(replicas), DESCRIBED_AT_ONCE):
                 message = DescribeReplicas(replicas[at : at + DESCRIBED_AT_ONCE])
-                received = await self._pool.call(address, message, timeout_s=self._timeout_s)
+                received = await self._pool.call(
+                    address, message, timeout_s=self._limits.pack_timeout_s
+                )
                 keys = ((address, handle) for handle, _ in message.replicas)
                 described.update(zip(keys, received.message.shapes, strict=True))
 
@@ -140,7 +142,7 @@ class Sources:
             try:
                 message = ReadChunk(*read)
                 await self._pool.call(
-                    replica.address, message, timeout_s=self._timeout_s, into=view
+                    replica.address, message, timeout_s=self._limits.pack_timeout_s, into=view
                 )
                 verify(view, at, expected, f"{about} from {replica.address}")
                 return

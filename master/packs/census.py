@@ -38,7 +38,7 @@ class Rules:
     """The classes, the frontier and the time, as they are at one moment."""
 
     def __init__(self, shared: Shared) -> None:
-        self._tables, self._quiet_s = shared.tables, shared.limits.quiet_s
+        self._tables, self._limits = shared.tables, shared.limits
         self.classes = storage_classes.by_number(shared.tables)
         self.frontier = snapshots.catalog(shared.tables).frontier
         self.now_s = shared.raft.clock.now_ns() // NS
@@ -49,7 +49,7 @@ class Rules:
         one = self.classes.get(chunk.storage_class)
         if one is None or chunk.handle >= self.frontier:
             return None
-        is_busy = not is_asked and chunk.busy_s and self.now_s < chunk.busy_s + self._quiet_s
+        is_busy = not is_asked and chunk.busy_s and self.now_s < chunk.busy_s + self._limits.quiet_s
         if one.after_s == NEVER or is_busy:
             return Goal.UNPACK if chunk.packing else None
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s

@@ -38,7 +38,7 @@ from master.chunks.work_queue import Start, WorkKind
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
 from master.packs.jobs import Job, Jobs
 from master.packs.similar import Similar
-from master.packs.walks import Repeated, walk
+from master.packs.walks import Repeated, interval_s, walk
 from master.shared import Shared
 from master.state import chunkmap, queries, storage_classes
 from master.state.pack_commands import BeginUnpacking, CommitPacked, CommitUnpacked, NoteBusy
@@ -77,7 +77,7 @@ class Packer:
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
         self._unpacking = jobs.queue.owner(self._turn_to_unpack)
         self._similar = Similar(shared.tables, jobs, self._is_alone)
-        self.finding = Repeated(shared.env, self._find, lambda: self._limits.pack_interval_s)
+        self.finding = Repeated(shared.env, self._find, partial(interval_s, shared))
         self._asked = 0, 0.0  # all chunks below a handle, until a time
         self.done = 0, 0  # chunks that were packed or unpacked, and their bytes
         self.on_committed: Callable[[], None] = lambda: None

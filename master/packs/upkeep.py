@@ -41,7 +41,7 @@ from master.chunks.work_queue import Start, WorkKind
 from master.packs.jobs import Jobs
 from master.packs.layouts import Form
 from master.packs.rebuilding import Rebuilding, judge
-from master.packs.walks import PAGE, Repeated, walk
+from master.packs.walks import PAGE, Repeated, interval_s, walk
 from master.shared import Shared
 from master.state import leftovers, packs, queries, storage_classes
 from master.state.pack_commands import CountDead, ReplaceBody
@@ -98,7 +98,7 @@ class Upkeep:
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._repair, self._jobs = chunkservers, repair, jobs
         self.rebuilding = Rebuilding(shared, chunkservers, repair, jobs)
-        self.surveys = Repeated(shared.env, self._survey, lambda: self._limits.pack_interval_s)
+        self.surveys = Repeated(shared.env, self._survey, partial(interval_s, shared))
         self._work = jobs.queue.owner(self._turn)  # keys: a pack, and the body to replace
         self._asked: dict[int, tuple[int, float]] = {}  # by class: bodies below, until when
         self._counted_at = -math.inf  # when the last walk began that found space short

@@ -17,6 +17,7 @@ import trio
 
 from dfs.errors import Failure
 from dfs.runtime import Env
+from master.shared import Shared
 
 log = logging.getLogger(__name__)
 
@@ -27,6 +28,11 @@ SLICE_S = 0.005
 PAUSE_S, PAUSE_MAX_S = 0.1, 20.0  # between two walks
 PAUSE_TIMES = 3  # as long as the last one took
 FRESH_S = 1.0  # for so long a request waits for a new walk
+
+
+def interval_s(shared: Shared) -> float:
+    """Return the usual time between two walks, as it is configured now."""
+    return shared.limits.pack_interval_s
 
 
 async def walk(

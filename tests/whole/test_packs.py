@@ -44,7 +44,7 @@ def cluster(tmp_path: Path) -> Iterator[PackedCluster]:
 
 
 def is_safe(cluster: PackedCluster) -> bool:
-    return cluster.health()["verdict"] == "SAFE"
+    return cluster.health()["state"] == "safe"
 
 
 def lacking(cluster: PackedCluster) -> int:
@@ -69,7 +69,7 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
     cluster.kill(1, 3, 5)
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
         (cluster.mount / "f0").read_bytes()
-    assert cluster.health()["verdict"] == "UNAVAILABLE"
+    assert cluster.health()["leader"]["unreadable"]
     checked = cluster.attempt("fsck")
     assert checked.returncode
     assert all(f"/{name}" in checked.stdout for name in cluster.files)
