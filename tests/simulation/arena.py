@@ -3,7 +3,8 @@
 Faults may overlap, but only as far as the system can still keep its promises. A fault that destroys
 data of a chunkserver (its power or its disk fails) hits only one server at a time. Before it, every
 chunk must have all its replicas, and until they are complete again no other chunkserver may fail
-(`harming`). Several other faults of chunkservers may come at a time (`disturbing`). Masters
+(`harming`). The same holds for the pieces of packs, so even a code with one piece of parity keeps
+its promise. Several other faults of chunkservers may come at a time (`disturbing`). Masters
 tolerate any fault, since they acknowledge only what is on their disks.
 
 Dead nodes are started again after some time, whatever ended them (`supervise`).
@@ -217,6 +218,8 @@ class Arena:
         """End all faults that may still last."""
         self.world.heal()
         self.unattended.clear()
+        self.stage.jobs.calm()
+        self.stage.outside.faults.clear()
         for name in self.nodes():
             self.world.resume(name)
             self.world.crash_at_step(name, 0)

@@ -107,6 +107,7 @@ class SimCluster:
         # Of chunkservers with a changed configuration.
         self.data_dirs: dict[int, tuple[str, ...]] = {}
         self.tiers: dict[int, str] = {}
+        self.files: dict[str, bytes] = {}  # by path: what a chunkserver gets if it lacks it
         self._last_master = masters
         self.running: dict[str, MasterServer] = {}
         self.storing: dict[str, ChunkServer] = {}
@@ -157,6 +158,10 @@ class SimCluster:
     async def _run_chunkserver(
         self, n: int, env: Env, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED
     ) -> None:
+        for path, data in self.files.items():
+            if not env.disk.exists(path):
+                env.disk.make_directory(path.rpartition("/")[0])
+                env.disk.write_file(path, data)
         server = ChunkServer(env, self._chunkserver_config(n), KEY)
         self.storing[env.name] = server
         await self._serve(env, server, task_status)
@@ -384,11 +389,16 @@ class SimCluster:
         """Check that all replicas of a file's chunks are equal. Returns the number of chunks."""
         chunks = (await client.chunk_map(inode, 0, count)).chunks
         for chunk in chunks:
-            await self._check_chunk(client, chunk)
+            try:
+                await self._check_chunk(client, chunk)
+            except (Failure, Violation):
+                now = queries.chunk_by_handle(self.leading().tables, chunk.handle)
+                if not (now and now.packing):  # else it was packed meanwhile
+                    raise
         return len(chunks)
 
     async def _check_chunk(self, client: Client, chunk: ChunkLocation) -> None:
-        if chunk.fresh:
+        if chunk.fresh or chunk.recipe is not None:
             return
         found = [await client.inspect(r.address, chunk.handle) for r in chunk.replicas]
         versions = [info.version for info in found]

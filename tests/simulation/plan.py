@@ -27,6 +27,19 @@ class Strike:
 
 
 @dataclass(frozen=True)
+class Packing:
+    """How a run packs. The operator (`archivist`) chooses among these forms, and begins with the
+    first code."""
+
+    codes: tuple[tuple[int, int], ...] = ((0, 0),)  # k and m; (0, 0) is `auto`
+    tier: tuple[int, ...] = ()  # the chunkservers that have one
+    key: bool = False
+    bucket: bool = False  # only with a key
+    orders_per_s: float = 0.3
+    dump_at_s: float | None = None  # the cluster is at last founded anew from a dump of that time
+
+
+@dataclass(frozen=True)
 class Plan:
     """One run. `clients` work for `seconds` of virtual time, the strikes fall meanwhile."""
 
@@ -41,3 +54,4 @@ class Plan:
     strikes: tuple[Strike, ...] = ()
     stall_max_s: float = math.inf  # the longest allowed time for a call
     sessions_end: bool = False  # clients may be away for longer than their leases last
+    packing: Packing | None = None

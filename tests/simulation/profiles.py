@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 
 from tests.simulation.cluster import Knobs
 from tests.simulation.faults import of_families
-from tests.simulation.plan import BASE_KNOBS, Plan, Strike
+from tests.simulation.faults.packs import NEEDS
+from tests.simulation.plan import BASE_KNOBS, Packing, Plan, Strike
 
 ALWAYS = ("masters", "chunkservers", "clients", "links", "clocks")
 DISKS = ("power", "disks", "master disks")
@@ -21,6 +22,8 @@ BEFALL_CLIENTS = ("clients", "client deaths", "links", "snapshots")
 KINDS_MAX = 6
 LOSS_STALL_MAX_S = 4.0  # C6 allows 3 for the loss; what was lost may return in the middle of that
 GAP_MIN_S, GAP_MAX_S = 0.5, 8.0
+CODES = ((0, 0), (2, 1), (2, 2), (3, 1), (3, 2), (2, 3), (4, 2), (3, 3))
+TIER_SERVERS = 3
 
 
 @dataclass(frozen=True)
@@ -99,6 +102,14 @@ PROFILES = {
             seconds=30.0,
         ),
         Profile(
+            "packs",
+            "similar files are written, cloned, changed and deleted, and packed all the time",
+            ("packs",),
+            (*ALWAYS, *DISKS, "everything", "operations", "client deaths", "blackout", "packs"),
+            focus=("packs",),
+            seconds=40.0,
+        ),
+        Profile(
             "feed",
             "readers copy names and sizes from the feed, and go on from their cursors",
             ("feed",),
@@ -175,9 +186,17 @@ PROFILES = {
 
 
 def draw(
-    profile_name: str, seed: int, *, seconds: float | None = None, faults: tuple[str, ...] = ()
+    profile_name: str,
+    seed: int,
+    *,
+    seconds: float | None = None,
+    faults: tuple[str, ...] = (),
+    packs: bool = True,
 ) -> Plan:
-    """Return the plan of that seed. With `faults`, only these kinds occur."""
+    """Return the plan of that seed. With `faults`, only these kinds occur.
+
+    Without `packs` nothing is packed, and the rest of the plan is the same.
+    """
     profile = PROFILES[profile_name]
     chance = random.Random(f"{profile.name}/{seed}")
     seconds = profile.seconds if seconds is None else seconds
@@ -193,7 +212,41 @@ def draw(
         strikes=_strikes(profile, seed, chance, seconds, faults),
         stall_max_s=profile.stall_max_s,
     )
-    return _with_leases(plan)
+    plan = _with_leases(plan)
+    return _with_packing(plan, strikes=not faults) if packs else plan
+
+
+def _with_packing(plan: Plan, *, strikes: bool) -> Plan:
+    """Draw how the run packs. With `strikes`, add a few faults that aim at packs."""
+    chance = random.Random(f"{plan.profile}/{plan.seed}/packing")
+    servers, is_main = range(1, plan.chunkservers + 1), "packs" in plan.workloads
+    codes = [code for code in CODES if sum(code) <= len(servers)]
+    has_tier, key = len(servers) > TIER_SERVERS and chance.random() < 0.3, chance.random() < 0.4
+    packing = Packing(
+        codes=tuple(chance.choices(codes, k=3)),
+        tier=tuple(sorted(chance.sample(servers, TIER_SERVERS))) if has_tier else (),
+        key=key,
+        bucket=key and chance.random() < 0.6,
+        orders_per_s=1.0 if is_main else 0.25,
+        dump_at_s=round(chance.uniform(0, plan.seconds), 3) if chance.random() < 0.3 else None,
+    )
+    knobs = replace(
+        plan.knobs,
+        pack_bytes=chance.choice((300 << 10, 1 << 20, 4 << 20)),
+        coded_pack_bytes=chance.choice((1 << 10, 32 << 10)),
+        pack_interval_s=chance.choice((2.0, 10.0)),
+        busy_hour_s=chance.choice((1.0, 3600.0)),
+        quiet_s=8.0,
+    )
+    aimed: list[Strike] = []
+    if strikes and not is_main and plan.stall_max_s == math.inf:
+        families = PROFILES[plan.profile].families
+        kinds = [k for k in of_families(["packs"]) if NEEDS.get(k, "masters") in families]
+        for kind in chance.sample(kinds, chance.randint(0, 2)):
+            at_s = round(chance.uniform(0, plan.seconds), 3)
+            aimed.append(Strike(at_s, kind, chance.randrange(1 << 32)))
+    ordered = tuple(sorted((*plan.strikes, *aimed), key=lambda strike: strike.at_s))
+    return replace(plan, packing=packing, knobs=knobs, strikes=ordered)
 
 
 def _with_leases(plan: Plan) -> Plan:

@@ -45,7 +45,7 @@ def failure(outcome: Outcome) -> list[str]:
     strikes = ", ".join(f"{s.kind} at {s.at_s:g}" for s in plan.strikes)
     shown.append(
         f"plan: {plan.masters} masters, {plan.chunkservers} chunkservers, {plan.clients} clients,"
-        f" {plan.seconds:g} s, {plan.knobs}; strikes: {strikes or 'none'}"
+        f" {plan.seconds:g} s, {plan.knobs}, {plan.packing}; strikes: {strikes or 'none'}"
     )
     shown.append(f"again: scripts/simulate --profile {plan.profile} --seed {plan.seed} --log")
     return shown

@@ -2,8 +2,8 @@
 
 The phases are: the cluster starts; the workloads prepare; clients work while faults occur; all
 faults are ended; all chunks must get all their replicas back within a limit of virtual time
-(liveness); the workloads, the monitors and `checks` do their checks. Nothing here depends on the
-wall clock.
+(liveness); the workloads, the monitors and `checks` do their checks. In a plan with packing the
+`archivist` works beside the clients, and has the last word. Nothing here depends on the wall clock.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import trio
 from dfs.client import Client, open_client
 from dfs.runtime import Env
 from tests.simulation import checks
+from tests.simulation.archivist import Archivist
 from tests.simulation.arena import Arena, Skipped
 from tests.simulation.cluster import SimCluster
 from tests.simulation.commits import Commits
@@ -79,9 +80,9 @@ def run(plan: Plan, directory: Path, *, mutant: Mutant | None = None) -> Outcome
     """Carry out a plan. Errors of the system are returned, not raised."""
     outcome = Outcome(plan)
     world = World(plan.seed)
-    with Taps() as taps:
+    with Taps() as planted, Taps() as taps:
         if mutant is not None:
-            mutant.plant(taps)
+            mutant.plant(planted)
         try:
             with bounded(CPU_MAX_S):
                 begin = partial(_main, world, plan, directory, outcome, taps)
@@ -121,6 +122,9 @@ class _Run:
         self._workloads: list[Workload] = [WORKLOADS[w](self._stage) for w in plan.workloads]
         self._lives: Counter[str] = Counter()
         self._done = {name: trio.Event() for name in self._arena.clients}
+        self._archivist = Archivist(self._stage, plan.packing) if plan.packing else None
+        self._taps = taps
+        self._stage.jobs.attach(taps)
         self._arena.attach(taps)
         commits.attach(taps)
         for monitor in self._monitors:
@@ -133,12 +137,17 @@ class _Run:
         async with cluster.client("observer", sync=True) as observer:
             registered = partial(cluster.until_registered, observer, stage.plan.chunkservers)
             await self._within(START_S, "all chunkservers register", registered)
+            if self._archivist:
+                await self._archivist.prepare(observer)
             for workload in self._workloads:
                 await workload.prepare(observer)
             await self._storm()
             await self._within(START_S, "a leader is there again", cluster.until_leader)
             await self._within(START_S, "all chunkservers are there again", registered)
             await self._quiet(observer)
+        if self._archivist and self._archivist.dump:
+            self._taps.remove()  # the monitors know nothing of a new foundation
+            await self._archivist.recover()
 
     async def _storm(self) -> None:
         """Let clients work while faults occur, until all clients have finished."""
@@ -147,6 +156,10 @@ class _Run:
             nursery.start_soon(self._arena.supervise)
             for name in self._arena.clients:
                 self._stage.world.spawn(name, partial(self._client, name))
+            if self._archivist:
+                self._done["archivist"] = trio.Event()
+                work = partial(self._archivist.work, self._done["archivist"])
+                self._stage.world.spawn("archivist", work)
             await self._within(
                 self._stage.plan.seconds + STRIKES_END_S, "the strikes end", self._strikes
             )
@@ -206,6 +219,8 @@ class _Run:
         for workload in self._workloads:
             await workload.check(observer)
         await checks.check(self._stage, observer)
+        if self._archivist:
+            await self._archivist.check(observer)
         for monitor in self._monitors:
             await monitor.finish()
         dead = [n for n in self._servers() if not self._stage.world.is_alive(n)]

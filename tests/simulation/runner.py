@@ -38,7 +38,8 @@ class Job:
     def plan(self) -> Plan:
         planted = CATALOGUE.get(self.mutant)
         faults = planted.faults if planted is not None else ()
-        plan = draw(self.profile, self.seed, seconds=self.seconds, faults=faults)
+        packs = planted is None or planted.profile == "packs"
+        plan = draw(self.profile, self.seed, seconds=self.seconds, faults=faults, packs=packs)
         return plan if planted is None else planted.shaped(plan)
 
 

@@ -48,6 +48,8 @@ def candidates(plan: Plan) -> Iterator[Plan]:
         shorter = plan.seconds / 2
         kept = tuple(s for s in strikes if s.at_s < shorter)
         yield dataclasses.replace(plan, seconds=shorter, strikes=kept)
+    if plan.packing and "packs" not in plan.workloads:
+        yield dataclasses.replace(plan, packing=None)
     if plan.clients > 1:
         yield dataclasses.replace(plan, clients=plan.clients - 1)
     for left_out in range(len(strikes)):

@@ -12,9 +12,11 @@ from dfs.runtime.broadcast import Broadcast
 from tests.simulation.cluster import SimCluster
 from tests.simulation.commits import Commits
 from tests.simulation.history import History, Op
+from tests.simulation.job_steps import JobSteps
 from tests.simulation.plan import Plan
 from tests.simulation.violations import Violation
 from tests.simulation.world import World
+from tests.support.sim_bucket import SimBucket
 
 
 @dataclass
@@ -31,6 +33,8 @@ class Stage:
     began_s: float = 0.0  # of the workload, on the world's clock
     # Told when a step in the taking of a snapshot begins: "pause", "sync", "show".
     taking: defaultdict[str, Broadcast] = field(default_factory=lambda: defaultdict(Broadcast))
+    jobs: JobSteps = field(default_factory=JobSteps)
+    outside: SimBucket = field(default_factory=SimBucket)  # it serves if the plan has a bucket
 
     def chance(self, name: str) -> random.Random:
         """Return a random source that only the caller uses."""

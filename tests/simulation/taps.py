@@ -6,7 +6,10 @@ effects.
 """
 
 from __future__ import annotations
+import __future__
 
+import inspect
+import textwrap
 from collections.abc import Callable
 from types import TracebackType
 from typing import Any
@@ -29,6 +32,10 @@ class Taps:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
+        self.remove()
+
+    def remove(self) -> None:
+        """Restore all attributes now."""
         while self._undo:
             self._undo.pop()()
 
@@ -54,3 +61,13 @@ class Taps:
             return wrapper(original, self, *arguments, **named)
 
         self.replace(owner, name, method)
+
+    def edit(self, function: Callable[..., Any], old: str, new: str) -> None:
+        """Replace a text that occurs once in a function's source, wherever it was imported."""
+        source = inspect.getsource(function)
+        assert source.count(old) == 1, f"{function.__qualname__} has changed"
+        edited, found = textwrap.dedent(source.replace(old, new)), {}
+        flags, before = __future__.annotations.compiler_flag, function.__code__
+        exec(compile(edited, before.co_filename, "exec", flags), function.__globals__, found)
+        function.__code__ = found[function.__name__].__code__
+        self._undo.append(lambda: setattr(function, "__code__", before))

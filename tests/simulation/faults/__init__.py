@@ -16,6 +16,7 @@ from tests.simulation.faults import (
     losses,
     masters,
     operations,
+    packs,
     snapshots,
 )
 from tests.simulation.faults.kinds import KINDS, Kind, of_families
@@ -33,5 +34,6 @@ __all__ = [
     "masters",
     "of_families",
     "operations",
+    "packs",
     "snapshots",
 ]

@@ -51,12 +51,16 @@ async def fail_chunkserver_disk(arena: Arena, chance: random.Random) -> None:
 async def full_chunkserver_disk(arena: Arena, chance: random.Random) -> None:
     """A server runs out of space, and gets some again."""
     async with arena.harming():
-        media = arena.world.disk(arena.chunkserver(chance))
-        used_bytes = media.capacity_bytes - media.free_bytes()
-        reserve_bytes = chance.choice((0, RESERVE_BYTES))
-        media.capacity_bytes = used_bytes + reserve_bytes + chance.randrange(ROOM_MAX_BYTES)
-        await last(arena, chance)
-        media.capacity_bytes = CAPACITY_BYTES
+        await fill(arena, chance, arena.chunkserver(chance))
+
+
+async def fill(arena: Arena, chance: random.Random, name: str) -> None:
+    media = arena.world.disk(name)
+    used_bytes = media.capacity_bytes - media.free_bytes()
+    reserve_bytes = chance.choice((0, RESERVE_BYTES))
+    media.capacity_bytes = used_bytes + reserve_bytes + chance.randrange(ROOM_MAX_BYTES)
+    await last(arena, chance)
+    media.capacity_bytes = CAPACITY_BYTES
 
 
 @kind("chunkservers")
@@ -76,10 +80,10 @@ async def rot(arena: Arena, chance: random.Random) -> None:
         media = arena.world.disk(name)
         must(paths := _some_replicas(media, chance))
         for path in paths:
-            for at in _places(media, path, chance):
+            for at in places(media, path, chance):
                 media.flip_bit(path, at, cached=chance.random() < 0.5)
             arena.world.tell("rot", name, path)
-        await _noticed(arena, chance, name)
+        await noticed(arena, chance, name)
 
 
 @kind("disks")
@@ -90,23 +94,26 @@ async def bad_sectors(arena: Arena, chance: random.Random) -> None:
         media = arena.world.disk(name)
         must(paths := _some_replicas(media, chance))
         for path in paths:
-            at = chance.choice(_places(media, path, chance))
+            at = chance.choice(places(media, path, chance))
             media.spoil(path, at, chance.randrange(1, SPOILT_MAX_BYTES))
             arena.world.tell("bad sectors", name, path)
-        await _noticed(arena, chance, name)
+        await noticed(arena, chance, name)
 
 
 @kind("disks")
 async def replace_chunkserver_disk(arena: Arena, chance: random.Random) -> None:
     """A server is off for a while and returns with one empty disk, or two."""
     async with arena.harming():
-        number = chance.choice(list(arena.cluster.chunkservers))
-        name, lost = f"chunkserver-{number}", chance.choice((*DISKS, "/"))
-        arena.world.crash(name)
-        arena.world.disk(name).wipe(lost)
-        arena.cluster.configure(number)
-        arena.world.tell("disk replaced", name, lost)
-        await until_alive(arena, name)
+        await replace_disk(arena, chance, arena.chunkserver(chance))
+
+
+async def replace_disk(arena: Arena, chance: random.Random, name: str) -> None:
+    lost = chance.choice((*DISKS, "/"))
+    arena.world.crash(name)
+    arena.world.disk(name).wipe(lost)
+    arena.cluster.configure(int(name.rpartition("-")[2]))
+    arena.world.tell("disk replaced", name, lost)
+    await until_alive(arena, name)
 
 
 @kind("master disks")
@@ -120,7 +127,7 @@ async def fail_master_disk(arena: Arena, chance: random.Random) -> None:
     media.mend("/data")
 
 
-async def _noticed(arena: Arena, chance: random.Random, name: str) -> None:
+async def noticed(arena: Arena, chance: random.Random, name: str) -> None:
     """By readers, by a new start of the server, by the scrub: in the end all is whole."""
     await last(arena, chance)
     if chance.random() < 0.5:
@@ -135,7 +142,7 @@ def _some_replicas(media: Media, chance: random.Random) -> list[str]:
     return chance.sample(files, min(len(files), chance.randint(1, 4)))
 
 
-def _places(media: Media, path: str, chance: random.Random) -> list[int]:
+def places(media: Media, path: str, chance: random.Random) -> list[int]:
     """Where to harm a replica file: somewhere of one of the things that it holds."""
     offsets = [page * PAGE_BYTES - DATA_OFFSET for page in media.inode(path).pages()]
     data = [at for at in offsets if at >= 0] or [0]

@@ -15,6 +15,7 @@ from tests.simulation.monitors.leaks import LeakMonitor
 from tests.simulation.monitors.leases import LeaseMonitor
 from tests.simulation.monitors.logs import LogMonitor
 from tests.simulation.monitors.overlays import OverlayMonitor
+from tests.simulation.monitors.packs import PackMonitor
 from tests.simulation.monitors.raft import RaftMonitor
 from tests.simulation.monitors.sessions import SessionMonitor
 from tests.simulation.monitors.snapshots import SnapshotMonitor
@@ -41,6 +42,7 @@ MONITORS: dict[str, type[Monitor]] = {
     "custody": CustodyMonitor,
     "snapshots": SnapshotMonitor,
     "overlays": OverlayMonitor,
+    "packs": PackMonitor,
     "states": StateMonitor,
     "sessions": SessionMonitor,
     "leases": LeaseMonitor,

@@ -24,6 +24,7 @@ ERRORS = (
     "chunkserver.disk.replica",
     "chunkserver.epochs",
     "chunkserver.leader",  # it cannot be reached where it registers
+    "chunkserver.packs.access",
     "chunkserver.scrub.walk",
     "chunkserver.disk.store",
     "dfs.client.chunks.reader",
@@ -61,6 +62,8 @@ WARNINGS = (
     "master.metrics",
     "master.chunks.disaster_recovery",
     "master.chunks.reports",
+    "master.packs.packer",
+    "master.packs.rebuilding",
 )
 
 

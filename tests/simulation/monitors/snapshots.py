@@ -26,6 +26,7 @@ from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
 from tests.simulation.world.inode import PAGE_BYTES
+from tests.simulation.world.inode import Inode as SimInode
 
 WATCHED_BYTES = 3 * BLOCK_BYTES
 _ZERO_PAGE = bytes(PAGE_BYTES)
@@ -137,11 +138,16 @@ class SnapshotMonitor:
             return None
         inode = media.inode(path)
         if durable:
-            pages = range(DATA_OFFSET // PAGE_BYTES, (DATA_OFFSET + length) // PAGE_BYTES + 1)
-            return b"".join(inode._stable_pages.get(page, _ZERO_PAGE) for page in pages)[:length]
+            return durable_data(inode, length)
         content = bytearray(length)
         inode.read_into(memoryview(content), DATA_OFFSET)
         return bytes(content)
+
+
+def durable_data(file: SimInode, length: int) -> bytes:
+    """Return the first bytes of a replica's data, as a power cut would leave them."""
+    pages = range(DATA_OFFSET // PAGE_BYTES, (DATA_OFFSET + length) // PAGE_BYTES + 1)
+    return b"".join(file._stable_pages.get(page, _ZERO_PAGE) for page in pages)[:length]
 
 
 def _chunks(tables: Tables, number: int) -> Iterator[tuple[Chunk, int]]:

@@ -19,7 +19,9 @@ class Mutant:
 
     One of the seeds 0 to `seeds` - 1 of `profile` finds it, run for `seconds`, by one of the rules
     `found_by` (beginnings of their names). `faults`: kinds that strike, in place of those that the
-    seed would choose, for what shows only under them; `knobs` and `masters` likewise.
+    seed would choose, for what shows only under them; `knobs`, `masters`, `chunkservers`
+    and `packing` likewise. Only the mutants of the profile `packs` run with packing, so that the
+    seeds of the others do not depend on it.
     """
 
     name: str
@@ -32,6 +34,8 @@ class Mutant:
     faults: tuple[str, ...] = ()
     knobs: Mapping[str, Any] = field(default_factory=dict)
     masters: int = 0  # 0: as many as the seed says
+    chunkservers: int = 0
+    packing: Mapping[str, Any] = field(default_factory=dict)
 
     def is_found(self, rule: str) -> bool:
         """Whether a run that broke that rule ("": none) has found it, not something else."""
@@ -43,7 +47,10 @@ class Mutant:
         # Whoever asks for clients that write behind wants them to lose their sessions.
         ends = plan.sessions_end or "sync" in self.knobs
         masters = self.masters or plan.masters
-        return dataclasses.replace(plan, knobs=knobs, masters=masters, sessions_end=ends)
+        plan = dataclasses.replace(plan, knobs=knobs, masters=masters, sessions_end=ends)
+        packing = plan.packing and dataclasses.replace(plan.packing, **self.packing)
+        servers = self.chunkservers or plan.chunkservers
+        return dataclasses.replace(plan, chunkservers=servers, packing=packing)
 
 
 CATALOGUE: dict[str, Mutant] = {}
@@ -57,14 +64,17 @@ def mutant(
     faults: tuple[str, ...] = (),
     knobs: Mapping[str, Any] | None = None,
     masters: int = 0,
+    chunkservers: int = 0,
+    packing: Mapping[str, Any] | None = None,
 ) -> Callable[[Plant], Plant]:
     """Register the function under its own name; its docstring says what it breaks."""
 
     def register(plant: Plant) -> Plant:
         name, about = plant.__name__, (plant.__doc__ or "").splitlines()[0]
         assert name not in CATALOGUE, name
+        shape = knobs or {}, masters, chunkservers, packing or {}
         CATALOGUE[name] = Mutant(
-            name, about, plant, profile, seeds, seconds, found_by, faults, knobs or {}, masters
+            name, about, plant, profile, seeds, seconds, found_by, faults, *shape
         )
         return plant
 

@@ -18,6 +18,8 @@ from tests.simulation.stage import Stage
 EXPIRES_S = 15.0  # sessions that live shorter than this may expire while a fault lasts
 CLEAN_S, BITE_S = 90.0, 2.0
 ORPHANS_MAX = 10_000
+BLACKOUTS = ("blackout", "brownout", "blackout_in_snapshot", "blackout_in_job")
+FULL_DISKS = ("full_chunkserver_disk", "full_disk_in_job")
 
 
 def sessions_expire(stage: Stage) -> bool:
@@ -27,8 +29,7 @@ def sessions_expire(stage: Stage) -> bool:
 
 def loses_power(stage: Stage) -> bool:
     """Whether all chunkservers may lose their power at once, and with it what was not synced."""
-    kinds = ("blackout", "brownout", "blackout_in_snapshot")
-    return any(strike.kind in kinds for strike in stage.plan.strikes)
+    return any(strike.kind in BLACKOUTS for strike in stage.plan.strikes)
 
 
 async def pace(stage: Stage, chance: Any, per_second: float) -> None:
@@ -80,5 +81,5 @@ def _is_due(stage: Stage, failure: Failure) -> bool:
     if failure.errno == errno.ENOSPC and failure.code is Code.DISK:
         # One server is full, and the only other one that could take the chunk is away, or had to
         # leave it a moment ago.
-        return any(strike.kind == "full_chunkserver_disk" for strike in stage.plan.strikes)
+        return any(strike.kind in FULL_DISKS for strike in stage.plan.strikes)
     return failure.code is Code.DISK and loses_power(stage)

@@ -31,7 +31,7 @@ from dfs.messages.snapshots import RemoveSnapshot, Snapshot
 from dfs.runtime import Env
 from tests.client.sparse import SparseBytes
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import make_directory, pace, recorded
+from tests.simulation.workloads.common import BLACKOUTS, FULL_DISKS, make_directory, pace, recorded
 
 PER_SECOND, ORDERS_PER_SECOND = 6.0, 1.0
 NAMES = (b"a", b"b", b"c")
@@ -40,7 +40,7 @@ SIZES = (0, 20, 5010, 70_010, 90_000)
 READ_BYTES = 3 * BLOCK_BYTES  # of each chunk; nothing is written behind that
 SNAPSHOTS_MAX, STORIES_READ = 3, 4  # of those that have ended
 VISIT_STEPS, VISITED = 5, 0.3
-LOSING = ("blackout", "brownout", "blackout_in_snapshot", "full_chunkserver_disk")
+LOSING = (*BLACKOUTS, *FULL_DISKS)
 AFTERMATH_S = 5.0
 
 State = dict[bytes, tuple[int, int]]  # by name: size and checksum
