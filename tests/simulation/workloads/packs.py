@@ -67,7 +67,7 @@ class Packs:
             if own and chance.random() < 0.35:
                 await self._read(client, name, chance.choice(self._files))
             else:
-                async with recorded(stage, name, "change", judged=True) as op:
+                async with recorded(stage, name, "change file", judged=True) as op:
                     op.answer = await self._change(client, own, chance)
                 if op.errno and not sessions_expire(stage):
                     stage.broken("no error reaches a client", str(op), [op])
@@ -153,7 +153,7 @@ class Packs:
         if since_s == math.inf:
             return
         try:
-            with stage.history.op(who, "read", known.inode) as op:
+            with stage.history.op(who, "read file", known.inode) as op:
                 file = await client.open_file(known.inode, ROOT, write=False)
                 try:
                     data = bytes(await file.read(0, len(known.data) + 1))
