@@ -1,8 +1,8 @@
 """The operator of packs, beside the workloads of any profile.
 
-It has every file's class pack at once. At random times it freezes chunks, applies, compacts, and
-changes the class's code, tier, bucket and times. It has a few files of its own, so that each
-profile has something to pack. Its orders may fail while faults last.
+It gives the root a class that packs at once. At random times it freezes chunks, applies, compacts,
+gives files another class, and changes a class's code, tier, bucket and times. It has a few files of
+its own, so that each profile has something to pack. Its orders may fail while faults last.
 
 Afterwards they must succeed (`check`), and every pack must be whole and without a dead item. Then
 everything is deleted, and nothing may be left in the state, on the disks or in the bucket. If the
@@ -17,12 +17,12 @@ import stat
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import cycle
 
 import trio
 from msgspec.structs import replace
 
 from dfs.chunk import item_sets
-from dfs.chunk.segments import key_digest
 from dfs.client import Client, classes, open_client, snapshots
 from dfs.errors import Failure
 from dfs.messages.classes import NEVER, StorageClass
@@ -30,11 +30,11 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, Unlink
 from dfs.messages.trash import EmptyTrash
+from dfs.namespace.records import key_number
+from dfs.namespace.tables import EXTENTS
 from dfs.runtime import Env
-from dfs.runtime.current import current_env
 from dfs.upgrade.levels import AT_REST
 from master.state import packs, queries, storage_classes
-from master.state.pack_commands import PutClass
 from master.tables import SETTINGS
 from tests.simulation import checks
 from tests.simulation.cluster import BUCKETS_DIR, KEYS_DIR
@@ -46,6 +46,7 @@ from tests.support import sim_bucket, sim_recovery
 
 KEY = bytes(range(32))
 TIER = "cold"
+CLASSES = ("first", "second")  # with the same key, so that files may move anywhere
 CHANGES_PER_SECOND = 0.4
 ORDER_S = 5.0  # then it goes on with the next one
 DONE_S = 300.0  # for an order when all is quiet; jobs may be backing off
@@ -59,27 +60,25 @@ class Archivist:
     def __init__(self, stage: Stage, packing: Packing) -> None:
         self._stage, self._cluster, self._packing = stage, stage.cluster, packing
         self._files = Packs(stage, b"archive")
-        self._class = StorageClass(0, "standard", 0)
+        self._classes: list[StorageClass] = []
         self.dump, self._dumped_s = b"", 0.0
         self._cluster.tiers = dict.fromkeys(packing.tier, TIER)
         if packing.key:
             self._cluster.files[f"{KEYS_DIR}/key.key"] = KEY.hex().encode()
-            self._class = replace(self._class, key="key", key_digest=key_digest(KEY))
         if packing.bucket:
-            names = ("endpoint", "bucket", "access_key", "secret_key", "prefix")
-            lines = (f'{name} = "{getattr(sim_bucket.SETTINGS, name)}"\n' for name in names)
-            self._cluster.files[f"{BUCKETS_DIR}/outside.toml"] = "".join(lines).encode()
+            self._cluster.files[f"{BUCKETS_DIR}/outside.toml"] = sim_bucket.SETTINGS_FILE
 
     async def prepare(self, client: Client) -> None:
         if self._packing.bucket:
             await self._stage.world.start(sim_bucket.NODE, self._stage.outside.run)
         while (await client.cluster_call(GetClusterStatus())).level < AT_REST:
             await self._stage.world.clock.sleep(LOOK_S)
-        token = current_env.set(self._stage.world.env(self._cluster.leader()))
-        await self._cluster.leading().raft.propose(PutClass(self._class))
-        current_env.reset(token)
-        k, m = self._packing.codes[0]
-        await self._define(client, replace(self._class, k=k, m=m))
+        key = "key" * self._packing.key
+        for name, (k, m) in zip(CLASSES, cycle(self._packing.codes)):
+            one = StorageClass(0, name, 0, k, m, key=key)
+            defined = await classes.define(client, one, ROOT, creates=True, force=True)
+            self._classes.append(defined.storage_class)
+        await classes.set_class(client, client.root_inode, self._classes[0].number, ROOT)
         await self._files.prepare(client)
 
     # -- beside the faults
@@ -101,12 +100,13 @@ class Archivist:
         orders = {
             "freeze": partial(self._freeze, client),
             "apply": partial(classes.apply, client, None),
-            "compact": partial(classes.compact, client, [self._class.number]),
+            "compact": partial(classes.compact, client, [one.number for one in self._classes]),
             "change": lambda: self._define(client, self._drawn(chance)),
+            "set": partial(self._set_class, client, chance),
         }
         await pace(stage, chance, 1.0)
         while stage.now_s() < stage.until_s:
-            [name] = chance.choices(list(orders), (5, 1, 2, 2))
+            [name] = chance.choices(list(orders), (5, 1, 2, 2, 1))
             stage.world.tell("archivist:", name)
             with suppress(Failure), stage.world.clock.move_on_after(ORDER_S):
                 await orders[name]()
@@ -117,10 +117,18 @@ class Archivist:
         if not any(name in FREEZING for name in self._stage.plan.workloads):
             await classes.freeze(client)
 
+    async def _set_class(self, client: Client, chance: random.Random) -> None:
+        """Give a few files of any workload a class."""
+        await self._cluster.until_leader()
+        inodes = list(dict.fromkeys(key_number(at) for at, _ in self._tables.scan(EXTENTS)))
+        for inode in chance.sample(inodes, min(len(inodes), 3)):
+            await classes.set_class(client, inode, chance.choice(self._classes).number, ROOT)
+
     def _drawn(self, chance: random.Random) -> StorageClass:
         packing, (k, m) = self._packing, chance.choice(self._packing.codes)
         after_s = chance.choice((0, 0, 0, 3, 0 if packing.key else NEVER))
-        one = replace(self._class, after_s=after_s, erase_within_s=chance.choice((0, 5)))
+        [one] = chance.choices(self._classes, (4, 1))
+        one = replace(one, after_s=after_s, erase_within_s=chance.choice((0, 5)))
         if packing.bucket and chance.random() < 0.6:
             return replace(one, bucket="outside")
         tier = TIER if packing.tier and k + m <= len(packing.tier) and chance.random() < 0.6 else ""

@@ -28,8 +28,7 @@ class Strike:
 
 @dataclass(frozen=True)
 class Packing:
-    """How a run packs. The operator (`archivist`) chooses among these forms, and begins with the
-    first code."""
+    """How a run packs. The operator (`archivist`) chooses among these forms."""
 
     codes: tuple[tuple[int, int], ...] = ((0, 0),)  # k and m; (0, 0) is `auto`
     tier: tuple[int, ...] = ()  # the chunkservers that have one

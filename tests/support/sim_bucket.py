@@ -31,6 +31,10 @@ from dfs.runtime import Env
 
 NODE, ADDRESS = "outside", "outside:9000"
 SETTINGS = BucketSettings(f"http://{ADDRESS}", "cold", "access", "very-secret", prefix="dfs/")
+SETTINGS_FILE = "".join(
+    f'{name} = "{getattr(SETTINGS, name)}"\n'
+    for name in ("endpoint", "bucket", "access_key", "secret_key", "prefix")
+).encode()
 
 Serve = Callable[[], Awaitable[Response]]  # carries the request out
 Fault = Callable[[Request, Serve], Awaitable[Response]]

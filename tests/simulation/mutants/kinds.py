@@ -79,3 +79,28 @@ def mutant(
         return plant
 
     return register
+
+
+@dataclass(frozen=True)
+class Directed:
+    """A mutant that needs an order of events which seeds rarely reach. `test` brings it about."""
+
+    name: str
+    breaks: str
+    plant: Plant
+    test: str  # in `tests/simulation/test_pack_rules.py`
+
+
+DIRECTED: dict[str, Directed] = {}
+
+
+def directed(test: str) -> Callable[[Plant], Plant]:
+    """Like `mutant`."""
+
+    def register(plant: Plant) -> Plant:
+        name, about = plant.__name__, (plant.__doc__ or "").splitlines()[0]
+        assert name not in DIRECTED, name
+        DIRECTED[name] = Directed(name, about, plant, f"test_{test}")
+        return plant
+
+    return register

@@ -9,13 +9,19 @@ import sys
 from collections.abc import Iterator
 
 from tests.simulation.mutants import CATALOGUE, Mutant
+from tests.simulation.mutants.kinds import DIRECTED
 
 HEAD = "| mutant | what is broken | found by | profile (faults) | seeds |"
+DIRECTED_HEAD = """Only a directed test finds these, in `tests/simulation/test_pack_rules.py`:
+
+| mutant | what is broken | found by |"""
 
 
 def table() -> str:
-    """All mutants, by area, as Markdown."""
-    return "\n".join([HEAD, "|---|---|---|---|---|", *_rows()]) + "\n"
+    """All mutants, by area, as Markdown; then those that only a directed test finds."""
+    directed = (f"| `{one.name}` | {one.breaks} | `{one.test}` |" for one in DIRECTED.values())
+    lines = [HEAD, "|---|---|---|---|---|", *_rows(), "", DIRECTED_HEAD, "|---|---|---|", *directed]
+    return "\n".join(lines) + "\n"
 
 
 def _rows() -> Iterator[str]:

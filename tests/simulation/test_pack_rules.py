@@ -1,0 +1,501 @@
+"""Rules of packs that need an order of events which seeds rarely reach, and their mutants."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from chunkserver.packs import reader
+from dfs.chunk import segments
+from dfs.chunk.checksums import piece_checksums
+from dfs.client import classes, snapshots
+from dfs.config import ChunkserverLimits
+from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Create
+from dfs.messages.packs import PackChunks, VerifyBodies
+from dfs.messages.snapshots import Schedule, SetSchedule
+from master.packs.jobs import Jobs
+from master.packs.upkeep import Upkeep
+from master.state import packing, queries
+from master.state.pack_commands import CommitPacked, ReplaceBody
+from master.state.records import Chunk
+from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR
+from tests.simulation.job_steps import JobSteps
+from tests.simulation.mutants.kinds import DIRECTED
+from tests.simulation.taps import Taps
+from tests.support import sim_bucket
+from tests.support.deferred_sizes import Log
+from tests.support.scenarios import content, write_file
+from tests.support.sim_packs import Packs, simulate, text
+
+KIB = 1 << 10
+Scenario = Callable[[Packs, Taps], Awaitable[None]]
+
+
+@pytest.fixture(autouse=True)
+def _noise(expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+
+
+def play(directory: Path, servers: int, scenario: Scenario, **more: Any) -> None:
+    with Taps() as taps:
+        simulate(directory, servers, lambda p: scenario(p, taps), **more)
+
+
+class Gate:
+    """Holds up the first call of a method whose last argument is of that type."""
+
+    def __init__(self, taps: Taps, owner: type, name: str, kind: type = object) -> None:
+        self.reached, self.opened, self.argument = trio.Event(), trio.Event(), None
+
+        async def wait(original: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
+            if isinstance(arguments[-1], kind) and not self.reached.is_set():
+                self.argument = arguments[-1]
+                self.reached.set()
+                await self.opened.wait()
+            return await original(*arguments)
+
+        taps.around(owner, name, wait)
+
+
+@asynccontextmanager
+async def before(p: Packs, gate: Gate) -> AsyncIterator[Any]:
+    """The body runs while the gate holds a job up."""
+    await p.until(gate.reached.is_set)
+    yield gate.argument
+    gate.opened.set()
+    await p.world.clock.sleep(1.0)
+
+
+async def pack_soon(p: Packs) -> None:
+    await p.change(after_s=0)
+    await classes.freeze(p.client)
+
+
+async def chunk_of(p: Packs, inode: int) -> Chunk:
+    await p.client.commit()
+    handle = (await p.client.chunk_map(inode, 0, 1)).chunks[0].handle
+    return queries.chunk_by_handle(p.tables, handle)
+
+
+async def overwrite(p: Packs, server: int, handle: int) -> None:
+    """Give a replica other bytes, with valid checksums."""
+    store, data = p.cluster.storing[f"chunkserver-{server}"].store, memoryview(b"x" * 100)
+    await store.write(store.find(handle), 0, data, piece_checksums(data, 0))
+    await store.sync(handle, clean=True)
+
+
+async def use_a_bucket(p: Packs) -> sim_bucket.SimBucket:
+    outside = sim_bucket.SimBucket()
+    await p.world.start(sim_bucket.NODE, outside.run)
+    p.put_key("key")
+    for server in p.cluster.chunkservers:
+        disk = p.world.env(f"chunkserver-{server}").disk
+        disk.make_directory(BUCKETS_DIR)
+        disk.write_file(f"{BUCKETS_DIR}/outside.toml", sim_bucket.SETTINGS_FILE)
+    one = await p.create("far", after_s=0, key="key", bucket="outside")
+    await classes.set_class(p.client, p.client.root_inode, one.number, ROOT)
+    return outside
+
+
+async def coded(p: Packs, k: int, m: int, size: int = 300 * KIB):
+    await p.change(k=k, m=m)
+    await p.write(b"f", content(1, size))
+    await p.apply()
+    return p.packs()[0]
+
+
+def bad_memory(taps: Taps, memory: str) -> JobSteps:
+    steps = JobSteps()
+    steps.attach(taps)
+    steps.bad_memory[memory] = random.Random(1)
+    return steps
+
+
+# -- what is packed
+
+
+def test_replicas_that_differ_are_not_packed(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        inode = await p.write(b"f", text(1, 100 * KIB))
+        await classes.freeze(p.client)
+        first, gate = await chunk_of(p, inode), Gate(taps, Jobs, "commit")
+        await overwrite(p, first.servers[-1], first.handle)
+        await p.change(after_s=0)
+        async with before(p, gate):
+            assert (await chunk_of(p, inode)).version > first.version
+            await p.cluster.check_replicas(p.client, inode, 1)
+        p.files.clear()  # the resync may have chosen either
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_chunk_is_not_packed_while_a_replica_is_away(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        inode = await p.write(b"f", text(1, 100 * KIB))
+        await classes.freeze(p.client)
+        name = f"chunkserver-{(await chunk_of(p, inode)).servers[0]}"
+        p.world.crash(name)
+        await p.world.clock.sleep(1.0)
+        await p.change(after_s=0)
+        await p.world.clock.sleep(8.0)
+        assert not p.packs()
+        p.world.restart(name)
+        await p.until(p.packs)
+
+    play(tmp_path, 4, scenario)
+
+
+def test_a_chunk_with_a_deferred_size_is_not_packed(tmp_path: Path) -> None:
+    """A snapshot ends deferred sizes first, unless that is stuck. So this asks the rule itself."""
+
+    async def scenario(p: Packs, _: Taps) -> None:
+        log = Log(p.cluster, 20)
+        await p.world.start("writer", log.write)
+        chunk = queries.chunk_by_handle(p.tables, max(p.cluster.replicas(1)))
+        assert not packing.may_pack(p.tables, chunk, 0)
+        p.world.crash("writer")
+        await p.apply()
+        assert p.packs()
+        await log.check(p.client)
+
+    play(tmp_path, 3, scenario, knobs=replace(CHUNKS, small_files=True))
+
+
+# -- failed and slow jobs
+
+
+def test_a_job_that_loses_its_leader_leaves_nothing_behind(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        outside = await use_a_bucket(p)
+        for name in (b"outside", b"inside"):
+            gate = Gate(taps, Jobs, "commit")
+            await p.write(name, text(1, 100 * KIB))
+            await pack_soon(p)
+            await p.until(gate.reached.is_set)
+            p.world.crash("master-1")
+            p.world.restart("master-1")
+            await p.cluster.until_leader()
+            await p.apply()
+            await p.remove(name)
+            await classes.set_class(p.client, p.client.root_inode, 0, ROOT)
+        await p.until(lambda: len(outside.objects) == 1 and not p.on_disks(of_packs=True), 30)
+
+    play(tmp_path, 3, scenario, knobs=replace(CHUNKS, unknown_grace_s=600.0))
+
+
+def test_a_slow_job_keeps_its_body_in_the_bucket(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await use_a_bucket(p)
+        gate = Gate(taps, Jobs, "commit")
+        await p.write(b"f", text(1, 100 * KIB))
+        await pack_soon(p)
+        async with before(p, gate):
+            await p.world.clock.sleep(3 * CHUNKS.deletion_grace_s)
+        assert p.packs()
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_job_is_not_committed_if_a_server_has_lost_its_disks(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        gate = Gate(taps, Jobs, "commit")
+        await p.change(k=2, m=2)
+        await p.write(b"f", content(1, 100 * KIB))
+        await pack_soon(p)
+        async with before(p, gate):
+            p.world.crash("chunkserver-1")
+            p.world.disk("chunkserver-1").wipe()
+            p.world.restart("chunkserver-1")
+            await p.world.clock.sleep(5.0)
+        await p.until(p.packs)
+        assert p.cluster.replicas(1) >= p.cluster.wanted_replicas(1)
+
+    play(tmp_path, 4, scenario, knobs=replace(CHUNKS, accept_empty_disks=True))
+
+
+# -- the read-back
+
+
+def test_another_server_reads_a_body_back(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        servers: dict[type, int] = {}
+
+        def order(original: Callable[..., Any], jobs: Jobs, server: int, message: object) -> Any:
+            servers[type(message)] = server
+            return original(jobs, server, message)
+
+        taps.around(Jobs, "order", order)
+        await coded(p, 0, 0, 20 * KIB)
+        assert servers[PackChunks] != servers[VerifyBodies]
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_rewrite_with_bad_memory_replaces_nothing(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await coded(p, 0, 0)
+        steps = bad_memory(taps, "item")
+        await p.change(k=2, m=2)
+        await p.until(lambda: p.packs()[0].body.m)
+        assert not steps.bad_memory
+
+    play(tmp_path, 4, scenario)
+
+
+def test_wrong_parity_is_not_committed(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        steps = bad_memory(taps, "parity")
+        servers = p.servers(await coded(p, 2, 2))
+        assert not steps.bad_memory
+        for server in servers[:2]:
+            p.world.crash(f"chunkserver-{server}")
+
+    play(tmp_path, 4, scenario)
+
+
+# -- races with the commit
+
+
+async def half_dead(p: Packs) -> None:
+    """Make a pack in which only the file `a` uses the segments of `content(1, ...)`."""
+    await p.write(b"a", content(1, 200 * KIB))
+    await p.write(b"other", content(2, 20 * KIB))
+    await p.apply()
+
+
+def test_a_chunk_is_not_committed_if_a_rewrite_has_dropped_its_segments(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await half_dead(p)
+        gate = Gate(taps, Jobs, "propose", CommitPacked)
+        await p.write(b"b", p.files[b"a"])
+        await pack_soon(p)
+        async with before(p, gate):
+            await p.remove(b"a")
+            await p.world.clock.sleep(3.0)
+            await classes.compact(p.client, [0])
+            assert p.packs()[0].body.length_bytes < 100 * KIB
+        await p.apply()
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_rewrite_is_not_committed_if_its_pack_has_got_new_uses(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await half_dead(p)
+        commit, rewriting = (Gate(taps, Jobs, "propose", c) for c in (CommitPacked, ReplaceBody))
+        await p.write(b"b", p.files[b"a"])
+        await pack_soon(p)
+        await p.until(commit.reached.is_set)
+        await p.remove(b"a")
+        async with before(p, rewriting), before(p, commit):
+            assert len(p.packs()) == 1
+        await p.cluster.until_clean()
+
+    play(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_interval_s=2.0))
+
+
+def test_a_chunk_is_not_committed_if_its_version_has_changed(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        gate = Gate(taps, Jobs, "propose", CommitPacked)
+        inode = await p.write(b"f", text(1, 100 * KIB))
+        await pack_soon(p)
+        async with before(p, gate) as command:
+            [read] = command.chunks
+            p.cluster.leadership().resync.doubt(read.handle, read.version)
+            await p.world.clock.sleep(3.0)
+            assert (await chunk_of(p, inode)).version > read.version
+        await p.until(p.packs)
+        assert (await chunk_of(p, inode)).packing.pack != read.pack
+
+    play(tmp_path, 3, scenario)
+
+
+def test_nothing_is_deduplicated_against_a_degraded_pack(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        first = await coded(p, 2, 2)
+        p.world.crash(f"chunkserver-{p.servers(first)[0]}")
+        await p.world.clock.sleep(1.0)
+        inode = await p.write(b"again", p.files[b"f"])
+        await classes.freeze(p.client)
+        await classes.apply(p.client, None)
+        assert first.number not in (await chunk_of(p, inode)).packing.packs
+
+    play(tmp_path, 5, scenario, knobs=replace(CHUNKS, repair_grace_s=600.0))
+
+
+def test_a_late_fsync_needs_no_replicas_and_reports_a_loss(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        files = []
+        for name in (b"lost", b"kept"):
+            files.append(await p.client.create_file(Create(1, name, 0o644, True, ROOT)))
+            await files[-1].write(0, content(1, 100 * KIB))
+            await files[-1].flush()
+            await p.client.commit()
+            for server in p.cluster.storing if name == b"lost" else ():
+                p.world.crash(server, power_loss=True)
+                p.world.restart(server)
+            await p.world.clock.sleep(2.0)
+            assert await p.cluster.until_redundant(60.0)
+        await p.apply()
+        await files[1].sync()
+        with pytest.raises(Failure) as caught:
+            await files[0].sync()
+        assert caught.value.code is Code.DISK
+        for file in files:
+            with suppress(Failure):
+                await file.close()
+
+    play(tmp_path, 3, scenario)
+
+
+# -- reading and repair
+
+
+def test_a_read_with_bad_memory_gives_no_wrong_bytes(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await coded(p, 0, 0)
+        faults = [1]
+
+        def decompress(item: bytes) -> bytes:
+            data = bytes(segments.decompress(item))
+            return data[::-1] if len(data) > 10 * KIB and faults and faults.pop() else data
+
+        taps.replace(reader, "decompress", decompress)
+        await p.check()
+        assert not faults
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_piece_with_wrong_bytes_and_valid_checksums_is_passed_over(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        pack = await coded(p, 2, 2)
+        await overwrite(p, p.servers(pack)[0], pack.body.handles[0])
+
+    play(tmp_path, 4, scenario)
+
+
+def test_an_item_that_is_gone_is_a_stale_version(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        await half_dead(p)
+        chunk = await chunk_of(p, (await p.client.lookup(1, b"a")).inode)
+        packs = p.cluster.storing["chunkserver-1"].metrics.packs.reader
+        recipe = await packs.recipe(chunk.handle, chunk.packing[:2])
+        await p.remove(b"a")
+        await p.compact()
+        with pytest.raises(Failure) as caught:
+            await packs.read(recipe, 0, 100)
+        assert caught.value.code is Code.STALE_VERSION
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_rebuild_with_bad_memory_replaces_nothing(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        servers = p.servers(await coded(p, 2, 2))
+        steps = bad_memory(taps, "decoded")
+        p.world.crash(f"chunkserver-{servers[0]}")
+        await p.until(lambda: servers[0] not in p.servers(p.packs()[0]))
+        assert not steps.bad_memory
+        for server in servers[2:]:
+            p.world.crash(f"chunkserver-{server}")
+
+    play(tmp_path, 5, scenario, knobs=replace(CHUNKS, repair_grace_s=2.0))
+
+
+def test_scattered_damage_in_all_pieces_is_decoded(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        pack = await coded(p, 2, 2, 600 * KIB)
+        for piece, server in enumerate(p.servers(pack)):
+            p.damage(server, pack.body.handles[piece], piece * BLOCK_BYTES)
+
+    play(tmp_path, 4, scenario)
+
+
+# -- space, keys and classes
+
+
+def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await p.write(b"held", content(1, 100 * KIB))
+        await p.client.cluster_call(SetSchedule(Schedule(5, 10, 0)))
+        await p.world.clock.sleep(12.0)
+        await p.client.cluster_call(SetSchedule(Schedule(5, 10, p.client.now_ns() + 10**12)))
+        await p.remove(b"held")
+        await p.write(b"dead", content(2, 3000 * KIB))
+        await p.write(b"live", content(3, 200 * KIB))
+        await p.apply()
+        kept, gate = (await snapshots.listed(p.client)).snapshots, Gate(taps, Upkeep, "_rewrite")
+        assert len(kept) > 1
+        await p.remove(b"dead")
+        for server in p.cluster.storing:
+            media = p.world.disk(server)
+            used_bytes = media.capacity_bytes - media.free_bytes()
+            media.capacity_bytes = (used_bytes + ChunkserverLimits().reserve_bytes) * 50 // 49
+        await p.world.clock.sleep(3.0)
+
+        async def write() -> None:
+            for n in range(16):
+                await write_file(p.client, b"%d" % n, content(n, 100 * KIB), sync=True)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write)
+            await p.world.clock.sleep(10.0)
+            gate.opened.set()
+        assert len((await snapshots.listed(p.client)).snapshots) >= len(kept)
+
+    play(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_bytes=4 << 20))
+
+
+def test_a_key_is_used_once_all_servers_have_it_and_hides_the_hooks(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        p.put_key("key")
+        one = await p.create("secret", after_s=0, key="key")
+        await classes.set_class(p.client, p.client.root_inode, one.number, ROOT)
+        p.world.env("chunkserver-4").disk.unlink(f"{KEYS_DIR}/key.key")
+        await p.world.clock.sleep(12.0)
+        inode = await p.write(b"f", content(1, 10 * KIB))
+        await classes.freeze(p.client)
+        await p.world.clock.sleep(20.0)
+        assert not p.packs()
+        p.put_key("key")
+        await p.until(p.packs)
+        plain = segments.probes(one.fingerprint for one in segments.cut(p.files[b"f"]))
+        assert plain != (await chunk_of(p, inode)).packing.hooks
+
+    play(tmp_path, 4, scenario)
+
+
+def test_a_clone_does_not_change_the_class_of_its_source(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        weak, inode = await p.create("weak"), await p.write(b"f", text(1, 100 * KIB))
+        source = await p.client.open_file(inode, ROOT, write=False)
+        clone = await p.client.create_file(Create(1, b"clone", 0o644, True, ROOT))
+        assert await clone.clone(source, 0, 0, 100 * KIB)
+        await classes.set_class(p.client, clone.inode, weak.number, ROOT)
+        assert (await chunk_of(p, inode)).storage_class == 0
+        await source.close()
+        await clone.close()
+
+    play(tmp_path, 3, scenario)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", DIRECTED)
+def test_a_directed_mutant_is_found(name: str, tmp_path: Path) -> None:
+    with Taps() as taps:
+        DIRECTED[name].plant(taps)
+        with pytest.raises((AssertionError, Failure, ExceptionGroup, pytest.fail.Exception)) as e:
+            globals()[DIRECTED[name].test](tmp_path)
+        print("WHY", name, repr(e.value)[:200], e.traceback[-1].lineno)
