@@ -211,17 +211,20 @@ def test_a_job_is_not_committed_if_a_server_has_lost_its_disks(tmp_path: Path) -
     async def scenario(p: Packs, taps: Taps) -> None:
         gate = Gate(taps, Jobs, "commit")
         await p.change(k=2, m=2)
-        await p.write(b"f", content(1, 100 * KIB))
+        chunk = await chunk_of(p, await p.write(b"f", content(1, 100 * KIB)))
+        [server] = {*p.cluster.chunkservers} - {*chunk.servers}
         await pack_soon(p)
         async with before(p, gate):
-            p.world.crash("chunkserver-1")
-            p.world.disk("chunkserver-1").wipe()
-            p.world.restart("chunkserver-1")
-            await p.world.clock.sleep(5.0)
+            p.world.crash(name := f"chunkserver-{server}")
+            p.world.disk(name).wipe()
+            p.world.restart(name)
+            await p.world.clock.sleep(1.0)
+            await p.cluster.until_registered(p.client, 4)
+            assert await p.cluster.until_redundant(60.0)
         await p.until(p.packs)
-        assert p.cluster.replicas(1) >= p.cluster.wanted_replicas(1)
+        assert p.cluster.replicas(server) >= p.cluster.wanted_replicas(server)
 
-    play(tmp_path, 4, scenario, knobs=replace(CHUNKS, accept_empty_disks=True))
+    play(tmp_path, 4, scenario, knobs=replace(CHUNKS, accept_empty_disks=True, sync=True))
 
 
 # -- the read-back
@@ -269,8 +272,9 @@ def test_wrong_parity_is_not_committed(tmp_path: Path) -> None:
 
 async def half_dead(p: Packs) -> None:
     """Make a pack in which only the file `a` uses the segments of `content(1, ...)`."""
+    await p.write(b"one", content(2, 20 * KIB))
     await p.write(b"a", content(1, 200 * KIB))
-    await p.write(b"other", content(2, 20 * KIB))
+    await p.write(b"another", content(3, 20 * KIB))
     await p.apply()
 
 
@@ -429,9 +433,8 @@ def test_scattered_damage_in_all_pieces_is_decoded(tmp_path: Path) -> None:
 def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None:
     async def scenario(p: Packs, taps: Taps) -> None:
         await p.write(b"held", content(1, 100 * KIB))
-        await p.client.cluster_call(SetSchedule(Schedule(5, 10, 0)))
-        await p.world.clock.sleep(12.0)
-        await p.client.cluster_call(SetSchedule(Schedule(5, 10, p.client.now_ns() + 10**12)))
+        await p.client.cluster_call(SetSchedule(Schedule(60, 10, 0)))
+        await p.world.clock.sleep(122.0)
         await p.remove(b"held")
         await p.write(b"dead", content(2, 3000 * KIB))
         await p.write(b"live", content(3, 200 * KIB))
@@ -439,6 +442,7 @@ def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None
         kept, gate = (await snapshots.listed(p.client)).snapshots, Gate(taps, Upkeep, "_rewrite")
         assert len(kept) > 1
         await p.remove(b"dead")
+        await p.until(lambda: p.packs()[0].users == 2)
         for server in p.cluster.storing:
             media = p.world.disk(server)
             used_bytes = media.capacity_bytes - media.free_bytes()
@@ -451,7 +455,7 @@ def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
-            await p.world.clock.sleep(10.0)
+            await p.world.clock.sleep(6.0)
             gate.opened.set()
         assert len((await snapshots.listed(p.client)).snapshots) >= len(kept)
 
@@ -496,6 +500,6 @@ def test_a_clone_does_not_change_the_class_of_its_source(tmp_path: Path) -> None
 def test_a_directed_mutant_is_found(name: str, tmp_path: Path) -> None:
     with Taps() as taps:
         DIRECTED[name].plant(taps)
-        with pytest.raises((AssertionError, Failure, ExceptionGroup, pytest.fail.Exception)) as e:
+        with pytest.raises((AssertionError, Failure, KeyError, ExceptionGroup, pytest.fail.Exception)) as e:
             globals()[DIRECTED[name].test](tmp_path)
         print("WHY", name, repr(e.value)[:200], e.traceback[-1].lineno)

@@ -13,6 +13,7 @@ from typing import Any
 from chunkserver.data_path import DataPath
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import ReplicaEntry, Store
+from dfs.chunk.handles import UNPACKED_GENERATION
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.namespace.records import Extent, Inode, key, key_number
@@ -37,8 +38,8 @@ class SnapshotMonitor:
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
-        # By handle, and by a snapshot's number and token: the bytes that it has.
-        self._frozen: dict[int, dict[tuple[int, int], bytes]] = {}
+        # By `_form`, and by a snapshot's number and token and a file's length: its bytes.
+        self._frozen: dict[tuple[int, bool], dict[tuple[int, int, int], bytes]] = {}
         self._harmed: dict[int, Media] = {}  # by identity
 
     def attach(self, taps: Taps) -> None:
@@ -87,8 +88,8 @@ class SnapshotMonitor:
         about = f"chunk {chunk.handle:x} of snapshot {record.number}"
         if found != self._bytes(name, entry, length, durable=True):
             self._stage.broken("snapshots.durable", f"{about} is not synced on {name}")
-        known = self._frozen.setdefault(chunk.handle, {})
-        if known.setdefault((record.number, record.token), found) != found:
+        known = self._frozen.setdefault(_form(entry), {})
+        if known.setdefault((record.number, record.token, length), found) != found:
             self._stage.broken("snapshots.equal", f"{about} differs on {name}")
         self._stage.reach["saw.frozen_replica"] += 1
 
@@ -114,7 +115,7 @@ class SnapshotMonitor:
         return answer
 
     def _compare(self, name: str, entry: ReplicaEntry) -> None:
-        for (number, token), frozen in self._frozen.get(entry.handle, {}).items():
+        for (number, token, _), frozen in self._frozen.get(_form(entry), {}).items():
             found = self._bytes(name, entry, len(frozen))
             if found not in (None, frozen) and self._is_current(number, token, entry):
                 text = f"chunk {entry.handle:x} of snapshot {number} has changed on {name}"
@@ -142,6 +143,11 @@ class SnapshotMonitor:
         content = bytearray(length)
         inode.read_into(memoryview(content), DATA_OFFSET)
         return bytes(content)
+
+
+def _form(entry: ReplicaEntry) -> tuple[int, bool]:
+    """An overlay that was packed and unpacked has other replicas, with its borrowed blocks."""
+    return entry.handle, entry.generation >= UNPACKED_GENERATION
 
 
 def durable_data(file: SimInode, length: int) -> bytes:

@@ -277,7 +277,7 @@ def decode_whole_ranges_only(taps: Taps) -> None:
 def rebuild_no_pieces(taps: Taps) -> None:
     """A lost piece is not replaced."""
     judge = rebuilding.judge
-    taps.replace(rebuilding, "judge", lambda *arguments: judge(*arguments)._replace(kind=None))
+    taps.replace(rebuilding, "judge", lambda *arguments: judge(*arguments)._replace(work=()))
 
 
 # -- space
