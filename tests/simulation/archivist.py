@@ -76,6 +76,8 @@ class Archivist:
         key = "key" * self._packing.key
         for name, (k, m) in zip(CLASSES, cycle(self._packing.codes)):
             one = StorageClass(0, name, 0, k, m, key=key)
+            if self._packing.bucket and not self._classes:
+                one = replace(one, k=0, m=0, bucket="outside")
             defined = await classes.define(client, one, ROOT, creates=True, force=True)
             self._classes.append(defined.storage_class)
         await classes.set_class(client, client.root_inode, self._classes[0].number, ROOT)

@@ -437,7 +437,7 @@ def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None
         await p.world.clock.sleep(122.0)
         await p.remove(b"held")
         await p.write(b"dead", content(2, 3000 * KIB))
-        await p.write(b"live", content(3, 200 * KIB))
+        await p.write(b"live", content(3, 700 * KIB))
         await p.apply()
         kept, gate = (await snapshots.listed(p.client)).snapshots, Gate(taps, Upkeep, "_rewrite")
         assert len(kept) > 1

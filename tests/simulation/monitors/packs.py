@@ -18,10 +18,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from dfs.chunk import bodies, item_sets
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from dfs.chunk import bodies, item_sets, segments
 from dfs.chunk.checksums import checksum
-from dfs.chunk.segments import Cipher
-from dfs.errors import Failure
 from dfs.messages.packs import Body, PackedChunk, Place
 from dfs.namespace.queries import find_inode
 from master.packs.jobs import Jobs
@@ -127,8 +128,9 @@ class PackMonitor(SnapshotMonitor):
         self._stage.reach["saw.encrypted_body"] += 1
         try:
             item = data[: index.offsets[1]]
-            Cipher(bytes.fromhex(key.decode()), index.salt).decrypt(index.numbers[0], item)
-        except Failure:
+            aes = AESGCM(segments._derived(bytes.fromhex(key.decode()), b"pack" + index.salt))
+            aes.decrypt(index.numbers[0].to_bytes(12, "big"), item, None)
+        except InvalidTag:
             if not any(s.kind == "bad_memory_in_job" for s in self._stage.plan.strikes):
                 self._stage.broken("packs.secret", f"pack {body.pack:x} is not encrypted")
 

@@ -301,7 +301,7 @@ def compact_later_when_full(taps: Taps) -> None:
     taps.edit(Upkeep._has_trouble, " or self.lacks_space()", "")
 
 
-@of_packs("packs.leak")
+@of_packs("packs.leak", "masters are sound")
 def release_no_packs(taps: Taps) -> None:
     """A chunk that is removed keeps its packs."""
     taps.edit(references.remove_chunk, "release_packs(transaction, chunk)", "pass")
@@ -328,7 +328,7 @@ def compact_nothing(taps: Taps) -> None:
 # -- handles, keys and classes
 
 
-@of_packs("liveness", "logs", "packs.liveness", fault="kill_chunkserver")
+@of_packs("liveness", NO_ERROR, fault="kill_chunkserver")
 def report_marked_handles(taps: Taps) -> None:
     """P11: a server reports its highest handle with the marks of packs."""
     taps.edit(Store.top_handle, "map(number_of, self._index)", "self._index")
