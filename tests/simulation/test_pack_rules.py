@@ -22,6 +22,7 @@ from dfs.layout import BLOCK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.messages.packs import PackChunks, VerifyBodies
+from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from dfs.messages.snapshots import Schedule, SetSchedule
 from master.packs.jobs import Jobs
 from master.packs.upkeep import Upkeep
@@ -225,6 +226,30 @@ def test_a_job_is_not_committed_if_a_server_has_lost_its_disks(tmp_path: Path) -
         assert p.cluster.replicas(server) >= p.cluster.wanted_replicas(server)
 
     play(tmp_path, 4, scenario, knobs=replace(CHUNKS, accept_empty_disks=True, sync=True))
+
+
+@pytest.mark.parametrize("code", [(0, 0), (2, 2)])
+def test_damage_that_is_found_before_the_commit_is_not_forgotten(
+    tmp_path: Path, code: tuple[int, int]
+) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        gate = Gate(taps, Jobs, "commit")
+        await p.change(k=code[0], m=code[1])
+        await p.write(b"f", content(1, 100 * KIB))
+        await pack_soon(p)
+        async with before(p, gate) as command:
+            place = command.bodies[0].place
+            replica, handle = place.replicas[0][0], place.body.handles[0]
+            p.damage(replica.server, handle, 0)
+            await p.client.shared.pool.call(
+                replica.address, ControlScrub(ScrubAction.START), timeout_s=2.0
+            )
+            store = p.cluster.storing[f"chunkserver-{replica.server}"].store
+            await p.until(lambda: any(one.damaged for one in store.reports()))
+            await p.world.clock.sleep(1.0)
+        await p.until(lambda: p.packs() and not any(one.damaged for one in store.reports()), 60)
+
+    play(tmp_path, 4, scenario)
 
 
 # -- the read-back
@@ -500,6 +525,7 @@ def test_a_clone_does_not_change_the_class_of_its_source(tmp_path: Path) -> None
 def test_a_directed_mutant_is_found(name: str, tmp_path: Path) -> None:
     with Taps() as taps:
         DIRECTED[name].plant(taps)
-        with pytest.raises((AssertionError, Failure, KeyError, ExceptionGroup, pytest.fail.Exception)) as e:
+        with pytest.raises(
+            (AssertionError, Failure, KeyError, ExceptionGroup, pytest.fail.Exception)
+        ):
             globals()[DIRECTED[name].test](tmp_path)
-        print("WHY", name, repr(e.value)[:200], e.traceback[-1].lineno)

@@ -285,8 +285,8 @@ def rebuild_no_pieces(taps: Taps) -> None:
 
 @directed("a_full_cluster_compacts_and_keeps_its_snapshots")
 def reserve_nothing_for_packs(taps: Taps) -> None:
-    """P10: files may take the space that compaction needs."""
-    taps.edit(DataDir.free_for, "if not is_of_pack(handle):", "if False:")
+    """P10: compaction gets no more space than files do."""
+    taps.edit(DataDir.free_for, "if not is_of_pack(handle):", "if True:")
 
 
 @directed("a_full_cluster_compacts_and_keeps_its_snapshots")
