@@ -130,7 +130,7 @@ class PackReader:
         try:
             places: Sequence[Place] = (await self._ask(LocatePacks((pack,)))).places
         except Failure as failure:
-            if known is None:
+            if known is None or again:  # the pack may have moved, so it does not count as lost
                 text = f"the place of pack {pack:x} is not known: {failure.message}"
                 raise Failure(Code.UNAVAILABLE, text) from None
             places = (known[0],)

@@ -36,7 +36,7 @@ from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.taps import Taps
 from tests.support import sim_bucket
 from tests.support.deferred_sizes import Log
-from tests.support.scenarios import content, write_file
+from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_packs import Packs, simulate, text
 
 KIB = 1 << 10
@@ -240,6 +240,7 @@ def test_damage_that_is_found_before_the_commit_is_not_forgotten(
         async with before(p, gate) as command:
             place = command.bodies[0].place
             replica, handle = place.replicas[0][0], place.body.handles[0]
+            await p.world.clock.sleep(3 * CHUNKS.unknown_grace_s)  # new replicas are reported once
             p.damage(replica.server, handle, 0)
             await p.client.shared.pool.call(
                 replica.address, ControlScrub(ScrubAction.START), timeout_s=2.0
@@ -426,6 +427,32 @@ def test_an_item_that_is_gone_is_a_stale_version(tmp_path: Path) -> None:
         with pytest.raises(Failure) as caught:
             await packs.read(recipe, 0, 100)
         assert caught.value.code is Code.STALE_VERSION
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_server_that_cannot_learn_the_new_place_of_a_pack_does_not_call_it_lost(
+    tmp_path: Path,
+) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        await half_dead(p)
+        inode = (await p.client.lookup(1, b"a")).inode
+        chunk = await chunk_of(p, inode)
+        for server in p.cluster.storing.values():
+            await server.metrics.packs.reader.recipe(chunk.handle, chunk.packing[:2])
+        await p.remove(b"one")
+        await p.compact()
+
+        async def heal() -> None:
+            await p.world.clock.sleep(20.0)
+            p.world.heal()
+
+        for server in p.cluster.storing:
+            p.world.partition(server, "master-1")
+            p.world.reset_links(server, "master-1")
+        async with trio.open_nursery() as nursery, p.cluster.client("other") as other:
+            nursery.start_soon(heal)
+            assert await read_file(other, b"a") == p.files[b"a"]
 
     play(tmp_path, 3, scenario)
 

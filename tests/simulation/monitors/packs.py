@@ -1,6 +1,6 @@
 """A new form of a chunk or pack is safe before the old one goes.
 
-packs.durable    what is committed has its digest and its label, durably, on every server
+packs.durable    what is committed is synced on every server; a body has its digest and its label
 packs.redundant  a new body has all its copies or pieces, each on another server
 packs.degraded   no new chunk uses an older pack of which the leader knows a server to be away
 packs.secret     the items of a class with a key are encrypted, and no two packs have one salt
@@ -31,7 +31,7 @@ from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 from master.tables import Tables
-from tests.simulation.monitors.snapshots import SnapshotMonitor, durable_data
+from tests.simulation.monitors.snapshots import WATCHED_BYTES, SnapshotMonitor, durable_data
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
@@ -68,9 +68,20 @@ class PackMonitor(SnapshotMonitor):
             if pack is not None and command.old in pack.body.handles:
                 piece = pack.body.handles.index(command.old)
                 self._part(pack.body, piece, command.server, command.handle)
+        elif isinstance(command, CommitUnpacked):
+            self._check_unpacked(command)
         if isinstance(command, CommitPacked | ReplaceBody | ReplacePiece | CommitUnpacked):
             self._stage.reach[f"saw.{type(command).__name__}"] += 1
         return original(jobs, command)
+
+    def _check_unpacked(self, command: CommitUnpacked) -> None:
+        for name in (f"chunkserver-{server}" for server in command.servers):
+            entry = self._stage.cluster.storing[name].store._index.get(command.handle)
+            if entry is not None and entry.version == command.version:
+                about = name, entry, min(entry.length_bytes, WATCHED_BYTES)
+                if self._bytes(*about) != self._bytes(*about, durable=True):
+                    text = f"unpacked chunk {command.handle:x} is not synced on {name}"
+                    self._stage.broken("packs.durable", text)
 
     def _check_body(self, place: Place) -> bytes | None:
         """Returns its bytes, if they are known."""

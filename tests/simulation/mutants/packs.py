@@ -255,6 +255,12 @@ def believe_the_old_place(taps: Taps) -> None:
     taps.replace(reader, "PLACE_S", 3600.0)
 
 
+@directed("a_server_that_cannot_learn_the_new_place_of_a_pack_does_not_call_it_lost")
+def call_a_moved_pack_lost(taps: Taps) -> None:
+    """Without a leader, a server takes a pack for lost that is no longer at its known place."""
+    taps.edit(PackReader._place, "if known is None or again:", "if known is None:")
+
+
 @directed("a_rebuild_with_bad_memory_replaces_nothing")
 def rebuild_without_the_digest(taps: Taps) -> None:
     """P8: a rebuilt piece is not compared with its digest."""
