@@ -4,8 +4,9 @@ Faults may overlap, but only as far as the system can still keep its promises. A
 data of a chunkserver (its power or its disk fails) hits only one server at a time. Before it, every
 chunk must have all its replicas, and until they are complete again no other chunkserver may fail
 (`harming`). The same holds for the pieces of packs, so even a code with one piece of parity keeps
-its promise. Several other faults of chunkservers may come at a time (`disturbing`). Masters
-tolerate any fault, since they acknowledge only what is on their disks.
+its promise; one fault takes all the pieces that each pack can spare. Several other faults of
+chunkservers may come at a time (`disturbing`). Masters tolerate any fault, since they acknowledge
+only what is on their disks.
 
 Dead nodes are started again after some time, whatever ended them (`supervise`).
 """

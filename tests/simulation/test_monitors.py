@@ -30,7 +30,7 @@ from tests.simulation.violations import Violation
 
 def _run(directory: Path, plant: Callable[[Taps], None] | None = None) -> Outcome:
     """A short run without strikes, with something broken."""
-    plan = dataclasses.replace(draw("trees", 3, seconds=6.0), strikes=())
+    plan = dataclasses.replace(draw("trees", 3, seconds=6.0, packs=False), strikes=())
     mutant = plant and Mutant("planted", "for this test", plant, "trees")
     return run(plan, directory, mutant=mutant or None)
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import random
 
 from dfs.chunk.handles import is_of_pack
+from master.state import packs
 from tests.simulation.arena import Arena
 from tests.simulation.faults.disks import DISKS, fill, noticed, places, replace_disk
 from tests.simulation.faults.kinds import isolate, kind, last, must, until_alive
 from tests.simulation.job_steps import MEMORIES, STEPS
+from tests.simulation.world import Media
 from tests.support import sim_bucket
 
 WAIT_S = 8.0
@@ -22,6 +24,7 @@ NEEDS = {
     "replace_disk_in_job": "disks",
     "full_disk_in_job": "disks",
     "rot_packs": "disks",
+    "rot_all_spare_pieces": "disks",
 }
 
 
@@ -106,13 +109,41 @@ async def rot_packs(arena: Arena, chance: random.Random) -> None:
     async with arena.harming():
         name = arena.chunkserver(chance)
         media = arena.world.disk(name)
-        files = [path for disk in DISKS for path in media.files(f"{disk}/replicas/")]
-        must(paths := [path for path in files if is_of_pack(int(path[-16:], 16))])
+        must(paths := _bodies(media))
         for path in paths:
-            for at in places(media, path, chance):
-                media.flip_bit(path, at, cached=chance.random() < 0.5)
+            _rot(media, path, chance)
         arena.world.tell("rot", name, *paths)
         await noticed(arena, chance, name)
+
+
+@kind("packs")
+async def rot_all_spare_pieces(arena: Arena, chance: random.Random) -> None:
+    """Bits flip in m pieces of each coded pack, and in all copies but one of the others."""
+    async with arena.harming():
+        tables, harmed = arena.cluster.leading().tables, dict[str, None]()
+        for body in (packs.find(tables, number).body for number, _ in packs.after(tables)):
+            holders = zip(body.handles, packs.servers_of(tables, body), strict=True)
+            parts = [(f"chunkserver-{s}", handle) for handle, servers in holders for s in servers]
+            for name, handle in chance.sample(parts, max(0, len(parts) - body.k)):
+                media, harmed[name] = arena.world.disk(name), None
+                for path in (path for path in _bodies(media) if int(path[-16:], 16) == handle):
+                    _rot(media, path, chance)
+        must(harmed)
+        arena.world.tell("rot", *harmed)
+        await last(arena, chance)
+        for name in harmed:
+            await arena.until_verified(name)
+
+
+def _bodies(media: Media) -> list[str]:
+    """Return the paths of a server's bodies and pieces."""
+    files = [path for disk in DISKS for path in media.files(f"{disk}/replicas/")]
+    return [path for path in files if is_of_pack(int(path[-16:], 16))]
+
+
+def _rot(media: Media, path: str, chance: random.Random) -> None:
+    for at in places(media, path, chance):
+        media.flip_bit(path, at, cached=chance.random() < 0.5)
 
 
 @kind("packs")
