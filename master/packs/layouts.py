@@ -33,7 +33,8 @@ class Form(NamedTuple):
         return self.m or self.copies
 
     def __str__(self) -> str:
-        return f"{self.k}+{self.m}" if self.m else f"{self.copies} copies"
+        copies = "1 copy" if self.copies == 1 else f"{self.copies} copies"
+        return f"{self.k}+{self.m}" if self.m else copies
 
 
 def form_for(one: StorageClass, zones: Sequence[str], copies: int, *, is_small: bool) -> Form:
