@@ -49,6 +49,8 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.metadata import GetChunks, Submit, SubmitDone
 from dfs.messages.recovery import GetRecovery, RecoveryStatus
+from dfs.namespace import extents
+from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key
 from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
@@ -57,8 +59,8 @@ from master.chunks.servers import Chunkservers
 from master.history.snapshots import damage
 from master.packs.search import PackSearch
 from master.shared import Shared
-from master.state import queries
-from master.state.commands import Adoption, AdoptReplicas, EndRecovery
+from master.state import deferred_sizes, queries
+from master.state.commands import Adoption, AdoptReplicas, CloseEnd, EndRecovery
 from master.state.records import Base, Chunk
 from master.state.recovery import recovering
 
@@ -216,11 +218,26 @@ class Recovery:
         if message.finish and self.in_progress():
             await self.search.finish()
             await self.overlays.finish()
+            await self._end_lost_sizes()
             await self._raft.propose(EndRecovery())
             log.warning("%s: the recovery is ended by an operator", self._env.name)
             self._learned = Learned()
             self._chunkservers.register_anew()
         return await self._status()
+
+    async def _end_lost_sizes(self) -> None:
+        """Keep the committed size of files whose deferred one was in a chunk that is gone.
+
+        They would wait for that chunk for ever, and could not even be deleted.
+        """
+        tables, unreported = self._tables, frozenset(self._unreported())
+        for number in list(deferred_sizes.noted(tables)):
+            inode = find_inode(tables, number)
+            end = deferred_sizes.end_chunk(inode.size_bytes if inode else 0)
+            for _, extent in list(extents.between(tables, number, end, 1)):
+                chunk = queries.chunk_by_handle(tables, extent.handle)
+                if chunk and self._lacks(chunk) and unreported.isdisjoint(chunk.servers):
+                    await self._raft.propose(CloseEnd(number, deferred_sizes.find(tables, number)))
 
     async def _status(self) -> RecoveryStatus:
         state = recovering(self._tables)

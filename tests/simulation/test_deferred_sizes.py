@@ -11,11 +11,16 @@ from chunkserver.disk.replica import Replica
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.cluster import Settled
 from dfs.messages.common import ROOT
+from dfs.messages.operations import Unlink
 from master.leases import size_recovery
 from master.leases.size_recovery import SizeRecovery
 from master.state import deferred_sizes
+from master.state.commands import KeepLost
 from tests.conftest import ExpectedLogs
+from tests.simulation.cluster import SimCluster
+from tests.support import sim_recovery
 from tests.support.deferred_sizes import FIRST, Log, kill_writer, run
+from tests.support.scenarios import names, simulate
 
 
 def test_another_client_sees_the_end_while_the_writer_lives(
@@ -84,6 +89,32 @@ def test_all_machines_lose_power(tmp_path: Path, expected_logs: ExpectedLogs) ->
         await log.cluster.until_leader()
 
     run(tmp_path, meanwhile)
+
+
+def test_a_file_whose_end_was_deleted_after_a_dump_can_be_deleted_after_the_recovery(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 3)
+            await cluster.world.start("writer", Log(cluster, 20).write)
+            dump = await sim_recovery.make_dump(cluster)
+            cluster.world.crash("writer")
+            await cluster.leading().raft.propose(KeepLost(client.root_inode, 0))
+            await client.perform(Unlink(client.root_inode, b"log", ROOT))
+        while cluster.replicas(1) | cluster.replicas(2) | cluster.replicas(3):
+            await cluster.world.clock.sleep(1.0)
+        await sim_recovery.lose_masters(cluster, 1, disks=True)
+        await sim_recovery.load(cluster, 1, dump)
+        async with cluster.client("heir") as heir:
+            assert (await sim_recovery.until_reported(cluster, heir, 3)).missing_chunks == 1
+            await sim_recovery.recovery(heir, finish=True)
+            await heir.perform(Unlink(heir.root_inode, b"log", ROOT))
+            assert await names(heir) == []
+
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_a_directory_can_be_listed_while_nobody_knows_the_end(

@@ -75,7 +75,7 @@ def pack_without_all_replicas(taps: Taps) -> None:
 @directed("a_chunk_with_a_deferred_size_is_not_packed")
 def pack_a_deferred_size(taps: Taps) -> None:
     """P1, P9: a chunk is packed although only its replicas know the file's size."""
-    taps.replace(packing, "_has_deferred_size", lambda *_: False)
+    taps.replace(packing, "has_deferred_size", lambda *_: False)
 
 
 @of_packs(HOLD)
@@ -367,4 +367,4 @@ def leave_hooks_plain(taps: Taps) -> None:
 @directed("a_clone_does_not_change_the_class_of_its_source")
 def set_the_class_of_shared_chunks(taps: Taps) -> None:
     """P13: whoever clones a file can give its chunks another class."""
-    taps.edit(inode_classes.change, "if chunk.inode == inode or", "if True or")
+    taps.edit(inode_classes.change_chunks, "if chunk.inode == inode or", "if True or")
