@@ -174,8 +174,14 @@ class Resync:
         self._look_again()
 
     def _look_again(self) -> None:
-        """Try waiting chunks again, since the missing servers may be here now."""
-        self._work.resume(lambda h: h in self._entries and not self._entries[h].suspected)
+        """Try waiting chunks again, since the missing servers may be here now.
+
+        One that is only suspected keeps its delay, unless a client waits for it.
+        """
+        entries = self._entries
+        self._work.resume(
+            lambda h: h in entries and (entries[h].urgent or not entries[h].suspected)
+        )
 
     # -- the entries
 

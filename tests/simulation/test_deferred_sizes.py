@@ -20,7 +20,7 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support import sim_recovery
 from tests.support.deferred_sizes import FIRST, Log, kill_writer, run
-from tests.support.scenarios import names, simulate
+from tests.support.scenarios import names, simulate, write_file
 
 
 def test_another_client_sees_the_end_while_the_writer_lives(
@@ -52,6 +52,31 @@ def test_the_writer_and_the_leader_are_killed(tmp_path: Path, expected_logs: Exp
         await log.cluster.until_leader()
 
     run(tmp_path, meanwhile)
+
+
+def test_a_resync_that_a_client_waits_for_goes_on_when_its_servers_have_reported(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    """A new leader may begin to recover a size before any chunkserver has registered."""
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 3)
+            await write_file(client, b"f", bytes(100_000), sync=True)
+        [handle], world = cluster.replicas(1), cluster.world
+        for name in cluster.storing:
+            world.isolate(name)
+        world.restart("master-1")
+        await world.clock.sleep(0.1)
+        await cluster.until_leader()
+        await world.clock.sleep(0.1)
+        cluster.leadership().resync.doubt(handle, 1)
+        await world.clock.sleep(0.1)
+        world.heal(reset=True)
+        assert await cluster.leadership().resync.until_resynced((handle,), 5.0)
+
+    simulate(tmp_path, scenario, masters=1)
 
 
 @pytest.mark.parametrize("victim", [1, 2, 3])
