@@ -30,11 +30,11 @@ from master.state import packing, queries
 from master.state.pack_commands import CommitPacked, ReplaceBody
 from master.state.records import Chunk
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR
+from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR, SYNC_CHUNKS
 from tests.simulation.job_steps import JobSteps
 from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.taps import Taps
-from tests.support import sim_bucket
+from tests.support import sim_bucket, sim_recovery
 from tests.support.deferred_sizes import Log
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_packs import Packs, simulate, text
@@ -545,6 +545,78 @@ def test_a_clone_does_not_change_the_class_of_its_source(tmp_path: Path) -> None
         await clone.close()
 
     play(tmp_path, 3, scenario)
+
+
+# -- old dumps
+
+
+@asynccontextmanager
+async def recovered(p: Packs, dump: bytes, servers: int = 3) -> AsyncIterator[None]:
+    """The body has a new client, of a cluster that was founded from the dump."""
+    await sim_recovery.lose_masters(p.cluster, 1, disks=True)
+    await sim_recovery.load(p.cluster, 1, dump)
+    async with p.cluster.client(f"heir-{p.world.clock.monotonic()}") as p.client:
+        await sim_recovery.until_reported(p.cluster, p.client, servers)
+        await sim_recovery.recovery(p.client, finish=True)
+        yield
+
+
+async def change_block(p: Packs, name: bytes, block: int) -> int:
+    """Returns the handle of the chunk that has got the change."""
+    inode, at = (await p.client.lookup(1, name)).inode, block * BLOCK_BYTES
+    p.files[name] = p.files[name][:at] + b"new" + p.files[name][at + 3 :]
+    file = await p.client.open_file(inode, ROOT, write=True)
+    await file.write(at, b"new")
+    await file.sync()
+    await file.close()
+    return (await chunk_of(p, inode)).handle
+
+
+def test_an_overlay_keeps_what_was_written_after_the_dump(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        await p.write(b"f", content(1, 5 * BLOCK_BYTES))
+        await classes.freeze(p.client)
+        await change_block(p, b"f", 0)
+        dump = await sim_recovery.make_dump(p.cluster)
+        await change_block(p, b"f", 2)
+        async with recovered(p, dump):
+            await p.check()
+
+    play(tmp_path, 3, scenario, knobs=SYNC_CHUNKS)
+
+
+def test_no_handle_gets_other_bytes_when_a_dump_is_loaded_twice(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        handles = [(await chunk_of(p, await p.write(b"f", content(1, 20 * KIB)))).handle]
+        await p.write(b"other", content(2, 20 * KIB))
+        dump, files = await sim_recovery.make_dump(p.cluster), dict(p.files)
+        for name in files:
+            async with recovered(p, dump):
+                handles.append(await change_block(p, name, 0))
+                await p.remove(name)
+                await p.until(
+                    lambda: all(handles[-1] not in p.cluster.replicas(n) for n in (1, 2, 3))
+                )
+        assert handles == sorted(set(handles))
+        p.files.clear()
+
+    play(tmp_path, 3, scenario, knobs=SYNC_CHUNKS)
+
+
+def test_an_unknown_piece_waits_for_a_late_server(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        await p.change(k=2, m=2)
+        await p.write(b"f", content(1, 100 * KIB))
+        dump = await sim_recovery.make_dump(p.cluster)
+        await p.apply()
+        for server in (2, 3, 4):
+            p.world.crash(f"chunkserver-{server}")
+        async with recovered(p, dump, 1):
+            await p.world.clock.sleep(40.0)
+            p.world.restart("chunkserver-2")
+            await p.until(p.packs, 30)
+
+    play(tmp_path, 4, scenario, knobs=SYNC_CHUNKS)
 
 
 @pytest.mark.long

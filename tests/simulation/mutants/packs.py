@@ -17,13 +17,17 @@ from dfs.chunk import segments
 from dfs.chunk.bodies import Index
 from dfs.chunk.segments import Cipher
 from dfs.client.chunks.writer import ChunkWriter
+from master.chunks.overlay_recovery import WrittenOverlays
 from master.packs import layouts, rebuilding
+from master.packs.adoption import Adoptions
 from master.packs.census import Rules
+from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
 from master.packs.packer import Packer
 from master.packs.placing import Placing
+from master.packs.search import PackSearch
 from master.packs.upkeep import Upkeep
-from master.state import inode_classes, packing, references
+from master.state import inode_classes, packing, recovery, references
 from tests.simulation.mutants.kinds import Plant, directed, mutant
 from tests.simulation.taps import Taps
 
@@ -368,3 +372,52 @@ def leave_hooks_plain(taps: Taps) -> None:
 def set_the_class_of_shared_chunks(taps: Taps) -> None:
     """P13: whoever clones a file can give its chunks another class."""
     taps.edit(inode_classes.change_chunks, "if chunk.inode == inode or", "if True or")
+
+
+# -- old dumps
+
+
+@of_packs(NO_ERROR, packing={**CODED, "dump_at_s": 0.0})
+def look_for_no_recipes(taps: Taps) -> None:
+    """R1: a recovery does not find the chunks that were packed after the dump."""
+    taps.replace(Adoptions, "take_recipes", _nothing)
+
+
+@of_packs(NO_ERROR, packing={**CODED, "dump_at_s": 5.0})
+def look_for_no_new_bodies(taps: Taps) -> None:
+    """R1: a recovery does not find the packs that were rewritten after the dump."""
+    taps.replace(Adoptions, "take_body", _nothing)
+
+
+@of_packs(NO_ERROR, "packs.", packing={**OUTSIDE, "dump_at_s": 0.0})
+def list_no_buckets(taps: Taps) -> None:
+    """R1: a recovery does not look into outside buckets."""
+
+    async def none(_: Inventory) -> list[str]:
+        return []
+
+    taps.replace(Inventory, "unlisted", none)
+
+
+@directed("an_overlay_keeps_what_was_written_after_the_dump")
+def keep_the_maps_of_a_dump(taps: Taps) -> None:
+    """R2: an overlay still borrows the blocks that were written after the dump."""
+    taps.replace(WrittenOverlays, "note", lambda *_: None)
+
+
+@directed("no_handle_gets_other_bytes_when_a_dump_is_loaded_twice")
+def freeze_nothing_in_a_recovery(taps: Taps) -> None:
+    """R3: the chunks of a dump are written in place."""
+    taps.replace(recovery, "_freeze", lambda *_: None)
+
+
+@directed("no_handle_gets_other_bytes_when_a_dump_is_loaded_twice")
+def repeat_handles_after_a_dump(taps: Taps) -> None:
+    """R3: each load of a dump goes on with the same handles."""
+    taps.replace(recovery, "HANDLES_PER_S", 0)
+
+
+@directed("an_unknown_piece_waits_for_a_late_server")
+def wait_for_no_late_server(taps: Taps) -> None:
+    """R4: unknown pieces are deleted before all servers have reported."""
+    taps.replace(PackSearch, "awaited", lambda self: [])

@@ -56,6 +56,7 @@ class Packs:
 
     async def prepare(self, client: Client) -> None:
         self._root = await make_directory(client, client.root_inode, self._directory)
+        await self._change(client, [], self._stage.chance("packs"))  # a file that never changes
 
     async def work(
         self, name: str, life: int, client: Client, per_second: float = PER_SECOND
