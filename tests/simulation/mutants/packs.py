@@ -42,7 +42,7 @@ def of_packs(
     fault: str = "kill_follower",
     packing: dict[str, Any] = CODED,
     chunkservers: int = 3,
-    seeds: int = 2,
+    seeds: int = 4,
 ) -> Callable[[Plant], Plant]:
     """A short run of a small cluster, without a bucket unless `packing` has one."""
     shape = {"key": False, "bucket": False, "dump_at_s": None, **packing}
@@ -124,7 +124,7 @@ def hold_nothing_outside(taps: Taps) -> None:
 # -- the read-back
 
 
-@of_packs(NO_ERROR, "packs.liveness", fault="bad_memory_in_job", packing=REPLICATED, seeds=4)
+@of_packs(NO_ERROR, "packs.liveness", fault="bad_memory_in_job", packing=REPLICATED, seeds=6)
 def read_no_chunk_back(taps: Taps) -> None:
     """P4: a recipe replaces the replicas although nobody has read through it."""
     taps.replace(verifying, "_check_chunk", _nothing)
