@@ -47,7 +47,8 @@ def failure(outcome: Outcome) -> list[str]:
         f"plan: {plan.masters} masters, {plan.chunkservers} chunkservers, {plan.clients} clients,"
         f" {plan.seconds:g} s, {plan.knobs}, {plan.packing}; strikes: {strikes or 'none'}"
     )
-    shown.append(f"again: scripts/simulate --profile {plan.profile} --seed {plan.seed} --log")
+    again = f"scripts/simulate --profile {plan.profile} --seed {plan.seed} --log"
+    shown.append(f"again: {again}" + " --no-packs" * (plan.packing is None))
     return shown
 
 

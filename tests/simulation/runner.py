@@ -34,11 +34,12 @@ class Job:
     seed: int
     seconds: float | None = None
     mutant: str = ""
+    packs: bool = True
 
     def plan(self) -> Plan:
         planted = CATALOGUE.get(self.mutant)
         faults = planted.faults if planted is not None else ()
-        packs = planted is None or planted.profile == "packs"
+        packs = self.packs if planted is None else planted.profile == "packs"
         plan = draw(self.profile, self.seed, seconds=self.seconds, faults=faults, packs=packs)
         return plan if planted is None else planted.shaped(plan)
 

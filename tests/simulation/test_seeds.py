@@ -35,8 +35,9 @@ def _hold(job: Job) -> None:
 @pytest.mark.parametrize("seed", always(map(str, range(FIXED)), "0"))
 @pytest.mark.parametrize("profile", sorted(PROFILES))
 def test_a_fixed_seed_holds(profile: str, seed: str, expected_logs: ExpectedLogs) -> None:
+    """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
     expected_logs("")  # the monitor of logs is stricter
-    _hold(Job(profile, int(seed), SECONDS))
+    _hold(Job(profile, int(seed), SECONDS, packs=seed != "0" or profile == "packs"))
 
 
 @pytest.mark.parametrize("number", always(map(str, range(DATED)), "0"))

@@ -17,9 +17,11 @@ from chunkserver.data_path import DataPath
 from chunkserver.disk import format as layout
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
+from dfs.chunk.handles import is_of_pack
 from dfs.messages.chunks import CutChunk, ReadChunk, ReplicaState, SyncChunk, WriteChunk
 from dfs.rpc import Reply, Request
 from dfs.runtime.current import current_env
+from master.packs.jobs import Job, Jobs
 from master.state import queries
 from master.tables import Tables
 from tests.simulation.stage import Stage
@@ -59,8 +61,10 @@ class ChunkMonitor:
         self._primaries: dict[tuple[int, int], str] = {}
         self._versions: dict[tuple[str, int], int] = {}  # node, chunk -> highest seen on its disk
         self._harmed: dict[int, Media] = {}  # by identity; held, so that it stays their own
+        self._planned: set[tuple[int, int]] = set()  # server and handle, by jobs on packs
 
     def attach(self, taps: Taps) -> None:
+        taps.around(Jobs, "hold", self._hold)
         taps.around(DataPath, "_write", self._write)
         taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
@@ -263,6 +267,10 @@ class ChunkMonitor:
                 self._stage.broken("chunks.deleted", text)
         original(directory, handle)
 
+    def _hold(self, original: Callable[..., None], jobs: Jobs, job: Job, replicas: Any) -> None:
+        self._planned.update(replicas)
+        original(jobs, job, replicas)
+
     def _is_spare(self, name: str, directory: DataDir, handle: int) -> bool:
         """Whether the server has a newer replica of the chunk on another disk."""
         entry = self._stage.cluster.storing[name].store._index.get(handle)
@@ -273,9 +281,14 @@ class ChunkMonitor:
         return any("wall" in kind or "drift" in kind for kind in kinds)
 
     def _check_grace(self, tables: Tables, name: str, handle: int) -> None:
-        """Clocks may disagree, and jump where that is one of the run's faults."""
-        noted_ns = queries.deletion_noted(tables, int(name.split("-")[1]), handle)
-        if noted_ns is None or self._clocks_are_wrong():
+        """Clocks may disagree, and jump where that is one of the run's faults.
+
+        Unpacking renews a note, while the order for the old replica may be on its way.
+        """
+        server = int(name.split("-")[1])
+        noted_ns = queries.deletion_noted(tables, server, handle)
+        is_renewed = (server, handle) in self._planned and not is_of_pack(handle)
+        if noted_ns is None or is_renewed or self._clocks_are_wrong():
             return
         self._stage.reach["saw.grace"] += 1
         age_s = (self._stage.world.clock.wall_ns() - noted_ns) / 1e9
