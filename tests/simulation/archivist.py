@@ -143,8 +143,11 @@ class Archivist:
         clock = self._stage.world.clock
         await clock.sleep(at_s)
         self._dumped_s = self._stage.now_s()
-        with suppress(Failure, OSError, KeyError), clock.move_on_after(ORDER_S):
-            self.dump = await sim_recovery.make_dump(self._cluster)
+        try:
+            with clock.move_on_after(ORDER_S):
+                self.dump = await sim_recovery.make_dump(self._cluster)
+        except* (Failure, OSError):  # the leader has changed, and another one has the file
+            self._stage.reach["skipped.dump"] += 1
 
     # -- afterwards
 

@@ -21,7 +21,7 @@ async def make_dump(cluster: SimCluster) -> bytes:
         while not made.ready:
             made = await operator.cluster_call(FetchDump(made.name, 0))
             await cluster.world.clock.sleep(0.05)
-    leader = cluster.leader()
+    leader = await cluster.until_leader()
     return cluster.world.env(leader).disk.read_file(f"/data/snapshots/{made.name}")
 
 
