@@ -25,7 +25,7 @@ from dfs.chunk import bodies, item_sets, segments
 from dfs.chunk.checksums import checksum
 from dfs.messages.packs import Body, PackedChunk, Place
 from dfs.namespace.queries import find_inode
-from master.packs.jobs import Jobs
+from master.packs.jobs import Job, Jobs
 from master.state import deferred_sizes, packing, packs, queries, snapshots, storage_classes
 from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody, ReplacePiece
 from master.state.records import Chunk
@@ -45,6 +45,7 @@ class PackMonitor(SnapshotMonitor):
         self._salts: dict[bytes, int] = {}  # and their packs
 
     def attach(self, taps: Taps) -> None:
+        taps.around(Jobs, "commit", self._commit)
         taps.around(Jobs, "propose", self._propose)
         taps.replace(packing, "take_recipe", partial(self._take_recipe, packing.take_recipe))
         taps.replace(packs, "put", partial(self._put, packs.put))
@@ -53,10 +54,15 @@ class PackMonitor(SnapshotMonitor):
 
     # -- commits
 
+    def _commit(self, original: Callable[..., Any], jobs: Jobs, job: Job, command: Any) -> Any:
+        """This is before the delay of a slow job, which the real leader does not have here."""
+        if isinstance(command, CommitPacked):
+            self._check_older(jobs, command)
+        return original(jobs, job, command)
+
     def _propose(self, original: Callable[..., Awaitable[Any]], jobs: Jobs, command: Any) -> Any:
         tables = jobs._tables
         if isinstance(command, CommitPacked) and command.chunks:
-            self._check_older(jobs, command)
             for new in command.bodies:
                 if packs.find(tables, new.place.body.pack) is None:
                     data = self._check_body(new.place)
