@@ -298,6 +298,10 @@ class Replica:
         self._write_header(generation=generation, state=ReplicaState.SETTLED)
         self.blocks.doubtful = 0
 
+    def sync_header(self) -> None:
+        """Make the present state durable, which `serve` leaves to the next sync."""
+        self._write_header(durable=True)
+
     def take_over(self, version: int, generation: int, end: End) -> None:
         """Become the SETTLED replica of which this is a copy. All data and the header are durable.
 

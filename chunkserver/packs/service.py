@@ -192,6 +192,10 @@ class PackService:
         about = UNPACKED_GENERATION, shape.length_bytes, checksum(shape.checksums)
         end = EndSettling(order.handle, order.version, *about)
         await self._pool.call(self._address, end, timeout_s=self._limits.pack_timeout_s)
+        # A power cut must not make it a JOINING replica again: there is no other to complete it.
+        async with self._store.turns.enter(order.handle):
+            entry = self._store.find(order.handle)
+            await self._store.change(entry, lambda r: r.sync_header(), waits=True)
         return Done()
 
     async def _labels(self, request: Request) -> Labels:

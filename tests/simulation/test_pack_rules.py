@@ -19,6 +19,8 @@ from dfs.client import classes, snapshots
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
+from dfs.messages.chunks import ReplicaState
+from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.messages.packs import PackChunks, VerifyBodies
@@ -255,6 +257,24 @@ def test_damage_that_is_found_before_the_commit_is_not_forgotten(
         await p.until(lambda: p.packs() and not any(one.damaged for one in store.reports()), 60)
 
     play(tmp_path, 4, scenario)
+
+
+def test_an_unpacked_chunk_survives_a_power_cut(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        for n in range(8):  # a power cut keeps some of what was not synced
+            await p.write(b"%d" % n, text(n, 20 * KIB))
+        await p.apply()
+        await p.change(after_s=NEVER)
+        await p.until(lambda: not p.packs())
+        for name in p.cluster.storing:
+            p.world.crash(name, power_loss=True)
+            p.world.restart(name)
+        await p.world.clock.sleep(0.1)
+        states = [r.state for one in p.cluster.storing.values() for r in one.store.reports()]
+        assert len(states) >= 3 * len(p.files)
+        assert ReplicaState.JOINING not in states
+
+    play(tmp_path, 3, scenario)
 
 
 # -- the read-back

@@ -21,8 +21,10 @@ from typing import Any
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from chunkserver.disk import format as layout
 from dfs.chunk import bodies, item_sets, segments
 from dfs.chunk.checksums import checksum
+from dfs.messages.chunks import ReplicaState
 from dfs.messages.packs import Body, PackedChunk, Place
 from dfs.namespace.queries import find_inode
 from master.packs.jobs import Job, Jobs
@@ -85,7 +87,14 @@ class PackMonitor(SnapshotMonitor):
             entry = self._stage.cluster.storing[name].store._index.get(command.handle)
             if entry is not None and entry.version == command.version:
                 about = name, entry, min(entry.length_bytes, WATCHED_BYTES)
-                if self._bytes(*about) != self._bytes(*about, durable=True):
+                if (found := self._bytes(*about)) is None:
+                    continue
+                file = self._stage.world.disk(name).inode(
+                    entry.directory.replica_path(entry.handle)
+                )
+                headers = layout.valid_headers(file._stable_pages.get(0, b""))
+                is_settled = headers and headers[0][0].state is ReplicaState.SETTLED
+                if not is_settled or found != self._bytes(*about, durable=True):
                     text = f"unpacked chunk {command.handle:x} is not synced on {name}"
                     self._stage.broken("packs.durable", text)
 

@@ -175,6 +175,12 @@ def commit_before_the_sync(taps: Taps) -> None:
     taps.edit(BodyAccess.append, "offset), sync)", "offset), False)")
 
 
+@directed("an_unpacked_chunk_survives_a_power_cut")
+def unpack_without_a_sync(taps: Taps) -> None:
+    """P6: a recipe is dropped while a power cut could leave the new replicas unfinished."""
+    taps.edit(PackService._unpack, "r.sync_header()", "None")
+
+
 @of_packs("packs.redundant", fault="kill_chunkserver", packing=REPLICATED)
 def pack_with_fewer_copies(taps: Taps) -> None:
     """P6: while a server is away, a pack gets as many copies as there are servers."""
