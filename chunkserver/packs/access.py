@@ -97,8 +97,9 @@ class BodyAccess:
 
     async def _from_bucket(self, place: Place, start: int, stop: int) -> bytes:
         bucket, name = place.body.bucket, self._storage.object_name(place.body.number)
+        self._storage.must_not_be_lost(bucket)
         try:
-            return await self._storage.bucket(bucket).get(name, start, stop - start)
+            return await self._storage.get(bucket, name, start, stop - start)
         except Failure as failure:
             if failure.retryable:
                 raise

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 import posixpath
 import re
 from collections.abc import Callable
@@ -31,6 +32,8 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
+GET_S = 10.0  # for one read from a bucket, with its retries
+OUTAGE_S = 45.0  # from then on reads fail at once, until a probe reaches the bucket
 LABEL = ".label"
 _MARKER = b"This prefix has packs of a dfs cluster. Do not change or delete anything in it.\n"
 _KEY = re.compile(rb"[0-9a-fA-F]{64}")
@@ -48,6 +51,7 @@ class PackStorage:
         self._names: tuple[tuple[str, bytes], ...] = ()
         self._buckets: dict[str, tuple[BucketSettings, Bucket]] = {}
         self._problems: dict[str, str] = {}  # of every bucket with a file; "" if it works
+        self._away_since: dict[str, float] = {}  # by bucket; monotonic
         self.born_ns = 0
         self.on_key_removed: Callable[[], None] = lambda: None
 
@@ -68,6 +72,28 @@ class PackStorage:
             why = self._problems.get(name) or f"{self._buckets_dir}/{name}.toml is missing"
             raise Failure(Code.DISK, f"{self._env.name} cannot use bucket {name}: {why}")
         return self._buckets[name][1]
+
+    async def get(self, bucket: str, name: str, offset: int, length_bytes: int) -> bytes:
+        """Read from a bucket within `GET_S`, and note whether it can be reached. Raises Failure."""
+        clock = self._env.clock
+        began, failure = clock.monotonic(), Failure(Code.UNAVAILABLE, f"bucket {bucket} is silent")
+        with clock.move_on_after(GET_S):
+            try:
+                data = await self.bucket(bucket).get(name, offset, length_bytes)
+                self._away_since.pop(bucket, None)
+                return data
+            except Failure as error:
+                failure = error
+        if failure.retryable:
+            self._away_since.setdefault(bucket, began)
+        else:
+            self._away_since.pop(bucket, None)
+        raise failure
+
+    def must_not_be_lost(self, bucket: str) -> None:
+        """Raise Failure DISK if the bucket has been out of reach for so long that nobody waits."""
+        if self._env.clock.monotonic() > self._away_since.get(bucket, math.inf) + OUTAGE_S:
+            raise Failure(Code.DISK, self._problems.get(bucket) or f"bucket {bucket} is silent")
 
     def prefix(self) -> str:
         if not self.born_ns:
@@ -151,7 +177,7 @@ class PackStorage:
             if writes:
                 await bucket.put(marker, _MARKER)
                 await bucket.delete(f"{marker}-{self._config.id}")
-            await bucket.get(marker, 0, 1)
+            await self.get(name, marker, 0, 1)
         except Failure as error:
             problem = error.message
             if error.code is Code.NO_REPLICA:

@@ -52,8 +52,8 @@ def class_table(known: Classes) -> list[str]:
 def saving(one: StorageClass, use: ClassUse) -> str:
     """Return a line about all data of a class. Files share packs, so none has a size by itself."""
     if one.after_s == NEVER:
-        text = f"class {one.name} never packs, so its {human_bytes(use.waiting_bytes)} stay as they"
-        return f"{text} are: `dfs class set -r` gives files another class"
+        text = f"class {one.name} never packs, so its {human_bytes(use.waiting_bytes)} have whole"
+        return f"{text} copies: `dfs class set -r` gives files another class"
     text = f"class {one.name}: {human_bytes(use.plain_bytes)} of data are stored in"
     text += f" {human_bytes(use.stored_bytes)} ({use.code})"
     if use.plain_bytes:

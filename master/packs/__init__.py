@@ -7,6 +7,7 @@
 - `jobs` gives new bodies their places, and commits them.
 - `packer` packs and unpacks chunks; `similar` finds what they can share.
 - `upkeep` walks through the packs, and has them rewritten; `rebuilding` replaces lost pieces.
+- `following` and `idleness` change the classes of chunks and files.
 - `census` counts what each class holds, and `walks` paces the walks.
 - `search` finds what a recovered state lacks, with `inventory` and `adoption`.
 - `objects` deletes bodies from outside buckets.

@@ -63,7 +63,10 @@ class ClassDefinitions:
             _check_name(one, old, known, creates=message.creates)
             _check_fields(one, known)
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
+            if _differs(one, old, "then") and not message.force:
+                _check_key_stays(one, known)
             digest = await self._check_servers(one, old)
+            _check_same_key(one, digest, known)
             if old is None:
                 one = replace(
                     one, number=storage_classes.next_number(known, digest), key_digest=digest
@@ -187,6 +190,19 @@ def _check_fields(one: StorageClass, known: Known) -> None:
             raise refused(f"--then would lead back to class {one.name}: choose another class")
         seen.add(following)
         following = known[following].then
+
+
+def _check_key_stays(one: StorageClass, known: Known) -> None:
+    if one.key and one.then != NEVER and not known[one.then].key:
+        text = f"class {known[one.then].name} has no key, so idle files would be stored unencrypted"
+        raise refused(f"{text}: choose a class with a key, or add --force")
+
+
+def _check_same_key(one: StorageClass, digest: bytes, known: Known) -> None:
+    for other in known.values():
+        if other.key == one.key and other.key_digest != digest:
+            text = f"{one.key}.key is not the key of that name with which {other.name} was made"
+            raise refused(f"{text}: put that file back, and give a new key another name")
 
 
 def _check_code(one: StorageClass, *, force: bool) -> tuple[str, ...]:

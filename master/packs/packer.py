@@ -36,6 +36,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
+from master.packs.following import follow
 from master.packs.jobs import Job, Jobs
 from master.packs.similar import Similar
 from master.packs.walks import Repeated, interval_s, walk
@@ -99,6 +100,10 @@ class Packer:
             self.finding.wake()
         return is_at_work
 
+    def end_asking(self) -> None:
+        """All is as the operator wanted it, so age and use count again."""
+        self._asked = 0, 0.0
+
     def asked_below(self) -> int:
         return self._asked[0] if self._now() < self._asked[1] else 0
 
@@ -122,6 +127,7 @@ class Packer:
                 await self._env.clock.sleep(WAIT_S)
 
         if rules.classes and rules.frontier:
+            await follow(self._shared, self._jobs)
             await walk(self._env, partial(chunks_after, self._tables), visit)
             self._queue_jobs()
         for number in rules.classes:

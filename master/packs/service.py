@@ -28,6 +28,7 @@ from dfs.messages.classes import (
     StorageClass,
 )
 from dfs.namespace import extents
+from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
 from dfs.upgrade.levels import AT_REST
@@ -36,6 +37,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.packs import census
 from master.packs.classes import ClassDefinitions
+from master.packs.following import follow
 from master.packs.jobs import LASTING_FAILURES, Jobs
 from master.packs.objects import ObjectDeletions
 from master.packs.packer import Packer
@@ -155,8 +157,11 @@ class PackService:
         message: ApplyClasses = request.message
         self._must_be_possible()
         below = message.below or snapshots.catalog(self._tables).frontier
-        if len(message.inodes) > INODES_MAX:
-            raise Failure(Code.BAD_MESSAGE, f"more than {INODES_MAX} files in one request")
+        if len(message.inodes) > INODES_MAX or not all(0 < n < NUMBER_END for n in message.inodes):
+            raise Failure(Code.BAD_MESSAGE, f"a request names up to {INODES_MAX} inodes")
+        if not message.below:
+            files = None if message.everything else message.inodes
+            await at_work(self._shared.env.clock, request, follow(self._shared, self.jobs, files))
         if message.everything:
             return await self._apply_to_all(below)
         count, size, problem = 0, 0, ""
@@ -180,6 +185,8 @@ class PackService:
         if is_at_work:
             count = max(1, count + found.done[0] - packer.done[0])
             size = max(0, size + found.done[1] - packer.done[1])
+        if not count:
+            packer.end_asking()
         problems = (self.jobs.problem(number) for number in found.left)
         return Remaining(count, size, below, next(filter(None, problems), ""))
 
@@ -237,6 +244,8 @@ class PackService:
         lacking = self.placing.lacking_key(one)
         if lacking:
             text = f"the key {one.key} is missing on chunkserver {_listed(lacking)}"
+            if any(one.key in dict(live.storage.keys) for live in ready if live.id in lacking):
+                text += f" ({one.key}.key there is another key than the class was made with)"
             yield ClassProblem(one.name, "key", text, has_packs and len(lacking) == len(ready))
         failing = {s.id: why for s in ready if one.bucket and (why := s.bucket_problem(one.bucket))}
         if failing:

@@ -7,6 +7,7 @@ anybody who may read a file could clone it, and then give its data a weaker code
 from __future__ import annotations
 
 from dfs.messages.classes import NEVER
+from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
 from dfs.messages.operations import SetClass
 from dfs.namespace import extents
@@ -16,6 +17,8 @@ from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
 from master.state import effects, storage_classes
 from master.state.chunkmap import find_chunk
+from master.state.pack_commands import FollowClasses
+from master.state.records import Chunk
 from master.state.transaction import Transaction
 from master.tables import CHUNKS
 
@@ -68,9 +71,22 @@ def change_chunks(
     found = extents.some(transaction.tables, inode, min(first_index, extents.INDEX_END), limit + 1)
     for _, extent in found[:limit]:
         chunk = find_chunk(transaction.tables, extent.handle)
-        if chunk is None or chunk.storage_class == storage_class:
-            continue
-        if chunk.inode == inode or (chunk.references, chunk.borrowers) == (1, 0):
+        if chunk is not None and may_follow(chunk, inode, storage_class):
             chunk.storage_class = storage_class
             transaction.tables.put(CHUNKS, key(chunk.handle), chunk.encode())
     return found[limit][0] if len(found) > limit else 0
+
+
+def may_follow(chunk: Chunk, inode: int, storage_class: int) -> bool:
+    """Whether a chunk of that file has another class, and may take the file's."""
+    is_own = chunk.inode == inode or (chunk.references, chunk.borrowers) == (1, 0)
+    return is_own and chunk.storage_class != storage_class
+
+
+def follow_classes(transaction: Transaction, command: FollowClasses) -> Done:
+    """See `FollowClasses`."""
+    for number, index in command.extents:
+        inode = find_inode(transaction.tables, number)
+        if inode is not None:
+            change_chunks(transaction, number, inode.storage_class, index, limit=1)
+    return Done()

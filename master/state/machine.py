@@ -206,6 +206,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.CountDead: packing.count_dead,
     pack_commands.BeginUnpacking: packing.begin_unpacking,
     pack_commands.CommitUnpacked: packing.commit_unpacked,
+    pack_commands.FollowClasses: inode_classes.follow_classes,
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
     pack_commands.PassOnIdle: idleness.pass_on,

@@ -173,3 +173,9 @@ class PassOnIdle(Message, tag=601):
     inode: int
     now_ns: int
     first_index: int = 0
+
+
+class FollowClasses(Message, tag=602):
+    """The chunks at these inodes and indexes take their file's class if they may. Answers Done."""
+
+    extents: tuple[tuple[int, int], ...]

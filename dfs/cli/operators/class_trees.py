@@ -99,13 +99,13 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         await classes.freeze(client)
     if top.inode == client.root_inode:
-        with progress("packing", "chunk") as show:
+        with progress("applying", "chunk") as show:
             await classes.apply(client, None, show)
         return None
     numbers, batch, files = set[int](), list[int](), 0
 
     async def apply_batch() -> None:
-        with progress(f"packing files {files - len(batch) + 1} to {files}", "chunk") as show:
+        with progress(f"files {files - len(batch) + 1} to {files}", "chunk") as show:
             await classes.apply(client, batch, show)
         outcome.succeed()
         batch.clear()

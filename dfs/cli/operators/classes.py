@@ -52,6 +52,8 @@ def command() -> None:
 def _time(_context: click.Context, _parameter: click.Parameter, value: str | None) -> int | None:
     if value is None or value.lower() == "never":
         return None if value is None else NEVER
+    if value != "0" and (value[-1:].isdigit() or value.endswith("M")):
+        raise click.BadParameter(f"{value!r} could mean anything: give s, min, h or d, as in 90d.")
     try:
         seconds = units.seconds(value)
     except ValueError as error:
@@ -97,7 +99,8 @@ def _definition(function: F) -> F:
         ("--bucket", "bucket", "NAME", _text, "Put packs into this outside bucket; needs --key."),
         ("--key", "key", "NAME", _text, "Encrypt packs with this key, which can never change."),
     )
-    function = click.option("--force", is_flag=True, help="Allow a code with M = 1.")(function)
+    allows = "Allow a code with M = 1, and --then from a class with a key to one without."
+    function = click.option("--force", is_flag=True, help=allows)(function)
     for flag, field, metavar, parse, about in reversed(options):
         function = click.option(flag, field, metavar=metavar, callback=parse, help=about)(function)
     return click.argument("name", callback=_text)(function)
@@ -130,6 +133,9 @@ async def change_command(session: CommandSession, /, name: str, force: bool, **g
 
 def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageClass:
     fields = {field: value for field, value in given.items() if value is not None}
+    for field, suffix in (("key", ".key"), ("bucket", ".toml")):  # the name of its file will do
+        if field in fields:
+            fields[field] = fields[field].removesuffix(suffix)
     if "code" in fields:
         fields["k"], fields["m"] = fields.pop("code")
     if "then" in fields:
@@ -240,8 +246,8 @@ async def set_command(
     """Give files or directories a class. Their owner and root may.
 
     New files get the class of their directory. Data follows in the background, or with `apply`.
-    What only snapshots or the trash have keeps its old class, and so does data shared with the
-    source of a copy.
+    What only snapshots or the trash have keeps its old class, and so does a copy's data while its
+    source needs it.
     """
     one, outcome = named((await classes.available(session.client)).classes, name), Outcome()
     for path in await all_in_cluster(session, paths, "setting"):

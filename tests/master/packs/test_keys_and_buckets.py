@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import pytest
 
@@ -11,7 +11,7 @@ from dfs.client import classes
 from dfs.errors import Code, Failure
 from dfs.local.configure import to_toml
 from dfs.messages.common import ROOT
-from tests.simulation.cluster import BUCKETS_DIR, KEYS_DIR
+from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR
 from tests.support import sim_bucket
 from tests.support.scenarios import content
 from tests.support.sim_packs import Packs, simulate
@@ -119,11 +119,51 @@ def test_a_class_that_the_servers_cannot_carry_is_refused(tmp_path) -> None:
             ({"bucket": "far"}, "add --key"),
             ({"bucket": "near", "key": "vault"}, "put near.toml into"),
             ({"bucket": "far", "key": "vault"}, "no answer from bucket far"),
+            ({"then": 0, "idle_s": 5, "key": "vault"}, "would be stored unencrypted"),
             ({"then": 77, "idle_s": 5}, "does not exist"),
         ):
             with pytest.raises(Failure, match=why) as failure:
                 await p.create("new", **fields)
             assert failure.value.code is Code.CONFIG
         assert await classes.listed(p.client) == before
+
+    simulate(tmp_path, 3, scenario)
+
+
+def test_a_copy_gets_its_own_class_once_the_source_is_gone(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        source = await p.client.open_file(await p.write(b"source", SECRET), ROOT, write=False)
+        copy = await p.client.open_file(await p.write(b"copy", b""), ROOT, write=True)
+        assert await copy.clone(source, 0, 0, len(SECRET)) == len(SECRET)
+        p.files[b"copy"] = SECRET
+        await source.close()
+        await copy.close()
+        p.put_key("vault")
+        secret = await p.create("secret", key="vault")
+        await classes.set_class(p.client, copy.inode, secret.number, ROOT)
+        await p.apply()
+        assert [pack.storage_class for pack in p.packs()] == [0]
+        await p.remove(b"source")
+        await p.until(lambda: [pack.storage_class for pack in p.packs()] == [secret.number], 20)
+
+    simulate(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_interval_s=3.0))
+
+
+def test_reads_fail_at_once_while_a_bucket_stays_silent(tmp_path, expected_logs) -> None:
+    expected_logs(NOISE)
+
+    async def scenario(p: Packs) -> None:
+        await with_bucket(p)
+        await with_class(p, bucket="far")
+        await p.write(b"f", SECRET)
+        await p.apply()
+        p.world.isolate(sim_bucket.NODE)
+        for most_s in (75, 1):
+            began = p.world.clock.monotonic()
+            with pytest.raises(Failure, match="bucket far"):
+                await p.check()
+            assert p.world.clock.monotonic() < began + most_s
+        p.world.heal()
+        await p.world.clock.sleep(25)
 
     simulate(tmp_path, 3, scenario)

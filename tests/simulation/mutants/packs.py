@@ -377,7 +377,7 @@ def leave_hooks_plain(taps: Taps) -> None:
 @directed("a_clone_does_not_change_the_class_of_its_source")
 def set_the_class_of_shared_chunks(taps: Taps) -> None:
     """P13: whoever clones a file can give its chunks another class."""
-    taps.edit(inode_classes.change_chunks, "if chunk.inode == inode or", "if True or")
+    taps.edit(inode_classes.may_follow, "chunk.inode == inode or", "True or")
 
 
 # -- old dumps
