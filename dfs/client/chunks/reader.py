@@ -120,8 +120,9 @@ class ChunkReader:
         self, location: ChunkLocation, offset: int, length_bytes: int
     ) -> Buffer | Failure:
         """Return the bytes from the first good replica, or else the most hopeful failure."""
-        salt = self._locations.inode + location.index
-        replicas = self._shared.servers.order(location.replicas, salt)
+        is_packed = location.recipe is not None
+        salt = location.handle if is_packed else self._locations.inode + location.index
+        replicas = self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
         message = ReadChunk(
             location.handle, location.version, offset, length_bytes, location.recipe
         )

@@ -58,10 +58,16 @@ class Servers:
         """
         return self._recent(self._failed_write_at)
 
-    def order(self, replicas: tuple[Replica, ...], salt: int) -> list[Replica]:
-        """Return the reachable replicas in the order to ask. `salt` spreads chunks over servers."""
+    def order(
+        self, replicas: tuple[Replica, ...], salt: int, *, is_packed: bool = False
+    ) -> list[Replica]:
+        """Return the reachable replicas in the order to ask. `salt` spreads chunks over servers.
+
+        All clients ask the same server for a packed chunk: it has the recipe in its cache, and
+        notices if the chunk is busy.
+        """
         reachable = [r for r in replicas if r.address]
-        at = (salt + self._spread) % max(1, len(reachable))
+        at = (salt + self._spread * (not is_packed)) % max(1, len(reachable))
         failed = self._recent(self._failed_at)
         return sorted(reachable[at:] + reachable[:at], key=lambda r: r.server in failed)
 
