@@ -69,7 +69,12 @@ class Copier:
     async def _copy_from(self, source: str, request: Request) -> None:
         message: FetchReplica = request.message
         handle, version = message.handle, message.version
-        wanted = await self._peers.table(source, ReadTable(handle, version, message.recipe))
+        # On a slow link the question and the answer may each wait behind a packet of another copy.
+        asked, timeout_s = (
+            ReadTable(handle, version, message.recipe),
+            2 * self._limits.downstream_timeout_s,
+        )
+        wanted = Table.of(source, *await self._peers.ask(source, asked, timeout_s=timeout_s))
         self._refuse_member(handle, version)
         reply = await self._member.fence(handle, version, joining=True)
         mine = Table.of("", reply.message, b"".join(reply.payload))

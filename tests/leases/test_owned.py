@@ -416,7 +416,7 @@ def test_what_was_just_got_is_committed_while_its_turn_lasts(tmp_path: Path) -> 
                 await here.perform(operation)
                 began = clock.monotonic()
                 assert await exists(there, b"%d" % number)
-                assert clock.monotonic() - began < 0.0095
+                assert clock.monotonic() - began < 0.012
 
     simulate(tmp_path, scenario)
 

@@ -74,6 +74,7 @@ def test_each_new_size_has_arrived_when_its_call_returns(tmp_path: Path) -> None
             await at.file.write(end - 10, bytes(10))
         await at.writer.set_attributes(SetAttributes(at.file.inode, ROOT, size_bytes=3))
         assert at.sizes == [(8, False), (100_000, False), (100_010, False), (3, True)]
+        await at.cluster.world.clock.sleep(1)  # until the replicas are truncated
 
     play(tmp_path, story)
 
@@ -142,8 +143,8 @@ def test_a_silent_follower_is_waited_for_once_and_told_to_doubt(
 def test_nothing_is_announced_to_a_leader_that_does_not_know_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def of_an_older_leader(*fields: object, passes_sizes: bool) -> Registered:
-        return Registered(*fields)
+    def of_an_older_leader(*fields: object) -> Registered:
+        return Registered(*fields[: Registered.__struct_fields__.index("passes_sizes")])
 
     async def story(at: Scene) -> None:
         await opened(at.follower, b"f")

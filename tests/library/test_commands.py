@@ -55,8 +55,11 @@ def test_files_go_in_and_out(run, here, tmp_path, cluster_fs):
 def test_listings_are_those_of_the_cluster(run, site, here, cluster_fs):
     cluster_fs.mkdir(f"{here}/d")
     put(cluster_fs, f"{here}/d/f", b"abc")
-    for words in (("ls", "-R", "--json"), ("stat", "--json"), ("du",), ("find", "--type", "f")):
+    for words in (("ls", "-R", "--json"), ("du",), ("find", "--type", "f")):
         assert run(*words, here) == run(*words, here, "--config", site.config)
+    [direct] = json.loads(run("stat", "--json", here, "--config", site.config))
+    del direct["class"]  # the REST interface does not have it
+    assert json.loads(run("stat", "--json", here)) == [direct]
     assert run("ls", f"{here}/no", code=1) == f"dfs: {here}/no: No such file or directory\n"
 
 

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 import dfs.messages
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials, Done
-from dfs.messages.metadata import Numbered, OpenSession, Submit
+from dfs.messages.metadata import Borrowed, ChunkLocation, Numbered, OpenSession, Submit
 from dfs.messages.operations import Create, SetAttributes
 from dfs.messages.rows import Changing
 from dfs.rpc import codec
@@ -63,6 +63,10 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
 
 
 def messages(cls: type[Message]) -> st.SearchStrategy[Any]:
+    if cls is Borrowed:  # a base has no bases
+        fields = [f for f in msgspec.structs.fields(ChunkLocation) if f.name != "bases"]
+        base = st.builds(ChunkLocation, **{f.name: values(f.type) for f in fields})
+        return st.builds(Borrowed, st.binary(), base)
     return st.builds(cls, **{f.name: values(f.type) for f in msgspec.structs.fields(cls)})
 
 

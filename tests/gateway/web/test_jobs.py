@@ -6,9 +6,9 @@ import io
 import zipfile
 from pathlib import Path
 
-import trio
 from msgspec.structs import replace
 
+from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.jobs import KEPT, SILENT_NS
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
@@ -25,13 +25,6 @@ async def tree(site: Site) -> str:
     await site.mount.perform(SetXattr(int(small), b"user.note", b"mine", 0, ROOT))
     await site.mount.perform(MakeSymlink(int(top), b"link", b"/bob", ANN.credentials))
     return top
-
-
-async def append(site: Site, inode: int) -> None:
-    """Make a file longer again and again."""
-    for more in range(1, 2000):
-        await site.mount.perform(SetAttributes(inode, ROOT, size_bytes=len(LARGE) + more))
-        await site.scene.clock.sleep(0.005)
 
 
 def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -> None:
@@ -72,7 +65,7 @@ def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -
     on_site(tmp_path, work)
 
 
-def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path) -> None:
+def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path, monkeypatch) -> None:
     async def work(site: Site) -> None:
         ann, jobs, top = await site.user(ANN), Jobs(site), await tree(site)
         tight, wide = await site.folder(ANN, "/ann/tight"), await site.folder(ANN, "/ann/wide")
@@ -89,12 +82,15 @@ def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path) -> 
         assert await site.mount.get_xattr(after.inode, b"user.note", ROOT) == b"mine"
 
         file = await site.put(ANN, "/ann/busy", LARGE)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(append, site, int(file))
-            assert await jobs.codes(ann, "move", file, to=wide) == ["changed"]
-            nursery.cancel_scope.cancel()
+
+        async def append_and_copy(*arguments, copy=Work._copy, **options):
+            await site.mount.perform(SetAttributes(int(file), ROOT, size_bytes=len(LARGE) + 1))
+            return await copy(*arguments, **options)
+
+        monkeypatch.setattr(Work, "_copy", append_and_copy)
+        assert await jobs.codes(ann, "move", file, to=wide) == ["changed"]
         assert await names(ann, wide) == ["top"]
-        assert (await read(ann, "content/ann/busy")).startswith(LARGE)
+        assert await read(ann, "content/ann/busy") == LARGE + b"\0"
 
     on_site(tmp_path, work)
 

@@ -160,7 +160,7 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
 def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    """The servers still have some space, but less than the copy of a chunk needs."""
+    """The servers still have some space, but less than the new data needs."""
     expected_logs("No space left")
 
     async def main(s: Scene) -> None:
@@ -169,10 +169,11 @@ def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
             inode = await write_file(client, b"file", content(1, 2 * MIB), sync=True)
             await take_scheduled(s, client)
             for server in s.servers:
-                s.world.disk(server).capacity_bytes = ChunkserverLimits().reserve_bytes + 3 * MIB
+                usable = ChunkserverLimits().reserve_bytes + 3 * MIB
+                s.world.disk(server).capacity_bytes = usable * 50 // 49  # with the packs' reserve
             await s.clock.sleep(2)
             file = await client.open_file(inode, ROOT, write=True)
-            await file.write(0, b"rewritten")
+            await file.write(0, content(2, 2 * MIB))
             began = s.clock.monotonic()
             with pytest.raises(Failure) as caught:
                 await file.sync()
