@@ -39,7 +39,8 @@ class Copier:
     ) -> None:
         self._env, self._limits = env, config.limits
         self._store, self._member = store, member
-        self._peers = Peers(pool, config.limits.downstream_timeout_s)
+        # On a slow link the request and the answer may each wait behind a packet of another copy.
+        self._peers = Peers(pool, 2 * config.limits.downstream_timeout_s)
         self.busy: dict[int, int] = {}
 
     async def handle(self, request: Request) -> Done:
@@ -69,12 +70,7 @@ class Copier:
     async def _copy_from(self, source: str, request: Request) -> None:
         message: FetchReplica = request.message
         handle, version = message.handle, message.version
-        # On a slow link the question and the answer may each wait behind a packet of another copy.
-        asked, timeout_s = (
-            ReadTable(handle, version, message.recipe),
-            2 * self._limits.downstream_timeout_s,
-        )
-        wanted = Table.of(source, *await self._peers.ask(source, asked, timeout_s=timeout_s))
+        wanted = await self._peers.table(source, ReadTable(handle, version, message.recipe))
         self._refuse_member(handle, version)
         reply = await self._member.fence(handle, version, joining=True)
         mine = Table.of("", reply.message, b"".join(reply.payload))
