@@ -23,7 +23,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import groupby
+from itertools import groupby, islice
 from typing import NamedTuple, TypeVar
 
 import trio
@@ -686,7 +686,7 @@ class Store:
         self._note(entry, replica)
         self._open[entry.handle] = None
         excess = len(self._open) - self._limits.max_open_replicas
-        for handle in list(self._open)[: 2 * excess] if excess > 0 else ():
+        for handle in list(islice(self._open, 2 * excess)) if excess > 0 else ():
             idle = self._index[handle]
             pinned = idle.replica is not None and idle.replica.pins
             if not pinned and not self.turns.busy(handle):

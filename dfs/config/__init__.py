@@ -218,6 +218,8 @@ class MasterLimits:
     pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
     pack_job_timeout_s: float = 1800.0  # time for one job on packs
     pack_interval_s: float = 600.0  # longest time between two searches for due chunks and packs
+    # after a dump was loaded, unknown servers may bring packs for so long, if files lack data
+    pack_search_s: float = 7 * 86_400.0
     pack_bytes: int = 64 << 20  # size of a full pack; 64 MiB at most
     coded_pack_bytes: int = 1 << 20  # smaller packs are replicated, whatever their class's code
     dead_fraction: float = 0.05  # share of a class that may be dead before packs are rewritten

@@ -49,6 +49,7 @@ CHANGEABLE = frozenset(
         "names_reserve_bytes",
         "pack_bytes",
         "pack_interval_s",
+        "pack_search_s",
         "pack_job_timeout_s",
         "pack_jobs_at_once",
         "quiet_s",

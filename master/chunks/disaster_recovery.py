@@ -245,10 +245,7 @@ class Recovery:
     async def _status(self) -> RecoveryStatus:
         state = recovering(self._tables)
         if state is None:
-            awaited = ", ".join(map(str, self.search.awaited())) if self.search.is_on else ""
-            problem = (
-                f"chunkservers {awaited} have not reported" if awaited else self.search.problem
-            )
+            problem = self.search.waits_for()
             return RecoveryStatus(False, is_searching=self.search.is_on, search_problem=problem)
         await self.search.until_settled(STATUS_S)
         if not self._unreported():

@@ -8,6 +8,9 @@ each server or bucket that comes late, also after the operator has ended the rec
 The search ends when the recovery has ended, every registered server has reported, every bucket was
 listed, and the last round has left nothing to do. Only then are leftovers deleted. A new leader
 finds the search in the state, and begins with the reports.
+
+A dump does not know the servers that were added after it, and these may have packs. So while one of
+its chunks has no data, the search goes on for `pack_search_s` after its last round.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
 from master.packs.adoption import Adoptions
+from master.packs.census import chunks_after
 from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
 from master.packs.placing import Placing
@@ -39,7 +43,9 @@ from master.state import leftovers, packs, queries, storage_classes
 from master.state.level import level_at_least
 from master.state.pack_commands import EndSearch
 from master.state.packs import Pack
+from master.state.records import Chunk
 from master.state.recovery import recovering
+from master.state.replicas import next_version
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +54,7 @@ T = TypeVar("T")
 AT_ONCE = 16  # packs, servers or buckets
 LOOK_S = 0.25
 AGAIN_S, AGAIN_MAX_S = 1.0, 30.0  # after a round with a problem
+COUNT_PAUSE_TIMES = 20  # as long as a count of the chunks without data took
 LEVEL_S = 5.0  # for the state to rise to the level of packs
 COMMIT_S = 3600  # more than the commands of one job are apart
 ENDED_AT_ONCE = 1024  # rows
@@ -67,10 +74,11 @@ class PackSearch:
         self._reported: dict[int, object] = {}  # by server: its registration, once it has reported
         self._due_at, self._again_s = 0.0, AGAIN_S  # of the next round; monotonic
         self._is_running = self._is_urgent = self.has_packs = False
-        self._quiet_since = 0.0
+        self._quiet_since = self._count_at = 0.0
         self._done = Broadcast()
         self.problem = ""
         self.incomplete = 0  # packs with too few pieces
+        self.lacking = 0  # chunks without data, for which the search goes on
         self.is_on = leftovers.search(self._tables) is not None
 
     @staticmethod
@@ -119,6 +127,19 @@ class PackSearch:
         registered = ((server, known.registration(server)) for server, _, _ in servers)
         return [s for s, live in registered if live is None or self._reported.get(s) is not live]
 
+    def waits_for(self) -> str:
+        """Say why the search has not ended, if an operator can change that."""
+        if not self.is_on:
+            return ""
+        if awaited := self.awaited():
+            return f"chunkservers {', '.join(map(str, awaited))} have not reported"
+        if self.lacking and not self.problem:
+            return (
+                f"{self.lacking} chunks have no data; start the chunkservers that were added after"
+                " the dump, or delete the files that `dfs fsck` names"
+            )
+        return self.problem
+
     async def run(self) -> None:
         """Search until that has ended."""
         clock = self._env.clock
@@ -137,6 +158,8 @@ class PackSearch:
         elif self.is_settled and not awaited and self._may_end(now):
             if await self._inventory.unlisted():
                 self._due_at = 0.0
+            if await self._waits_for_data(now):
+                return
             while self.is_on and self.is_settled and not self.awaited():
                 await self._jobs.propose(EndSearch(ENDED_AT_ONCE))
                 self.is_on = leftovers.search(self._tables) is not None
@@ -147,6 +170,33 @@ class PackSearch:
         is_repairing = queue.running(WorkKind.ENDANGERED) + queue.running(WorkKind.UNDER_REPLICATED)
         is_over = now >= self._quiet_since + self._limits.deletion_grace_s and not is_repairing
         return is_over and queue.may_work() and level_at_least(self._tables, AT_REST)
+
+    async def _waits_for_data(self, now: float) -> bool:
+        search = leftovers.search(self._tables)
+        if not (
+            search and search.is_frozen and now < self._quiet_since + self._limits.pack_search_s
+        ):
+            return False
+        if now >= self._count_at or not self.lacking:
+            self.lacking = await self._count_lacking(search.below)
+            ended = self._env.clock.monotonic()
+            self._count_at = ended + max(AGAIN_MAX_S, COUNT_PAUSE_TIMES * (ended - now))
+        return self.lacking > 0
+
+    async def _count_lacking(self, below: int) -> int:
+        """Count the chunks that are as the dump had them, and have neither replicas nor packs."""
+        count, first_version = 0, next_version(self._tables, 0)
+
+        async def visit(value: bytes) -> None:
+            nonlocal count
+            chunk = Chunk.decode(value)
+            if chunk.packing is not None:
+                count += not self.adoptions.is_readable(chunk)
+            elif chunk.handle < below and chunk.version < first_version and not chunk.fresh:
+                count += chunk.handle not in self._inventory.present
+
+        await walk(self._env, partial(chunks_after, self._tables), visit)
+        return count
 
     # -- one round
 

@@ -62,6 +62,7 @@ class Knobs:
     pack_bytes: int = 1 << 20  # of a full pack
     coded_pack_bytes: int = 32 << 10  # smaller packs are replicated
     pack_interval_s: float = 600.0
+    pack_search_s: float = 1.0
     busy_hour_s: float = 3600.0
     quiet_s: float = 7 * 86_400.0
 
@@ -235,6 +236,7 @@ class SimCluster:
                 pack_bytes=self.knobs.pack_bytes,
                 coded_pack_bytes=self.knobs.coded_pack_bytes,
                 pack_interval_s=self.knobs.pack_interval_s,
+                pack_search_s=self.knobs.pack_search_s,
                 quiet_s=self.knobs.quiet_s,
             ),
         )

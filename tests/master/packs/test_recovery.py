@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace as replace_fields
 from functools import partial
 from types import SimpleNamespace
 
@@ -29,15 +30,16 @@ from master.state import deferred_sizes, leftovers, queries, recovery, storage_c
 from master.state.level import level_of
 from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.upgrade import Upgrade
-from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.cluster import PORT, Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_bucket, sim_recovery
 from tests.support.scenarios import content
-from tests.support.sim_packs import Packs, simulate
+from tests.support.sim_packs import CHUNKS, Packs, simulate
 from tests.support.sim_recovery import make_dump
 
 long = partial(pytest.param, marks=pytest.mark.long)
 SLOW_DELETION = Knobs(small_files=False, deletion_grace_s=20.0)
+PATIENT_SEARCH = replace_fields(CHUNKS, pack_search_s=3600.0)
 
 
 @pytest.fixture(autouse=True)
@@ -328,6 +330,45 @@ def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tm
             await settle(p)
 
     simulate(tmp_path, 5, scenario)
+
+
+def test_packs_wait_for_servers_that_were_added_after_the_dump(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await two_files(p, 0, 0)
+        dump, added = await dumped(p), (4, 5, 6)
+        for server in added:
+            p.cluster.chunkservers[server] = f"chunkserver-{server}:{PORT}"
+            await p.cluster.start_chunkserver(server)
+        await p.cluster.until_registered(p.client, 6)
+        await p.change(k=4, m=2)
+        await p.apply()
+        async with recovering(p, dump, away=added):
+            await end(p)
+            await p.world.clock.sleep(30)
+            assert "2 chunks have no data" in actions.recovery_report(await status(p))[-1]
+            for server in added:
+                p.world.restart(f"chunkserver-{server}")
+            await settle(p)
+
+    simulate(tmp_path, 3, scenario, knobs=PATIENT_SEARCH)
+
+
+def test_the_wait_for_unknown_servers_ends_when_the_lost_files_are_deleted(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await two_files(p)
+        dump = await dumped(p)
+        await p.apply()
+        await p.remove(b"b")
+        await p.compact()
+        async with recovering(p, dump):
+            await end(p)
+            await p.world.clock.sleep(30)
+            assert "1 chunks have no data" in actions.recovery_report(await status(p))[-1]
+            p.files[b"b"] = b""
+            await p.remove(b"b")
+            await settle(p)
+
+    simulate(tmp_path, 4, scenario, knobs=PATIENT_SEARCH)
 
 
 @pytest.mark.long
