@@ -24,6 +24,7 @@ from typing import TypeVar
 
 import trio
 
+from dfs.chunk.handles import HandleSet
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ReportReplicas
 from dfs.namespace.records import NUMBER_END
@@ -45,7 +46,6 @@ from master.state.pack_commands import EndSearch
 from master.state.packs import Pack
 from master.state.records import Chunk
 from master.state.recovery import recovering
-from master.state.replicas import next_version
 
 log = logging.getLogger(__name__)
 
@@ -76,6 +76,7 @@ class PackSearch:
         self._is_running = self._is_urgent = self.has_packs = False
         self._quiet_since = self._count_at = 0.0
         self._done = Broadcast()
+        self._in_packs = HandleSet()  # chunks that were found there; they may be unpacked later
         self.problem = ""
         self.incomplete = 0  # packs with too few pieces
         self.lacking = 0  # chunks without data, for which the search goes on
@@ -184,16 +185,20 @@ class PackSearch:
         return self.lacking > 0
 
     async def _count_lacking(self, below: int) -> int:
-        """Count the chunks that are as the dump had them, and have neither replicas nor packs."""
-        count, first_version = 0, next_version(self._tables, 0)
+        """Count the chunks of the dump for which neither replicas nor packs were found."""
+        count = 0
 
         async def visit(value: bytes) -> None:
             nonlocal count
             chunk = Chunk.decode(value)
-            if chunk.packing is not None:
-                count += not self.adoptions.is_readable(chunk)
-            elif chunk.handle < below and chunk.version < first_version and not chunk.fresh:
+            if chunk.handle >= below or chunk.fresh or chunk.handle in self._in_packs:
+                return
+            if chunk.packing is None:
                 count += chunk.handle not in self._inventory.present
+            elif self.adoptions.is_readable(chunk):
+                self._in_packs.add(chunk.handle)
+            else:
+                count += 1
 
         await walk(self._env, partial(chunks_after, self._tables), visit)
         return count

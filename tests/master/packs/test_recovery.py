@@ -335,12 +335,12 @@ def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tm
 def test_packs_wait_for_servers_that_were_added_after_the_dump(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p, 0, 0)
-        dump, added = await dumped(p), (4, 5, 6)
+        dump, added = await dumped(p), (5, 6, 7)
         for server in added:
             p.cluster.chunkservers[server] = f"chunkserver-{server}:{PORT}"
             await p.cluster.start_chunkserver(server)
-        await p.cluster.until_registered(p.client, 6)
-        await p.change(k=4, m=2)
+        await p.cluster.until_registered(p.client, 7)
+        await p.change(k=5, m=2)
         await p.apply()
         async with recovering(p, dump, away=added):
             await end(p)
@@ -350,7 +350,7 @@ def test_packs_wait_for_servers_that_were_added_after_the_dump(tmp_path) -> None
                 p.world.restart(f"chunkserver-{server}")
             await settle(p)
 
-    simulate(tmp_path, 3, scenario, knobs=PATIENT_SEARCH)
+    simulate(tmp_path, 4, scenario, knobs=PATIENT_SEARCH)
 
 
 def test_the_wait_for_unknown_servers_ends_when_the_lost_files_are_deleted(tmp_path) -> None:
