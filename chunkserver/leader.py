@@ -21,6 +21,7 @@ from typing import Any
 
 import trio
 
+from chunkserver.disk.entries import TOGETHER
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.store import Store
 from chunkserver.epochs import DiskEpochs
@@ -468,7 +469,9 @@ class ControlConnection:
     async def _delete(self, replicas: Sequence[tuple[int, int]]) -> tuple[int, ...]:
         """Delete replicas up to the given versions. Returns the handles of those that stay."""
         kept, failure = [], None
-        for handle, newest in replicas:
+        for at, (handle, newest) in enumerate(replicas):
+            if not at % TOGETHER:
+                await self._delete_idle(dict(replicas[at : at + TOGETHER]))
             try:
                 if not await self._delete_one(handle, newest):
                     kept.append(handle)
@@ -481,13 +484,20 @@ class ControlConnection:
         log.info("%s: deleted %d replicas as ordered, kept %d", self._env.name, count, len(kept))
         return tuple(kept)
 
+    async def _delete_idle(self, newest: dict[int, int]) -> None:
+        with self._store.turns.enter_idle(newest) as idle:
+            await self._store.delete_together(h for h in idle if self._may_delete(h, newest[h]))
+
+    def _may_delete(self, handle: int, newest: int) -> bool:
+        return handle not in self._copying and (self._store.version_of(handle) or 0) <= newest
+
     async def _delete_one(self, handle: int, newest: int) -> bool:
         """Delete one replica.
 
         Returns False if it has become a member again since the order was given.
         """
         async with self._store.turns.enter(handle):
-            if handle in self._copying or (self._store.version_of(handle) or 0) > newest:
+            if not self._may_delete(handle, newest):
                 return False
             await self._store.delete(handle)
             self._unknown.pop(handle, None)

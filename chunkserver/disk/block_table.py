@@ -24,7 +24,8 @@ class BlockTable:
     def __init__(self, file: File, content: bytes = b"") -> None:
         self._file = file
         self._content = bytearray(content[:TABLE_BYTES].ljust(TABLE_BYTES, b"\0"))
-        self.written = _written(self._content)  # bitmap of the blocks that are not holes
+        given = self._content[: len(content) + -len(content) % ENTRY_BYTES]
+        self.written = _written(given)  # bitmap of the blocks that are not holes
 
     def entry(self, block: int, length_bytes: int) -> int:
         """The block's checksum. For a block that was never written, that of zeros."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 import trio
 
@@ -61,6 +63,19 @@ class ChunkQueues:
         if len(queue) == 1:
             turn.call()
         return turn
+
+    @contextmanager
+    def enter_idle(self, handles: Iterable[int]) -> Iterator[list[int]]:
+        """Hold the turns of those chunks that nobody works on. Yields their handles.
+
+        Nobody waits for a turn while holding another, so this cannot deadlock.
+        """
+        turns = {handle: self.enter(handle) for handle in handles if not self.busy(handle)}
+        try:
+            yield list(turns)
+        finally:
+            for turn in turns.values():
+                turn.leave()
 
     def busy(self, handle: int) -> bool:
         """Whether there is any work on that chunk."""

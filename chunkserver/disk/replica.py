@@ -116,10 +116,9 @@ class Replica:
         header = found[0][0]
         state = layout.state_after_stop(header, boot) if known is None else known
         header = replace(header, state=state)
-        table = BlockTable(file, sectors.read_start(file, TABLE_OFFSET, TABLE_BYTES))
-        size = file.size()
+        entries, size = sectors.read_start(file, TABLE_OFFSET, TABLE_BYTES), file.size()
         length = layout.true_length(header, size)
-        table.drop_beyond(length)
+        table = BlockTable(file, entries[: layout.block_count(length) * layout.ENTRY_BYTES])
         headers = Headers.found(file, found, header, boot)
         replica = cls(file, headers, Blocks(file, table, length, about), about)
         if known is None:

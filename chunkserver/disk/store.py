@@ -21,7 +21,6 @@ from __future__ import annotations
 import logging
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from itertools import groupby, islice
 from typing import NamedTuple, TypeVar
@@ -33,6 +32,8 @@ from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
+from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
+from chunkserver.disk.entries import together
 from chunkserver.disk.format import Header, block_bits, block_count, blocks_in
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
@@ -61,25 +62,6 @@ class Part(NamedTuple):
     offset: int
     data: memoryview
     checksums: bytes
-
-
-@dataclass(slots=True)
-class ReplicaEntry:
-    """One replica: its properties, and the open file if there is one."""
-
-    handle: int
-    directory: DataDir
-    version: int
-    generation: int
-    length_bytes: int
-    state: ReplicaState
-    replica: Replica | None = None
-    recovered: bool = False  # whether this process has created it, or recovered it after a stop
-    damaged: int = 0  # bitmap of its known damaged blocks
-    doubtful: int = 0  # bitmap of the blocks that are in doubt after a stop
-    # It is from an old copy of the disk, and was not opened since that is known.
-    distrusted: bool = False
-    unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
 
 
 class Store:
@@ -511,6 +493,14 @@ class Store:
         self.damage.gone(handle)
         await self._delete_spares(entry)
 
+    async def delete_together(self, handles: Iterable[int]) -> None:
+        """Delete up to `TOGETHER` replicas. Those that need more care are left to `delete`."""
+        found = [self._index[h] for h in handles if h in self._index and h not in self._spares]
+        entries = [entry for entry in found if entry.directory.writable]
+        for entry in entries:
+            self._close(entry)
+        await together(entries, ReplicaEntry.remove, lambda entry, _: self._give_up(entry))
+
     async def delete_spares(self) -> None:
         """Delete older replicas on disks that were away, if there are SETTLED ones on others."""
         for handle in list(self._spares):
@@ -655,11 +645,16 @@ class Store:
 
     # -- open files
 
+    async def open_together(self, handles: Iterable[int]) -> None:
+        """Open up to `TOGETHER` replicas that are about to be used. Errors wait for that use."""
+        with self.turns.enter_idle(handles) as idle:
+            entries = [self._index[handle] for handle in idle if handle in self._index]
+            closed = [one for one in entries if one.replica is None and one.directory.writable]
+            await together(closed, ReplicaEntry.open, self._has_opened)
+
     async def _opened(self, entry: ReplicaEntry) -> Replica:
-        known = entry.state if entry.recovered else None
-        work = partial(entry.directory.open, entry.handle, known=known)
         try:
-            replica = await entry.directory.lane.run(work, waits=True)
+            replica = await entry.directory.lane.run(entry.open, waits=True)
         except FileNotFoundError:
             raise self._vanished(entry) from None
         except OSError as error:
@@ -670,6 +665,10 @@ class Store:
             else:
                 self._note_unreadable(entry)
             raise self._named(error) from None
+        self._has_opened(entry, replica)
+        return replica
+
+    def _has_opened(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.recovered = True
         if entry.distrusted:
             replica.distrust()
@@ -679,7 +678,6 @@ class Store:
         self._keep_open(entry, replica)
         if replica.intent:
             self._uses(entry.handle)
-        return replica
 
     def _keep_open(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.replica = replica

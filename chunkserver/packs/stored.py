@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 
 from chunkserver.chain import check_version
+from chunkserver.disk.entries import TOGETHER
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
@@ -67,7 +68,12 @@ class StoredBodies:
 
     async def _describe(self, request: Request) -> ReplicaShapes:
         message: DescribeReplicas = request.message
-        return ReplicaShapes(tuple([await self._shape(*one) for one in message.replicas]))
+        shapes = []
+        for at in range(0, len(message.replicas), TOGETHER):
+            some = message.replicas[at : at + TOGETHER]
+            await self._store.open_together(handle for handle, _ in some)
+            shapes += [await self._shape(*one) for one in some]
+        return ReplicaShapes(tuple(shapes))
 
     async def _shape(self, handle: int, version: int) -> ReplicaShape | None:
         with suppress(Failure):

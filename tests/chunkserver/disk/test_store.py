@@ -180,6 +180,31 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     run(["umount", "--lazy", str(mountpoint)])  # lazy: also when the test failed half-way
 
 
+def test_work_on_several_replicas_skips_busy_and_failing_ones(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("vanished")
+
+    async def main() -> None:
+        store = store_on(RealEnv("one"), tmp_path, max_open_replicas=4)
+        await store.start()
+        for handle in range(1, 9):
+            await put(store, handle, 0, b"%d" % handle)
+        os.unlink(store.find(1).directory.replica_path(1))
+        async with store.turns.enter(2):
+            await store.open_together([1, 2, 3, 4, 99])
+        assert [h for h in range(1, 5) if store.find(h).replica] == [3, 4]
+        with store.turns.enter_idle([1, 2, 3, 3]) as idle:
+            await store.delete_together(idle)
+        assert [r.handle for r in store.reports()] == [1, 4, 5, 6, 7, 8]
+        assert bytes(await get(store, 4, 0, 1)) == b"4"
+        with pytest.raises(Failure, match="vanished"):
+            await get(store, 1, 0, 1)
+
+    trio.run(main)
+    assert len(list(tmp_path.glob("replicas/*/*"))) == 5
+
+
 async def _fill_up(store: Store) -> None:
     for i in range(1 << 20):
         await put(store, i // 64, i % 64 * BLOCK_BYTES, b"d" * BLOCK_BYTES)

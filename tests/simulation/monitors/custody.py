@@ -23,7 +23,7 @@ from chunkserver.resync.member import ResyncMember
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import EndSettling, ReplicaState
 from dfs.runtime.current import current_env
-from master.state import queries, replicas
+from master.state import packing, queries, replicas
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
@@ -45,6 +45,7 @@ class CustodyMonitor:
         taps.around(Media, "unlink", self._unlink)
         taps.around(Replica, "fence", self._fence)
         taps.replace(replicas, "_change", partial(self._changed, replicas._change))
+        taps.replace(packing, "_put", partial(self._changed, packing._put))
         taps.around(Replica, "_recover", self._recovered)
         taps.around(DataPath, "_with_version", self._with_version)
         taps.around(ResyncMember, "_serve", self._serve)

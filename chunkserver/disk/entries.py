@@ -1,0 +1,71 @@
+"""The entry of a replica in a server's index, and work on the files of several entries at once.
+
+An entry outlives the open file, so it keeps what the header on the disk may not say yet. Only the
+`Store` changes entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.replica import Replica
+from dfs.errors import Failure
+from dfs.messages.chunks import ReplicaState
+
+T = TypeVar("T")
+
+TOGETHER = 16  # replicas in one piece of work; more could make a slow disk seem stalled
+
+
+@dataclass(slots=True)
+class ReplicaEntry:
+    """One replica: its properties, and the open file if there is one."""
+
+    handle: int
+    directory: DataDir
+    version: int
+    generation: int
+    length_bytes: int
+    state: ReplicaState
+    replica: Replica | None = None
+    recovered: bool = False  # whether this process has created it, or recovered it after a stop
+    damaged: int = 0  # bitmap of its known damaged blocks
+    doubtful: int = 0  # bitmap of the blocks that are in doubt after a stop
+    # It is from an old copy of the disk, and was not opened since that is known.
+    distrusted: bool = False
+    unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
+
+    def open(self) -> Replica:
+        return self.directory.open(self.handle, known=self.state if self.recovered else None)
+
+    def remove(self) -> None:
+        self.directory.remove(self.handle)
+
+
+async def together(
+    entries: Sequence[ReplicaEntry],
+    work: Callable[[ReplicaEntry], T],
+    on_done: Callable[[ReplicaEntry, T], None],
+) -> None:
+    """Work on several replicas in one thread for each disk, and skip those for which it fails.
+
+    Passing work to a thread takes longer than opening or deleting a small file.
+    """
+
+    def attempt(some: list[ReplicaEntry]) -> list[tuple[ReplicaEntry, T]]:
+        done = []
+        for entry in some:
+            with suppress(OSError, Failure):
+                done.append((entry, work(entry)))
+        return done
+
+    for directory in dict.fromkeys(entry.directory for entry in entries):
+        some = [entry for entry in entries if entry.directory is directory]
+        if len(some) > 1:
+            for entry, result in await directory.lane.run(partial(attempt, some), waits=True):
+                on_done(entry, result)
