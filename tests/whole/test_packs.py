@@ -125,7 +125,8 @@ def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(cluster, job, monkey
         cluster.check()
         up()
         cluster.run("class", "apply", "/")
-        cluster.run("class", "set", "standard", f"/a{n}")
+        if job == "unpacking":
+            cluster.run("class", "set", "standard", f"/a{n}")
         cluster.run("class", "compact")
         cluster.until(lambda: is_safe(cluster))
         cluster.check()
