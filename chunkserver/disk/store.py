@@ -675,6 +675,8 @@ class Store:
             entry.distrusted = False
         replica.blocks.remember_damage(entry.damaged | replica.blocks.missing())
         replica.blocks.doubtful |= entry.doubtful
+        if replica.state > entry.state:  # no client may ever ask for it, as for a piece
+            self._queue_reports([entry.handle])
         self._keep_open(entry, replica)
         if replica.intent:
             self._uses(entry.handle)
