@@ -170,11 +170,12 @@ class SizeRecovery:
 
     async def _ask(self, handle: int, kept: _Kept, resyncer: Resyncer) -> Settled:
         """Have the chunk resynced under its next version. Raises UNAVAILABLE if that takes long."""
-        may_ask = kept.handle != handle and await resyncer.until_resynced((handle,), AGAIN_S)
+        may_ask = await resyncer.until_resynced((handle,), AGAIN_S)
         chunk = chunkmap.find_chunk(self._tables, handle)
         if chunk is None or chunk.fresh or chunk.packing is not None:
             return Settled(0, 0, 0)  # no size was ever stored in it
-        if may_ask:
+        # It may have been asked for in vain: a recovery can adopt a newer version meanwhile.
+        if may_ask and (kept.handle != handle or kept.answer is None):
             kept.handle, kept.after, kept.answer = handle, chunk.version, None
             resyncer.doubt(handle, chunk.version)
         with self._env.clock.move_on_after(AGAIN_S):

@@ -191,3 +191,32 @@ def test_each_part_is_needed(
     FAULTS[fault](monkeypatch)
     with pytest.raises(AssertionError, match="synced is missing"):
         run(tmp_path, kill_writer)
+
+
+def test_a_size_is_recovered_from_a_newer_version_than_the_dump_has(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        log = Log(cluster, 20)
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 3)
+            await cluster.world.start("writer", log.write)
+            dump = await sim_recovery.make_dump(cluster)
+            cluster.world.crash("writer")
+            await log.check(client)
+        await sim_recovery.lose_masters(cluster, 1, disks=True)
+        for name in list(cluster.storing):
+            cluster.world.crash(name, power_loss=False)
+        await sim_recovery.load(cluster, 1, dump)
+        await cluster.world.clock.sleep(15.0)  # the size is asked for before any server reports
+        for n in (1, 2, 3):
+            cluster.world.restart(f"chunkserver-{n}")
+        async with cluster.client("heir") as heir:
+            await sim_recovery.until_reported(cluster, heir, 3)
+            await sim_recovery.recovery(heir, finish=True)
+            await cluster.world.clock.sleep(10.0)  # until then a look-up shows the committed size
+            await log.check(heir)
+
+    simulate(tmp_path, scenario, masters=1)
