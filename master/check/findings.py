@@ -129,6 +129,7 @@ _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
         Kind.IN_FLUX: Severity.UNCHECKED,
         Kind.NOT_REPAIRED: Severity.UNCHECKED,
         Kind.QUARANTINED: Severity.NOTE,
+        Kind.EARLY_NOTE: Severity.NOTE,  # after the clocks were set back
     }
 )
 
