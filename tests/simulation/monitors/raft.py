@@ -323,6 +323,7 @@ class RaftMonitor:
         if node._core is before or store is None:
             return
         self._stage.reach["saw.installed"] += 1
+        self._logs.pop(name, None)  # the log is empty now, but the new file may name the same epoch
         if self._durably_applied(name) != index or node.applied_index != index:
             self._stage.broken("raft.snapshot", f"{name} installs {index}, and is elsewhere")
         if _content(store) != wanted:

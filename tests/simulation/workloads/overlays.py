@@ -154,9 +154,10 @@ class Overlays:
 
     async def _compare(self, known: _File, file: OpenFile, op: Op, *, is_own: bool) -> None:
         oldest = dict(known.synced)
-        if is_own and not loses_power(self._stage):
-            oldest |= dict.fromkeys(known.unsynced, -1)
         data = bytes(await file.read(0, SIZE)).ljust(SIZE, b"\0")
+        errors = file._state.errors  # the next call reports a write that has failed
+        if is_own and not loses_power(self._stage) and errors.raised == errors.count:
+            oldest |= dict.fromkeys(known.unsynced, -1)
         for at in CELLS:
             found, allowed = data[at : at + CELL_BYTES], known.values[at][oldest[at] :]
             if found not in allowed:
