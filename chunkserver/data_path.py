@@ -38,6 +38,7 @@ from dfs.messages.chunks import (
     InspectReplica,
     ReadChunk,
     ReplicaInfo,
+    ReplicaState,
     SyncChunk,
     WriteChunk,
 )
@@ -333,6 +334,10 @@ class DataPath:
     # -- inside
 
     async def _found_or_made(self, message: WriteChunk | CutChunk | ClearBlocks) -> ReplicaEntry:
+        if message.create and self._store.has(message.handle):
+            entry = self._store.find(message.handle)
+            if entry.state is ReplicaState.JOINING and entry.version <= message.version:
+                await self._store.delete(message.handle)  # it has nothing that was acknowledged
         if message.create and not self._store.has(message.handle):
             return await self._store.create(message.handle, message.version, message.generation)
         return self._store.find(message.handle)

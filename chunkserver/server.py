@@ -29,7 +29,7 @@ from chunkserver.snapshot_sync import fence_while_away, sync_frozen
 from dfs.config import Chunkserver
 from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
-from dfs.messages.cluster import FetchReplica, SettleChunk
+from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
 from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
@@ -103,6 +103,7 @@ class ChunkServer:
                 self._address,
                 {
                     SettleChunk: source.handle,
+                    FenceFresh: member.fence_fresh,
                     FetchReplica: copier.handle,
                     SyncFrozen: partial(sync_frozen, self.store, data_path.fence),
                     **data_path.fence.handlers(),

@@ -32,6 +32,7 @@ from dfs.messages.chunks import (
     ReplicaTable,
     SettleBlocks,
 )
+from dfs.messages.cluster import FenceFresh, ReplicaReport
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Reply, Request
 
@@ -67,6 +68,18 @@ class ResyncMember:
                 state = ReplicaState.JOINING if joining else state
                 await self._store.change(entry, lambda r: r.fence(version, state), waits=True)
             return await self._store.run(entry, describe)
+
+    async def fence_fresh(self, request: Request) -> ReplicaReport:
+        """Handle `FenceFresh`."""
+        message: FenceFresh = request.message
+        handle, version, joining = message.handle, message.version, ReplicaState.JOINING
+        async with self._store.turns.enter(handle):
+            if not self._store.has(handle):
+                await self._store.create(handle, version, 0, joining)
+            entry = self._store.find(handle)
+            if entry.state is joining and entry.version < version:
+                await self._store.change(entry, lambda r: r.fence(version, joining), waits=True)
+            return self._store.reports([handle])[0]
 
     async def _to_fence(self, handle: int, version: int, joining: bool) -> ReplicaEntry:
         if joining:

@@ -2,7 +2,8 @@
 
 A chunkserver keeps one connection to the leading master. It registers, reports its replicas in
 pages, and then sends heartbeats. The master sends its own requests over the same connection
-(`SettleChunk`, `FetchReplica`, `DeleteReplicas`). Masters exchange Raft messages and snapshots.
+(`SettleChunk`, `FetchReplica`, `DeleteReplicas` and others). Masters exchange Raft messages and
+snapshots.
 """
 
 from __future__ import annotations
@@ -228,6 +229,17 @@ class Settled(Message, tag=151):
     note: int = 0
     end_bytes: int = 0
     blocks: int = 0
+
+
+class FenceFresh(Message, tag=459):
+    """No write under an older version of this fresh chunk shall succeed here. From level 4 on.
+
+    A server without a complete replica keeps an empty JOINING one of that version, durably. The
+    first write replaces it. Answers the `ReplicaReport` of what the server has now.
+    """
+
+    handle: int
+    version: int
 
 
 class FetchReplica(Message, tag=152):

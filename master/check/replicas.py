@@ -78,7 +78,8 @@ def serving(row: Row) -> dict[int, ListedReplica]:
         if chunk is not None and server in chunk.servers:
             problem = _judge(row, chunk, server)
             is_unversioned = is_of_pack(row.handle) and replica.state != ReplicaState.JOINING
-            if problem is None or problem.kind in _READABLE + _BEHIND * is_unversioned:
+            is_readable = problem is None or problem.kind in _READABLE + _BEHIND * is_unversioned
+            if is_readable and replica.state != ReplicaState.JOINING:
                 found[server] = replica
     return found
 
@@ -103,6 +104,8 @@ def _judge(row: Row, chunk: Chunk, server: int) -> Found | None:
         text = f"the replica on chunkserver {server} is missing"
         found = _about(chunk, Kind.MISSING_REPLICA, text, server, remedy=True)
         return None if chunk.fresh else found
+    if chunk.fresh and replica.state == ReplicaState.JOINING:
+        return None  # the first write replaces it
     if replica.disk_state == DiskState.DEAD or (row.verified and not replica.digest):
         text = f"the replica on chunkserver {server} cannot be read"
         return _about(chunk, Kind.MISSING_REPLICA, text, server, remedy=True)

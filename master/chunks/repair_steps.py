@@ -6,17 +6,22 @@ and the other members are resynced. Both succeed only once the chunk's new versi
 interrupted step leaves a state from which the next plan can start.
 
 A fresh chunk has no data to copy. The target becomes a member without a replica, like the others,
-and the first writer creates all replicas.
+and the first writer creates all replicas. That writer may still have the old set. So the members
+are fenced although they have no replicas. Otherwise the old ones would take its data, while the
+new ones counted as copies.
 """
 
 from __future__ import annotations
+
+from contextlib import suppress
 
 import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState
-from dfs.messages.cluster import FetchReplica
+from dfs.messages.cluster import FenceFresh, FetchReplica
 from dfs.messages.common import Refused
+from dfs.upgrade.levels import AT_REST
 from master.chunks.repair_plan import Copy, Remove
 from master.chunks.repair_queue import is_repairable
 from master.chunks.replica_notes import MISSING, Note
@@ -25,6 +30,7 @@ from master.chunks.servers import Chunkservers
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
+from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.replicas import next_version
 
@@ -81,7 +87,7 @@ class RepairSteps:
         """Remove these members. Returns whether the others serve the chunk. Raises Failure."""
         staying = tuple(s for s in chunk.servers if s not in step.servers)
         changed = await self._commit(chunk, staying)
-        return changed is not None and await self._resynced(changed)
+        return changed is not None and await self._served(changed)
 
     async def _join(self, handle: int, target: int, *, has_copy: bool) -> bool:
         for _ in range(JOIN_ATTEMPTS):
@@ -94,7 +100,7 @@ class RepairSteps:
             servers = chunk.servers if target in chunk.servers else (*chunk.servers, target)
             changed = await self._commit(chunk, servers)
             if changed is not None:
-                resynced = await self._resynced(changed)
+                resynced = await self._served(changed)
                 return resynced and target not in self._notes.of(handle)
         raise Failure(Code.UNAVAILABLE, f"chunk {handle:x}: its replica set kept changing")
 
@@ -111,12 +117,35 @@ class RepairSteps:
         self._resync.changed(now.handle, now.version)
         return now
 
-    async def _resynced(self, chunk: Chunk) -> bool:
+    async def _served(self, chunk: Chunk) -> bool:
+        """Wait until no older version than this one can be written. Raises Failure."""
+        await self._resynced(chunk)
+        if chunk.fresh and level_at_least(self._tables, AT_REST) and await self._is_behind(chunk):
+            self._resync.doubt(chunk.handle, chunk.version)
+            await self._resynced(chunk)
+        return True
+
+    async def _is_behind(self, chunk: Chunk) -> bool:
+        """Fence a fresh chunk. Returns whether it was written under an older version first."""
+        found = dict[int, Note]()
+        message, timeout_s = FenceFresh(chunk.handle, chunk.version), self._limits.settle_timeout_s
+        for server in chunk.servers:
+            with suppress(Failure):  # one fence is enough, since a write needs all members
+                replica = await self._chunkservers.order(server, message, timeout_s=timeout_s)
+                found[server] = Note(replica.version, replica.state, replica.damaged)
+                if replica.state != ReplicaState.JOINING and replica.version >= chunk.version:
+                    return False
+        if all(note.is_no_copy for note in found.values()):
+            return False
+        for server, note in found.items():
+            self._notes.put(chunk.handle, server, note)
+        return True
+
+    async def _resynced(self, chunk: Chunk) -> None:
         timeout_s = 2 * self._limits.settle_timeout_s
         if not await self._resync.until_resynced((chunk.handle,), timeout_s):
             text = f"chunk {chunk.handle:x}: version {chunk.version} was not resynced in time"
             raise Failure(Code.TIMEOUT, text)
-        return True
 
     def _address(self, server: int) -> str:
         entry = queries.server_entry(self._tables, server)

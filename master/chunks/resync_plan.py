@@ -99,7 +99,7 @@ def decide(
     usable = [m for m in members if m.present and m.failures < FAILURES_MAX and not m.ahead]
     sources = [m for m in usable if m.complete]
     if not sources:
-        if fresh and all(m.present and m.version == 0 for m in members):
+        if fresh and all(m.present and not m.complete and not m.ahead for m in members):
             return None
         return Wait(patience.lost_wait_s, "no complete replica is here")
     source = min(sources, key=_badness)

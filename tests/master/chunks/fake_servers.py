@@ -35,6 +35,7 @@ from dfs.messages.cluster import (
     DeleteReplicas,
     DiskReport,
     Emptying,
+    FenceFresh,
     FetchReplica,
     Heartbeat,
     Registered,
@@ -138,6 +139,7 @@ class FakeServer:
     async def _serve(self, env: Env, endpoint: Endpoint, master: str) -> None:
         orders: Handlers = {
             SettleChunk: self._ordered,
+            FenceFresh: self._fence_fresh,
             FetchReplica: self._ordered,
             DeleteReplicas: self._ordered,
         }
@@ -248,6 +250,13 @@ class FakeServer:
         else:
             assert replica.state != STATES.JOINING, "it holds no complete replica"
             replica.state = max(replica.state, STATES.UNSETTLED)
+
+    def _fence_fresh(self, request: Request) -> ReplicaReport:
+        handle, version = request.message.handle, request.message.version
+        replica = self.replicas.setdefault(handle, FakeReplica(version, "", STATES.JOINING))
+        if replica.state == STATES.JOINING:
+            replica.version = max(replica.version, version)
+        return ReplicaReport(handle, replica.version, len(replica.content), replica.state)
 
     async def _fetch(self, message: FetchReplica) -> Done:
         for address in message.sources:

@@ -1,0 +1,79 @@
+"""Chunks that have no replicas yet, while their sets change and their writer has an old one."""
+
+from __future__ import annotations
+
+import pytest
+
+from dfs.messages.chunks import ReplicaState
+from dfs.messages.cluster import ServerMode, SetServerMode
+from master.chunks.repair_steps import RepairSteps
+from master.state import queries
+from tests.client.scene import create
+from tests.simulation.taps import Taps
+from tests.support.scenarios import content
+from tests.support.sim_packs import Packs, simulate
+from tests.support.sim_replicas import kinds, store_of
+
+DATA = content(1, 100_000)
+
+
+async def fresh_file(p: Packs):
+    """Return an open file, and the location of its first chunk, which is not written yet."""
+    file = await create(p.client)
+    location = await file._state._locations.for_write(0)
+    await p.client.commit()
+    return file, location
+
+
+async def drain(p: Packs, location) -> None:
+    first = location.replicas[0].server
+    await p.client.cluster_call(SetServerMode(first, int(ServerMode.DRAINING)))
+    await p.until(lambda: first not in queries.chunk_by_handle(p.tables, location.handle).servers)
+    await p.world.clock.sleep(1.0)
+
+
+def stored(p: Packs, handle: int) -> list[tuple[int, int]]:
+    """Return length and state of each member's replica, if it has the chunk's version."""
+    chunk = queries.chunk_by_handle(p.tables, handle)
+    reports = (r for server in chunk.servers for r in store_of(p.cluster, server).reports([handle]))
+    return [(one.length_bytes, one.state) for one in reports if one.version == chunk.version]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, restarts, expected_logs):
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        await drain(p, location)
+        assert kinds(await p.cluster.fsck(p.client)) == []
+        for name in list(p.cluster.storing) if restarts else ():
+            p.world.restart(name)
+            await p.world.clock.sleep(2.0)
+        await file.write(0, DATA)
+        await file.sync()
+        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
+        await file.close()
+
+    simulate(tmp_path, 4, scenario)
+
+
+def test_a_write_before_the_fence_is_copied_before_a_member_leaves(tmp_path, expected_logs):
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+
+        async def write_first(original, steps, chunk):
+            if not file.size_bytes:
+                await file.write(0, DATA)
+                await file.sync()
+            return await original(steps, chunk)
+
+        with Taps() as taps:
+            taps.around(RepairSteps, "_is_behind", write_first)
+            await drain(p, location)
+        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
+        await file.close()
+
+    simulate(tmp_path, 4, scenario)
