@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 import sys
 
 import pytest
+import trio
 
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
+from tests.simulation.world import World
 from tests.support.daily_profiles import DUE
 
 SECONDS = 5.0
@@ -32,3 +35,32 @@ def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -
     assert printed[0] == here.line
     reached = ", ".join(f"{name} {here.reach[name]}" for name in sorted(here.reach))
     assert f"reached: {reached}" in printed
+
+
+@pytest.mark.parametrize("by", ["one scope", "nested scopes", "equal deadlines"])
+def test_the_order_of_cancellations_does_not_depend_on_addresses(by: str) -> None:
+    """A cancellation has effects before its task runs: a cancelled call tells its peer."""
+    began: list[int] = []
+    cancelled: list[int] = []
+
+    async def wait(number: int) -> None:
+        def abort(_: object) -> trio.lowlevel.Abort:
+            cancelled.append(number)
+            return trio.lowlevel.Abort.SUCCEEDED
+
+        began.append(number)
+        await trio.lowlevel.wait_task_rescheduled(abort)
+
+    async def wait_in_scope(number: int) -> None:
+        with trio.move_on_at(1.0 if by == "equal deadlines" else math.inf):
+            await wait(number)
+
+    async def main() -> None:
+        with trio.move_on_at(2.0):
+            async with trio.open_nursery() as nursery:
+                for number in range(200):
+                    nursery.start_soon(wait if by == "one scope" else wait_in_scope, number)
+
+    World(SEED).run(main)
+    expected = {"one scope": sorted(began), "nested scopes": began[::-1], "equal deadlines": began}
+    assert cancelled == expected[by]

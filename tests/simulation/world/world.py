@@ -3,7 +3,7 @@
 Everything random comes from the seed, each consumer drawing from a source of its own (named, not
 numbered), so that one more draw in one place leaves the others alone. trio's scheduler is seeded
 too; both its switches are needed (`_ALLOW_DETERMINISTIC_SCHEDULING` sorts each batch of tasks by
-age, the seed shuffles it).
+age, the seed shuffles it). `ordering` fixes the order of cancellations.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from tests.simulation.world.disk import Media, SimDisk
 from tests.simulation.world.env import NodeEnded, SimEnv
 from tests.simulation.world.holding import Holding
 from tests.simulation.world.network import ANY, Fabric, SimNetwork
+from tests.simulation.world.ordering import ordered_cancellation
 from tests.simulation.world.timeline import NodeClock, Timeline
 
 log = logging.getLogger(__name__)
@@ -79,7 +80,8 @@ class World:
         self.timeline.limit_s = limit_s
         # In a context of its own: the caller may be a node, whose pauses would hold `main` back.
         begin = partial(trio.run, self._run, main, clock=self.timeline.clock)
-        result: outcome.Maybe[T] = contextvars.Context().run(begin)
+        with ordered_cancellation():
+            result: outcome.Maybe[T] = contextvars.Context().run(begin)
         if self._failure is not None:
             raise self._failure
         return result.unwrap()
