@@ -268,11 +268,13 @@ def test_an_unpacked_chunk_survives_a_power_cut(tmp_path: Path) -> None:
         await p.until(lambda: not p.packs())
         for name in p.cluster.storing:
             p.world.crash(name, power_loss=True)
+            p.world.isolate(name)  # or a resync completes a replica before it is looked at
             p.world.restart(name)
         await p.world.clock.sleep(0.1)
         states = [r.state for one in p.cluster.storing.values() for r in one.store.reports()]
         assert len(states) >= 3 * len(p.files)
         assert ReplicaState.JOINING not in states
+        p.world.heal()
 
     play(tmp_path, 3, scenario)
 
