@@ -10,6 +10,7 @@ from dfs.client.file.write_errors import WriteErrors
 from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
+from dfs.errors import Code, Failure
 from master.clients.sessions import LiveSessions
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps
@@ -57,13 +58,15 @@ def tell_no_program_what_was_lost(taps: Taps) -> None:
     """fsync succeeds on a file whose unsynced data was lost with the session."""
 
     def lose(original: Callable[..., None], self: FileState) -> None:
-        add, WriteErrors.add = WriteErrors.add, lambda *_: None  # type: ignore[method-assign]
-        try:
-            original(self)
-        finally:
-            WriteErrors.add = add  # type: ignore[method-assign]
+        original(self)
         self.lost = None
 
+    def add(original: Callable[..., None], self: WriteErrors, failure: Failure) -> None:
+        # The loss is counted for dirty data, for uncommitted changes and for each failed packet.
+        if failure.code is not Code.NO_SESSION:
+            original(self, failure)
+
+    taps.around(WriteErrors, "add", add)
     taps.around(FileState, "lose", lose)
 
 
