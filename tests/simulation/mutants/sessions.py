@@ -48,7 +48,7 @@ def keep_sessions_for_ever(taps: Taps) -> None:
     taps.replace(LiveSessions, "expired", lambda self, now: [])
 
 
-@mutant("sessions", "an open file", "sessions", "open files", seeds=1)
+@mutant("sessions", "an open file", "sessions", "open files", seeds=5)
 def lose_the_session_quietly(taps: Taps) -> None:
     """A client whose session has ended goes on with its open files under a new one."""
 
