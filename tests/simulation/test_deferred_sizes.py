@@ -206,6 +206,7 @@ def test_a_size_is_recovered_from_a_newer_version_than_the_dump_has(
             dump = await sim_recovery.make_dump(cluster)
             cluster.world.crash("writer")
             await log.check(client)
+        await cluster.world.clock.sleep(60.0)  # until a restart leaves no replica in doubt
         await sim_recovery.lose_masters(cluster, 1, disks=True)
         for name in list(cluster.storing):
             cluster.world.crash(name, power_loss=False)

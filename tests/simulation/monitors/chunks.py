@@ -262,7 +262,8 @@ class ChunkMonitor:
         if leader and directory._env is self._life(name):
             tables = self._stage.cluster.running[leader].tables
             self._check_grace(tables, name, handle)
-            if queries.replica_version(tables, handle, int(name.split("-")[1])) is not None:
+            version = queries.replica_version(tables, handle, int(name.split("-")[1]))
+            if version is not None and not self._is_fence(tables, name, handle):
                 text = f"{name} deletes its replica of chunk {handle:x}, which {leader} refers to"
                 self._stage.broken("chunks.deleted", text)
         original(directory, handle)
@@ -270,6 +271,12 @@ class ChunkMonitor:
     def _hold(self, original: Callable[..., None], jobs: Jobs, job: Job, replicas: Any) -> None:
         self._planned.update(replicas)
         original(jobs, job, replicas)
+
+    def _is_fence(self, tables: Tables, name: str, handle: int) -> bool:
+        """Whether the replica is one that the first write of a fresh chunk replaces."""
+        entry = self._stage.cluster.storing[name].store._index.get(handle)
+        is_joining = entry is not None and entry.state is ReplicaState.JOINING
+        return is_joining and queries.chunk_by_handle(tables, handle).fresh
 
     def _is_spare(self, name: str, directory: DataDir, handle: int) -> bool:
         """Whether the server has a newer replica of the chunk on another disk."""
