@@ -109,7 +109,8 @@ class Copier:
                 await self._store.change(entry, lambda r: r.shrink(length_bytes), waits=True)
 
     def _must_be_joining(self, message: FetchReplica, entry: ReplicaEntry) -> None:
-        if entry.version != message.version or entry.state is not ReplicaState.JOINING:
+        is_ours = self._store.find(message.handle) is entry  # a first write may have replaced it
+        if not is_ours or entry.version != message.version or entry.state != ReplicaState.JOINING:
             text = f"chunk {message.handle:x} went on to version {entry.version} here"
             raise Failure(Code.STALE_VERSION, text)
 

@@ -168,6 +168,9 @@ class ResyncMember:
         message: ReadTable = request.message
         async with self._store.turns.enter(message.handle):
             entry = self._store.find(message.handle)
+            if entry.state is ReplicaState.JOINING:  # perhaps only the fence of a fresh chunk
+                text = f"{self._address} has no complete replica of chunk {entry.handle:x}"
+                raise Failure(Code.NO_REPLICA, text, detail=self._address)
             check_version(entry, message.version)
             return await self._store.run(entry, describe)
 

@@ -13,11 +13,9 @@ new ones counted as copies.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 import trio
 
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import FenceFresh, FetchReplica
 from dfs.messages.common import Refused
@@ -85,6 +83,8 @@ class RepairSteps:
 
     async def remove(self, chunk: Chunk, step: Remove) -> bool:
         """Remove these members. Returns whether the others serve the chunk. Raises Failure."""
+        if await self._catches_up(chunk):  # an earlier step may have ended before its fence
+            return False
         staying = tuple(s for s in chunk.servers if s not in step.servers)
         changed = await self._commit(chunk, staying)
         return changed is not None and await self._served(changed)
@@ -120,17 +120,24 @@ class RepairSteps:
     async def _served(self, chunk: Chunk) -> bool:
         """Wait until no older version than this one can be written. Raises Failure."""
         await self._resynced(chunk)
-        if chunk.fresh and level_at_least(self._tables, AT_REST) and await self._is_behind(chunk):
-            self._resync.doubt(chunk.handle, chunk.version)
-            await self._resynced(chunk)
+        await self._catches_up(chunk)
+        return True
+
+    async def _catches_up(self, chunk: Chunk) -> bool:
+        """Fence a fresh chunk. Returns whether it had to be resynced instead. Raises Failure."""
+        may_fence = chunk.fresh and level_at_least(self._tables, AT_REST)
+        if not may_fence or not await self._is_behind(chunk):
+            return False
+        self._resync.doubt(chunk.handle, chunk.version)
+        await self._resynced(chunk)
         return True
 
     async def _is_behind(self, chunk: Chunk) -> bool:
-        """Fence a fresh chunk. Returns whether it was written under an older version first."""
+        """Fence the members. Returns whether one was written under an older version first."""
         found = dict[int, Note]()
         message, timeout_s = FenceFresh(chunk.handle, chunk.version), self._limits.settle_timeout_s
-        for server in chunk.servers:
-            with suppress(Failure):  # one fence is enough, since a write needs all members
+        for server in filter(self._chunkservers.connected, chunk.servers):
+            with ignoring(Code.DISK):  # then it takes no write either
                 replica = await self._chunkservers.order(server, message, timeout_s=timeout_s)
                 found[server] = Note(replica.version, replica.state, replica.damaged)
                 if replica.state != ReplicaState.JOINING and replica.version >= chunk.version:

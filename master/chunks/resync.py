@@ -27,7 +27,7 @@ from functools import partial
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.messages.chunks import InspectReplica
+from dfs.messages.chunks import InspectReplica, ReplicaState
 from dfs.messages.cluster import ServerMode, SettleChunk, Settled
 from dfs.messages.common import Refused
 from dfs.rpc import Pool
@@ -354,14 +354,14 @@ class Resync:
             self._succeeded(entry, order, version, answer)
 
     async def _has_none(self, server: int, handle: int) -> bool:
-        """Whether the server says that it has no replica."""
+        """Whether the server says that it has no complete replica."""
         assert self._pool is not None, "set by `run`"
         message, timeout_s = InspectReplica(handle), self._limits.server_silence_s
         try:
-            await self._pool.call(self._address(server), message, timeout_s=timeout_s)
+            found = await self._pool.call(self._address(server), message, timeout_s=timeout_s)
         except Failure as error:
             return error.code is Code.NO_REPLICA
-        return False
+        return bool(found.message.state == ReplicaState.JOINING)
 
     def _must_raise(self, entry: PendingResync, chunk: Chunk, order: Order) -> bool:
         uncounted = order.lost and not entry.lost

@@ -99,7 +99,8 @@ def decide(
     usable = [m for m in members if m.present and m.failures < FAILURES_MAX and not m.ahead]
     sources = [m for m in usable if m.complete]
     if not sources:
-        if fresh and all(m.present and not m.complete and not m.ahead for m in members):
+        unwritten = (m.version == 0 or m.state == ReplicaState.JOINING for m in members)
+        if fresh and all(m.present for m in members) and all(unwritten):
             return None
         return Wait(patience.lost_wait_s, "no complete replica is here")
     source = min(sources, key=_badness)

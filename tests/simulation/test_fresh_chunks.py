@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import ServerMode, SetServerMode
 from master.chunks.repair_steps import RepairSteps
@@ -25,8 +26,8 @@ async def fresh_file(p: Packs):
     return file, location
 
 
-async def drain(p: Packs, location) -> None:
-    first = location.replicas[0].server
+async def drain(p: Packs, location, member: int = 0) -> None:
+    first = location.replicas[member].server
     await p.client.cluster_call(SetServerMode(first, int(ServerMode.DRAINING)))
     await p.until(lambda: first not in queries.chunk_by_handle(p.tables, location.handle).servers)
     await p.world.clock.sleep(1.0)
@@ -73,6 +74,49 @@ def test_a_write_before_the_fence_is_copied_before_a_member_leaves(tmp_path, exp
         with Taps() as taps:
             taps.around(RepairSteps, "_is_behind", write_first)
             await drain(p, location)
+        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
+        await file.close()
+
+    simulate(tmp_path, 4, scenario)
+
+
+def test_a_fenced_chunk_keeps_its_version_and_can_be_moved_again(tmp_path, expected_logs):
+    expected_logs("has no (complete )?replica|no source")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        for member in (0, 1):
+            await drain(p, location, member)
+        version = queries.chunk_by_handle(p.tables, location.handle).version
+        await p.world.clock.sleep(4 * p.cluster.knobs.unknown_grace_s)
+        assert queries.chunk_by_handle(p.tables, location.handle).version == version
+        assert await p.cluster.until_redundant(5)
+        await file.close()
+
+    simulate(tmp_path, 5, scenario)
+
+
+def test_no_member_leaves_after_a_missed_fence(tmp_path, expected_logs):
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        leaving, missed = location.replicas[0].server, []
+
+        async def miss_once(original, steps, chunk):
+            if missed:
+                assert leaving in chunk.servers or stored(p, chunk.handle)
+                return await original(steps, chunk)
+            missed.append(chunk)
+            await file.write(0, DATA)  # to the old set; its commit is yet to come
+            file._state.send_all()
+            await p.world.clock.sleep(0.1)
+            raise Failure(Code.TIMEOUT, "no answer")
+
+        with Taps() as taps:
+            taps.around(RepairSteps, "_is_behind", miss_once)
+            await drain(p, location)
+        await file.sync()
         assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
         await file.close()
 

@@ -22,7 +22,7 @@ from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client import classes
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.messages.chunks import ReplicaInfo
+from dfs.messages.chunks import ReplicaInfo, ReplicaState
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, Replica
 
@@ -129,7 +129,8 @@ async def _inspect(session: CommandSession, location: ChunkLocation, replica: Re
         # The first write creates the replica.
         is_expected = error.code is Code.NO_REPLICA and location.fresh
         return Inspected(replica, None, "" if is_expected else error.message)
-    return Inspected(replica, found)
+    is_fence = location.fresh and found.state == ReplicaState.JOINING
+    return Inspected(replica, None if is_fence else found, "")
 
 
 def report(

@@ -277,7 +277,8 @@ class FakeServer:
         replica = self.replicas.get(request.message.handle)
         if replica is None:
             raise Failure(Code.NO_REPLICA, "none here", detail=self.address)
-        return ReplicaInfo(request.message.handle, replica.version, 0, len(replica.content), 0)
+        about = replica.version, 0, len(replica.content), 0, replica.state
+        return ReplicaInfo(request.message.handle, *about)
 
     def _list(self, message: ListReplicas) -> ReplicaPage:
         found = [

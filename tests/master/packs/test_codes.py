@@ -138,3 +138,19 @@ def test_packs_move_to_the_tier_of_their_class(tmp_path) -> None:
         await p.until(lambda: sorted(p.servers(p.packs()[0])) == [4, 5, 6])
 
     simulate(tmp_path, 6, scenario, tiers=dict.fromkeys((4, 5, 6), "cold"))
+
+
+def test_a_piece_that_opens_unsettled_is_rebuilt(tmp_path, expected_logs) -> None:
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        pack = await one_pack(p)
+        server, handle = p.servers(pack)[0], pack.body.handles[0]
+        p.world.restart(f"chunkserver-{server}")
+        await p.world.clock.sleep(3)
+        for slot in (0, 1):  # the one that is left is from the piece's creation
+            p.world.disk(f"chunkserver-{server}").flip_bit(p.path(server, handle), 512 * slot + 20)
+        await p.check()
+        await p.until(lambda: handle not in p.packs()[0].body.handles)
+
+    simulate(tmp_path, 7, scenario)
