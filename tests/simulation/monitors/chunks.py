@@ -261,9 +261,11 @@ class ChunkMonitor:
         self._versions.pop((name, handle), None)
         if leader and directory._env is self._life(name):
             tables = self._stage.cluster.running[leader].tables
-            self._check_grace(tables, name, handle)
+            is_fence = self._is_fence(tables, name, handle)
+            if not is_fence:
+                self._check_grace(tables, name, handle)
             version = queries.replica_version(tables, handle, int(name.split("-")[1]))
-            if version is not None and not self._is_fence(tables, name, handle):
+            if version is not None and not is_fence:
                 text = f"{name} deletes its replica of chunk {handle:x}, which {leader} refers to"
                 self._stage.broken("chunks.deleted", text)
         original(directory, handle)
@@ -276,7 +278,8 @@ class ChunkMonitor:
         """Whether the replica is one that the first write of a fresh chunk replaces."""
         entry = self._stage.cluster.storing[name].store._index.get(handle)
         is_joining = entry is not None and entry.state is ReplicaState.JOINING
-        return is_joining and queries.chunk_by_handle(tables, handle).fresh
+        chunk = queries.chunk_by_handle(tables, handle) if is_joining else None
+        return chunk is not None and chunk.fresh
 
     def _is_spare(self, name: str, directory: DataDir, handle: int) -> bool:
         """Whether the server has a newer replica of the chunk on another disk."""
