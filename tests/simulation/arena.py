@@ -13,6 +13,7 @@ Dead nodes are started again after some time, whatever ended them (`supervise`).
 
 from __future__ import annotations
 
+import math
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Callable
@@ -22,6 +23,7 @@ import trio
 
 from dfs.client import Client, open_client
 from dfs.client.masters.sessions import Sessions
+from dfs.config import ClientLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.metadata import Submit
@@ -143,6 +145,8 @@ class Arena:
             yield
             await self._until_noticed()
             await self.cluster.until_redundant(4 * WHOLE_WAIT_S)
+            if self.stage.plan.stall_max_s < math.inf:  # the bound is for one loss in one call
+                await self.pass_time(ClientLimits.data_timeout_s)
 
     async def until_verified(self, name: str) -> None:
         """Let a chunkserver verify all its replicas until none is damaged any more."""
