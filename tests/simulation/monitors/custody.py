@@ -40,6 +40,7 @@ class CustodyMonitor:
 
     def attach(self, taps: Taps) -> None:
         taps.around(DataDir, "remove", self._allowing)
+        taps.around(DataDir, "remove_durably", self._moved)
         taps.around(DataDir, "create", self._allowing)  # frees what it could not make
         taps.around(Quarantine, "_remove", self._from_quarantine)
         taps.around(Media, "unlink", self._unlink)
@@ -60,6 +61,14 @@ class CustodyMonitor:
             return original(*arguments, **named)
         finally:
             self._allowed -= 1
+
+    def _moved(self, original: Callable[..., None], directory: DataDir, handle: int) -> None:
+        """The server's other disk has the replica by now, or its finished copy."""
+        files = self._stage.world.disk(directory._env.name).files("/")
+        if sum(path.endswith(f"/{handle:016x}") for path in files) < 2:
+            text = f"{directory.replica_path(handle)} is deleted before it has moved"
+            self._stage.broken("chunks.quarantine", text)
+        self._allowing(original, directory, handle)
 
     def _from_quarantine(
         self, original: Callable[..., None], quarantine: Quarantine, kept: QuarantineEntry
