@@ -7,7 +7,7 @@ crash.
 
 This module answers `FenceReplica`, `SettleBlocks`, `EndSettling`, `ReadFenced` and `ReadTable` (see
 `dfs.messages.chunks`), each in the chunk's turn. `source` decides what to send, and `copy` does so
-for new replicas.
+for new replicas. It also answers the leader's `FenceFresh`, for a chunk that has no replicas yet.
 """
 
 from __future__ import annotations
