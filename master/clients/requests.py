@@ -121,6 +121,7 @@ class Clients:
                 admit_old_client(self._tables, self._leases, session)
         else:
             introduced = self._leases.hear(session, connection)
+            live.confirmed |= introduced
         now_ns = self._raft.clock.now_ns()
         small_files, full = (
             self._disk_space.has_for_contents(),

@@ -2,7 +2,8 @@
 
 Only the leader has this, in memory. For a new leader all sessions count as just heard, and their
 open inodes are unknown. No orphan may be removed until each session has reported what it has open
-(`RegisterOpens`), or has expired.
+(`RegisterOpens`), or has expired. Its first report does not count for that: it may have been sent
+long before this leader was elected, and delayed. A heartbeat after it follows this leader's answer.
 
 The notice of a close may be lost with its connection. So an inode that is missing from two reports
 in a row counts as closed. It may be missing from one report only because the answer to its open was
@@ -29,6 +30,7 @@ class LiveSession:
     ttl_s: float
     dropped: bool = False
     registered: bool = False
+    confirmed: bool = False  # it has sent a report since this leader first answered it
     registrations: int = 0
     # inode -> number of the last report that had it
     opens: dict[int, int] = field(default_factory=dict)
@@ -55,7 +57,8 @@ class LiveSessions:
 
     def begin(self, session: int, now: float, release: Release = UNREPORTED) -> None:
         """Add a new session, which has nothing open."""
-        self._live[session] = LiveSession(now, self._ttl_s, registered=True, release=release)
+        self._live[session] = live = LiveSession(now, self._ttl_s, release=release)
+        live.registered = live.confirmed = True
 
     def end(self, session: int) -> None:
         self._live.pop(session, None)
@@ -135,8 +138,8 @@ class LiveSessions:
         return max(0.0, min(until, default=now + self._ttl_s) - now)
 
     def all_registered(self) -> bool:
-        """Whether all sessions have reported their open inodes, so that orphans can be found."""
-        return all(live.registered for live in self._live.values())
+        """Whether the open inodes of all sessions are known, so that orphans can be found."""
+        return all(live.confirmed for live in self._live.values())
 
     def below(self, level: int) -> int:
         """How many of their clients do not know that level, as far as is known."""

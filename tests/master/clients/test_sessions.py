@@ -26,9 +26,11 @@ def test_an_unknown_session_is_told_so() -> None:
 
 def test_a_new_leader_judges_no_orphan_before_every_session_said_what_it_has_open() -> None:
     sessions = LiveSessions(10, [7, 8], now=100)
-    sessions.register(7, [41], now=101)
+    sessions.register(7, [41], now=101).confirmed = True
     assert not sessions.all_registered()
-    sessions.register(8, [], now=102)
+    live = sessions.register(8, [], now=102)
+    assert not sessions.all_registered()
+    live.confirmed = True
     assert sessions.all_registered()
     assert sessions.is_open(41)
     assert not sessions.is_open(42)
