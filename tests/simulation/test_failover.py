@@ -7,9 +7,13 @@ from pathlib import Path
 import trio
 
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Create, MakeDirectory
+from dfs.messages.metadata import RegisterOpens
+from dfs.messages.operations import Create, MakeDirectory, Unlink
+from dfs.upgrade.levels import OURS
+from master.state import queries
+from master.state.commands import KeepLost
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import CHUNKS, SYNC, SimCluster
+from tests.simulation.cluster import CHUNKS, SYNC, SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import simulate
 
 STALL_MAX_S = 3.0
@@ -80,3 +84,31 @@ def test_a_chunkserver_that_is_back_is_not_talked_to_on_connections_from_before(
         assert max(took_s) < STALL_MAX_S, took_s
 
     simulate(tmp_path, scenario, knobs=CHUNKS)
+
+
+def test_a_delayed_report_of_open_files_frees_none_that_was_opened_since(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        world = cluster.world
+        async with cluster.client() as client, cluster.client("link") as link:
+            await cluster.until_registered(client, 3)
+            await cluster.leading().raft.propose(KeepLost(client.root_inode, 0))
+            file = await client.create_file(Create(client.root_inode, b"f", 0o644, False, ROOT))
+            await file.write(0, b"data")
+            await file.sync()
+            await client.perform(Unlink(client.root_inode, b"f", ROOT))
+            world.isolate("client")
+            world.crash(cluster.leader())
+            delayed = RegisterOpens(client.shared.sessions.id, (), introduces=1, release=OURS)
+            await link.cluster_call(delayed)
+            await world.clock.sleep(5.0)
+            assert queries.orphans(cluster.leading().tables, 10) == (file.inode,)
+            world.heal()
+            await file.close()
+            await world.clock.sleep(8.0)
+            assert queries.orphans(cluster.leading().tables, 10) == ()
+
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)

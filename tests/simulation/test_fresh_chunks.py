@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 
 from dfs.errors import Code, Failure
@@ -40,6 +42,12 @@ def stored(p: Packs, handle: int) -> list[tuple[int, int]]:
     return [(one.length_bytes, one.state) for one in reports if one.version == chunk.version]
 
 
+async def is_stored(p: Packs, file, handle: int) -> None:
+    await file.sync()
+    assert stored(p, handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
+    await file.close()
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, restarts, expected_logs):
     expected_logs("")
@@ -52,9 +60,7 @@ def test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, restart
             p.world.restart(name)
             await p.world.clock.sleep(2.0)
         await file.write(0, DATA)
-        await file.sync()
-        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
-        await file.close()
+        await is_stored(p, file, location.handle)
 
     simulate(tmp_path, 4, scenario)
 
@@ -74,8 +80,7 @@ def test_a_write_before_the_fence_is_copied_before_a_member_leaves(tmp_path, exp
         with Taps() as taps:
             taps.around(RepairSteps, "_is_behind", write_first)
             await drain(p, location)
-        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
-        await file.close()
+        await is_stored(p, file, location.handle)
 
     simulate(tmp_path, 4, scenario)
 
@@ -116,8 +121,54 @@ def test_no_member_leaves_after_a_missed_fence(tmp_path, expected_logs):
         with Taps() as taps:
             taps.around(RepairSteps, "_is_behind", miss_once)
             await drain(p, location)
-        await file.sync()
-        assert stored(p, location.handle) == [(len(DATA), ReplicaState.SETTLED)] * 3
-        await file.close()
+        await is_stored(p, file, location.handle)
 
     simulate(tmp_path, 4, scenario)
+
+
+@pytest.mark.parametrize("fault", ["full", "dies"])
+@pytest.mark.parametrize("member", [0, 1, 2])
+def test_a_member_fails_during_the_fence(tmp_path, fault, member, expected_logs):
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        name, struck = f"chunkserver-{location.replicas[member].server}", []
+
+        async def strike_once(original, steps, chunk):
+            if not struck:
+                struck.append(chunk)
+                if fault == "full":
+                    p.world.disk(name).fail("/", errno.ENOSPC, "write")
+                else:
+                    p.world.disk(name).crash_at_operation(1)
+            return await original(steps, chunk)
+
+        with Taps() as taps:
+            taps.around(RepairSteps, "_is_behind", strike_once)
+            first = location.replicas[0].server
+            await p.client.cluster_call(SetServerMode(first, int(ServerMode.DRAINING)))
+            await p.until(lambda: struck)
+            await p.world.clock.sleep(3.0)
+        assert p.world.is_alive(name) == (fault == "full")
+        p.world.disk(name).repair()
+        if fault == "dies":
+            p.world.restart(name)
+        await file.write(0, DATA)
+        await file.sync()
+        await p.until(
+            lambda: first not in queries.chunk_by_handle(p.tables, location.handle).servers
+        )
+        assert await p.cluster.until_redundant(120)
+        await is_stored(p, file, location.handle)
+
+    simulate(tmp_path, 5, scenario)
+
+
+def test_the_old_set_would_take_a_write_without_the_fence(tmp_path, expected_logs):
+    async def never(*_):
+        return False
+
+    with Taps() as taps, pytest.raises((AssertionError, ExceptionGroup)):
+        taps.replace(RepairSteps, "_is_behind", never)
+        test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, False, expected_logs)
