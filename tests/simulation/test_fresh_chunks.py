@@ -169,6 +169,9 @@ def test_the_old_set_would_take_a_write_without_the_fence(tmp_path, expected_log
     async def never(*_):
         return False
 
-    with Taps() as taps, pytest.raises((AssertionError, ExceptionGroup)):
+    with Taps() as taps:
         taps.replace(RepairSteps, "_is_behind", never)
-        test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, False, expected_logs)
+        with pytest.raises((AssertionError, ExceptionGroup)):
+            test_the_old_set_takes_no_write_once_repair_has_changed_it(
+                tmp_path, False, expected_logs
+            )
