@@ -30,13 +30,13 @@ class LiveSession:
     ttl_s: float
     dropped: bool = False
     registered: bool = False
-    confirmed: bool = False  # it has sent a report since this leader first answered it
     registrations: int = 0
     # inode -> number of the last report that had it
     opens: dict[int, int] = field(default_factory=dict)
     release: Release | None = None  # of the client; None until a new leader has heard from it
     gone: trio.Event | None = None  # set when its connection ends; None before the first connection
     follows_sizes: bool = False  # it wants new sizes of its open files
+    confirmed: bool = False  # it has sent a report since this leader first answered it
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:
