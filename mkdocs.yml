@@ -24,6 +24,7 @@ nav:
       - use/mount.md
       - use/browser.md
       - use/sharing.md
+      - use/drive.md
       - use/trash.md
       - use/snapshots.md
       - use/changes.md
@@ -61,6 +62,7 @@ nav:
       - internals/locks.md
       - internals/clones.md
       - internals/packs.md
+      - internals/drive.md
       - internals/raft.md
       - internals/simulation.md
       - internals/mutants.md

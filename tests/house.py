@@ -38,9 +38,13 @@ LAYERS = {
     "gateway.common": _COMMON,
     **dict.fromkeys(_GATEWAYS, (*_COMMON, "admin", "gateway.accounts")),
     "rest": (),
+    "drive": ("rest",),
     "library": ("client", "files", "rest", "gateway.s3", "local"),  # S3's records; a default path
     **dict.fromkeys(("aio", "fsspec"), ("library",)),
-    **dict.fromkeys(("cli", "local"), (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local")),
+    **dict.fromkeys(
+        ("cli", "local"),
+        (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local", "drive", "rest"),
+    ),
 }
 CYCLE_MODULES = 3  # no more may import each other in a circle
 
@@ -119,6 +123,7 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/library/blocking.py", "concurrent.futures"): "waits in the thread of its caller",
     ("dfs/library/web_handles.py", "tempfile"): "the local copy of a file, on any system",
     ("dfs/rest/", ""): "runs on systems where dfs/runtime does not",
+    ("dfs/drive/real/", ""): "the seams of the sync client, which runs where dfs/runtime does not",
     ("dfs/fsspec.py", "concurrent.futures"): "parallel reads for a blocking caller",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",

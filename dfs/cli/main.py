@@ -47,6 +47,9 @@ SECTIONS: dict[str, dict[str, str]] = {
         "versions": "What a file has contained before: list it, bring it back.",
         "changes": "What changes, for programs: lines of JSON.",
     },
+    "On a laptop": {
+        "drive": "Keep a local folder the same as one of the cluster.",
+    },
     "Mounting": {
         "mount": "Mount the cluster at a directory.",
         "umount": "Unmount it.",
@@ -92,7 +95,8 @@ PACKAGES = {
     "In the browser": "dfs.cli.operators",
 }
 MODULES = {"class": "classes"}  # commands whose names cannot be those of modules
-EVERYWHERE = ("Files, without a mount", "The shell")  # the small installation has these sections
+# The small installation has these sections.
+EVERYWHERE = ("Files, without a mount", "On a laptop", "The shell")
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is
 # harmless.
 LONG_RUNNING = frozenset({"run", "mount", "--watch"})

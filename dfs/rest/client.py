@@ -7,6 +7,7 @@ goes nowhere else. Everything raises `Failure`.
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import select
@@ -24,6 +25,7 @@ from dfs.rest import errors
 
 T = TypeVar("T")
 Query = Mapping[str, str | bytes | int]
+Pace = Callable[[int], None]  # is called with the length of a block, in a worker thread
 
 API = "/api/v1"
 RETRY_FOR_S = 60.0
@@ -31,6 +33,7 @@ SILENCE_S = 300.0  # without a byte of an answer; a large copy takes long
 PAUSE_S, PAUSE_MAX_S = 0.1, 2.0
 KEPT_CONNECTIONS = 16
 BLOCK_BYTES = 1 << 20
+PACED_BYTES = 64 << 10
 ERROR_MAX_BYTES = 1 << 16
 
 
@@ -39,6 +42,19 @@ class _UnsentError(Exception):
 
     def __init__(self, error: Exception) -> None:
         self.error = error
+
+
+class _Paced(io.BytesIO):
+    """A body that is read in small blocks."""
+
+    def __init__(self, data: bytes, pace: Pace) -> None:
+        super().__init__(data)
+        self._pace = pace
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        block = super().read(PACED_BYTES)
+        self._pace(len(block))
+        return block
 
 
 class RestClient:
@@ -88,6 +104,22 @@ class RestClient:
                 return json.loads(data) if data else None
             except ValueError:
                 raise errors.of_answer(200, b"", self.url, about) from None
+
+        return await self._repeat(attempt, is_safe=method == "GET")
+
+    async def send(self, method: str, route: str, body: bytes, sent: Pace, received: Pace) -> bytes:
+        """Return the bytes of the answer. The functions may delay each block of the bodies."""
+
+        def attempt(connection: HTTPConnection) -> bytes:
+            answer = self._exchange(connection, method, route, _Paced(body, sent), {}, "")
+            blocks = []
+            while block := answer.read(PACED_BYTES):
+                received(len(block))
+                blocks.append(block)
+            if answer.length:
+                raise ConnectionResetError("the answer has ended early")
+            self.release(connection)
+            return b"".join(blocks)
 
         return await self._repeat(attempt, is_safe=method == "GET")
 

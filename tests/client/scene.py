@@ -109,6 +109,7 @@ def play(
     *,
     seed: int = 1,
     knobs: Knobs | None = None,
+    masters: int = 3,
 ) -> None:
     """Run a test on a new cluster with all its servers."""
     doors = Doors()
@@ -119,7 +120,7 @@ def play(
 
     with Taps() as taps:
         doors.attach(taps)
-        simulate(directory, scenario, seed, knobs)
+        simulate(directory, scenario, seed, knobs, masters=masters)
 
 
 def damage(s: Scene, servers: list[str]) -> None:

@@ -13,7 +13,7 @@ class Principal:
 
     `top` is the directory to which a token is limited; 0 for none. `session` names the session of
     a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` is the
-    token's digest; "" for a browser.
+    token's digest; "" for a browser. A device makes no tokens and shares, which would outlive it.
     """
 
     account: Account
@@ -22,3 +22,4 @@ class Principal:
     session: str = ""
     ends_ns: int = 0
     token: str = ""
+    is_device: bool = False

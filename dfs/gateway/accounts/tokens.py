@@ -22,7 +22,7 @@ SECRET_BYTES = 32
 class Token(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a token allows. `directory` is an inode, and `expires_ns` a time; 0: no limit.
 
-    `parent` is the digest of the token that has made it.
+    `parent` is the digest of the token that has made it. A sync client's token `is_device`.
     """
 
     uid: int
@@ -32,6 +32,7 @@ class Token(msgspec.Struct, frozen=True, omit_defaults=True):
     created_ns: int = 0
     expires_ns: int = 0
     parent: str = ""
+    is_device: bool = False
 
 
 def digest_of(secret: str) -> str:

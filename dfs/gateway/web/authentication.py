@@ -42,7 +42,9 @@ async def _by_token(parts: Parts, secret: str) -> Principal | None:
     if token is None or account is None:
         return None
     may_change, digest = token.scope == "write", tokens.digest_of(secret)
-    return Principal(account, may_change, token.directory, ends_ns=token.expires_ns, token=digest)
+    return Principal(
+        account, may_change, token.directory, "", token.expires_ns, digest, token.is_device
+    )
 
 
 def secret_of(request: Request) -> str | None:

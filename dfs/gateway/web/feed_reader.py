@@ -35,6 +35,7 @@ class Page:
     end: Cursor
     is_full: bool
     changed: dict[Name, int] = field(default_factory=dict)
+    renamed: frozenset[Name] = frozenset()  # those of them that have changed themselves
     above: dict[int, int] = field(default_factory=dict)  # the parents of directories; 0: none
 
 
@@ -90,20 +91,22 @@ class Feed:
                 break
             if directory not in page.above:
                 names = await self._names(directory)
-                page.above[directory] = names[0][0] if names else 0
+                is_shown = names and not names[0][1].startswith(HIDDEN)
+                page.above[directory] = names[0][0] if is_shown else 0
             directory = page.above[directory]
         return directory == top
 
     async def _read(self, cursor: Cursor) -> Page:
         reply: Changed = await self._client.cluster_call(GetChanges(*cursor))
         changed = {(one.directory, one.name): one.inode for one in reply.changes if one.name}
+        renamed = frozenset(changed)
         named = {one.inode for one in reply.changes if one.name and not one.gone}
         for one in reply.changes:
             is_named = one.inode in named and one.attributes and one.attributes.nlink == 1
             if not (one.name or one.gone or is_named):
                 changed |= dict.fromkeys(await self._names(one.inode), one.inode)
         shown = {name: inode for name, inode in changed.items() if not name[1].startswith(HIDDEN)}
-        return Page(Cursor(reply.feed, reply.number), reply.has_more, shown)
+        return Page(Cursor(reply.feed, reply.number), reply.has_more, shown, renamed)
 
     async def _names(self, inode: int) -> tuple[Name, ...]:
         reply: Names = await self._client.cluster_call(GetNames(inode))

@@ -23,6 +23,7 @@ from dfs.gateway.web.feed_reader import Feed
 from dfs.gateway.web.jobs import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
 from dfs.gateway.web.share_rights import ShareRights
+from dfs.gateway.web.sync.outlines import Outlines
 from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
 from dfs.runtime import Env
@@ -52,6 +53,7 @@ class Parts:
         self.parsing = trio.Lock()  # of Markdown: one process at a time
         self.feed = Feed(env, client)
 
+        self.outlines = Outlines(env, client)
         self.uploads = Uploads(env, client)
         self.jobs = Jobs(env, client)
         self.zips: WeakSet[Sized] = WeakSet()  # those that are being sent; each knows its entries

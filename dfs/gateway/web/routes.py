@@ -26,6 +26,7 @@ from dfs.gateway.web.api import (
 from dfs.gateway.web.call import Route
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import account, links, login
+from dfs.gateway.web.sync import batches, contents, following
 from dfs.http.connection import Request
 
 # The first route that fits is taken.
@@ -47,6 +48,9 @@ ROUTES: tuple[Route, ...] = (
     *shares.ROUTES,
     *links.ROUTES,
     *sync.ROUTES,
+    *following.ROUTES,
+    *contents.ROUTES,
+    *batches.ROUTES,
     *search.ROUTES,
     *previews.ROUTES,
     # -- jobs, trash, search, news

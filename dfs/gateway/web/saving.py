@@ -59,8 +59,8 @@ class Destination:
         """Write the body as the file. Returns the file, and whether it has replaced one."""
         old, piece = (await self.place()).old, await body.read()
         is_long = len(piece) != body.length_bytes or len(piece) > FIRST_BYTES
-        offset = 0
-        async with await self._begin(old, self.leftovers.temporary_name, is_long=is_long) as new:
+        offset, namer = 0, self.leftovers.temporary_name
+        async with await self.begin_replacing(old, namer, is_long=is_long) as new:
             while len(piece):
                 await new.file.write(offset, piece)
                 offset, piece = offset + len(piece), await body.read()
@@ -69,13 +69,18 @@ class Destination:
 
     async def begin(self) -> NewFile:
         """Begin the file of an upload in pieces. Raises what `publish` would raise now."""
-        return await self._begin((await self.place()).old, self.leftovers.new_name)
+        return await self.begin_replacing((await self.place()).old)
 
-    async def _begin(
-        self, old: Attributes | None, namer: Namer, *, is_long: bool = False
+    async def begin_replacing(
+        self,
+        old: Attributes | None,
+        namer: Namer | None = None,
+        *,
+        is_long: bool = False,
+        mode: int = MODE,
     ) -> NewFile:
         """A replacement gets its class at once, or it might be packed without the class's key."""
-        about = self.files, self.folder.inode, MODE
+        about, namer = (self.files, self.folder.inode, mode), namer or self.leftovers.new_name
         new = await NewFile.begin(*about, replaces=old is not None, is_long=is_long, namer=namer)
         if old is not None:
             async with new:
@@ -89,7 +94,7 @@ class Destination:
         if old is None:
             return FinalName(name, None)
         if options.on_conflict == "replace":
-            return FinalName(name, old, options.conditions.is_of_version, self._replacer(old))
+            return FinalName(name, old, options.conditions.is_of_version, self.replacer(old))
         for number in range(2, NUMBERS_MAX if options.on_conflict == "keep_both" else 0):
             if (await self._alike(other := numbered(name, number)))[1] is None:
                 return FinalName(other, None)
@@ -102,7 +107,7 @@ class Destination:
                 return spelling, found
         return name, None
 
-    def _replacer(self, old: Attributes) -> Credentials:
+    def replacer(self, old: Attributes) -> Credentials:
         """Return a user whose right fits the old file, too. Raises EISDIR, EEXIST, EACCES."""
         if not stat.S_ISREG(old.mode):
             raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import AsyncIterable
+from collections.abc import AsyncIterable, Iterable
 from typing import Literal, NoReturn
 
 import msgspec
@@ -160,6 +160,13 @@ class Uploads:
         except BaseException:
             await files.discard(0, b"", file)
             raise
+
+    async def mark_written(self, upload: Upload, indexes: Iterable[int]) -> None:
+        """Note pieces that are durable in the file, of an upload whose id nobody knows yet."""
+        files, state = self._files.anew(), await self._below(OPEN, upload.id)
+        for index in indexes:
+            await files.touch(state, _PIECE + b"%d" % index)
+        await files.commit()
 
     async def has_file(self, upload: Upload) -> bool:
         """Whether the file still has its hidden name."""

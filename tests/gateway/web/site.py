@@ -114,8 +114,8 @@ class Site:
         return str(inode)
 
 
-def on_site(directory: Path, work: Callable[[Site], Awaitable[None]]) -> None:
-    """Run a test on a new cluster."""
+def on_site(directory: Path, work: Callable[[Site], Awaitable[None]], **how: Any) -> None:
+    """Run a test on a new cluster. `how` is as for `play`."""
 
     async def main(scene: Scene) -> None:
         await scene.clock.sleep(4.5)  # until the cluster has its level
@@ -129,4 +129,4 @@ def on_site(directory: Path, work: Callable[[Site], Awaitable[None]]) -> None:
                     await site.folder(account, account.home, 0o700)
             await work(site)
 
-    play(directory, main)
+    play(directory, main, **how)

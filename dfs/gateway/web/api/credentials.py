@@ -45,6 +45,7 @@ class Token(Struct):
     expires_at: datetime | None
     token: str | None
     made_by: str | None = None
+    is_device: bool = False
 
 
 class Tokens(Struct):
@@ -72,7 +73,7 @@ class Sessions(Struct):
 
 def _owner(call: Call) -> Account:
     principal = call.principal
-    if principal.top or principal.ends_ns or not principal.may_change:
+    if principal.top or principal.ends_ns or principal.is_device or not principal.may_change:
         text = "A token with limits cannot manage tokens and sessions."
         raise WebError(403, "forbidden", text, "Use the account's page in a browser.")
     return principal.account
@@ -83,7 +84,8 @@ def _shown(name: str, token: tokens.Token, secret: str | None = None) -> Token:
     ends = time_of(token.expires_ns) if token.expires_ns else None
     made = time_of(token.created_ns)
     by = token.parent[-ID_LENGTH:] or None
-    return Token(name[-ID_LENGTH:], token.name, token.scope, folder, made, ends, secret, by)
+    about = token.name, token.scope, folder, made, ends, secret, by, token.is_device
+    return Token(name[-ID_LENGTH:], *about)
 
 
 async def list_tokens(call: Call) -> Tokens:
@@ -104,12 +106,25 @@ async def make_token(call: Call, wanted: NewToken) -> Token:
     ends = wanted.expires_at
     if ends is not None and not (ends.year < LAST_YEAR and ends > time_of(now_ns)):
         raise invalid("The token cannot end then.", f"Choose a time from now to {LAST_YEAR}.")
-    if len(await call.parts.tokens.of(uid)) >= TOKENS_MAX:
-        raise WebError(409, "too_many", f"You have {TOKENS_MAX} tokens.", "Remove one first.")
+    await _require_space(call, uid)
     top, ends_ns = folder.inode if folder else 0, int(ends.timestamp() * 1e6) * 1000 if ends else 0
     token = tokens.Token(uid, wanted.name, wanted.scope, top, now_ns, ends_ns, call.principal.token)
     secret = await call.parts.tokens.create(token)
     return _shown(tokens.digest_of(secret), token, secret)
+
+
+async def add_device(call: Call, digest: str, name: str) -> None:
+    """Accept the token that a sync client has made for itself."""
+    uid, now_ns = _owner(call).uid, call.parts.env.clock.wall_ns()
+    await _require_space(call, uid)
+    await call.parts.tokens.documents.add(
+        digest, tokens.Token(uid, name, created_ns=now_ns, is_device=True)
+    )
+
+
+async def _require_space(call: Call, uid: int) -> None:
+    if len(await call.parts.tokens.of(uid)) >= TOKENS_MAX:
+        raise WebError(409, "too_many", f"You have {TOKENS_MAX} tokens.", "Remove one first.")
 
 
 async def end_token(call: Call) -> None:

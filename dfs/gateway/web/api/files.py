@@ -136,7 +136,7 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
     name = node.name if wanted.file_name is None else bytes_of(wanted.file_name)
     check_name(name)
     if (target.inode, name) != (source.inode, node.name):
-        files = call.files(_mover(source, target))
+        files = call.files(mover(source, target))
         alike = await call.finder.alike(target.inode, name)
         if alike and (target.inode, alike.name) != (source.inode, node.name):
             raise os_failure(errno.EEXIST)
@@ -145,7 +145,7 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
         call.parts.ancestries.remember(node.inode, target.inode, name)
 
 
-def _mover(source: Node, target: Node) -> Credentials:
+def mover(source: Node, target: Node) -> Credentials:
     """Return one user on whose behalf the principal may change both folders."""
     target.caller_for(CHANGE)
     for caller in _changers(source):

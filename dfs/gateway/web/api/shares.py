@@ -82,6 +82,8 @@ class Shares(Struct, omit_defaults=True):
 
 
 async def give(call: Call) -> Made:
+    if call.principal.is_device:
+        raise WebError(403, "forbidden", "A device's token cannot share.", "Use a browser.")
     node = await call.node()
     _must_be_shareable(node)
     wanted, shares = await call.json(NewShares), call.parts.shares

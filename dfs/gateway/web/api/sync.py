@@ -7,6 +7,7 @@ that were sent, and a checksum of them all: a page that has changed meanwhile is
 from __future__ import annotations
 
 import re
+import stat
 import zlib
 
 from msgspec import Struct
@@ -30,13 +31,19 @@ _CURSOR = re.compile(r"([1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})(?:-([0-9]{1,6})-([
 
 
 class Change(Struct):
-    """What a name in a folder leads to now. If it is `gone`, `file_id` is what it led to."""
+    """What a name in a folder leads to now. If it is `gone`, `file_id` is what it led to.
+
+    `name_bytes` is the name as it is stored. `is_renamed`: the name has changed, not only its file.
+    """
 
     parent_folder_id: str
     file_name: str
     file_id: str
     gone: bool
     file: File | None
+    name_bytes: bytes = b""
+    mode: int | None = None
+    is_renamed: bool = False
 
 
 class Delta(Struct):
@@ -88,17 +95,18 @@ async def _next(call: Call, text: str, top: int, limit: int) -> Delta:
     if found is None:
         raise invalid("That is no cursor.", "Use a `next_cursor`, or begin without one.")
     cursor = Cursor(int(found[1], 16), int(found[2]))
-    page = await _page(call, cursor)
+    page = await page_after(call, cursor)
     mine = await _visible(call, page, top)
     check = zlib.crc32(repr([(folder.inode, name) for folder, name, _ in mine]).encode())
     start = int(found[3]) if found[4] == str(check) else 0
-    changes = [await _change(call, *one) for one in mine[start : start + limit]]
+    changes = [await _change(call, page, *one) for one in mine[start : start + limit]]
     if start + limit < len(mine):
         return Delta(changes, f"{cursor}-{start + limit}-{check}", True)
     return Delta(changes, str(page.end), page.is_full)
 
 
-async def _page(call: Call, cursor: Cursor) -> Page:
+async def page_after(call: Call, cursor: Cursor) -> Page:
+    """Return the next page of the feed. Raises 410."""
     with ignoring(Code.STALE_VERSION):
         return await call.parts.feed.after(cursor)
     help = "List the folders again, and begin without a cursor."
@@ -121,11 +129,13 @@ async def _listable(call: Call, directory: int) -> Node | None:
     return folder if folder and folder.right_to(READ | EXECUTE) else None
 
 
-async def _change(call: Call, folder: Node, name: bytes, inode: int) -> Change:
+async def _change(call: Call, page: Page, folder: Node, name: bytes, inode: int) -> Change:
     node = await call.finder.child(folder, name)
     file = None if node is None else await described(call, node)
     id = str(inode if node is None else node.inode)
-    return Change(str(folder.inode), text_of(name), id, node is None, file)
+    mode = None if node is None else stat.S_IMODE(node.attributes.mode)
+    more = name, mode, (folder.inode, name) in page.renamed
+    return Change(str(folder.inode), text_of(name), id, node is None, file, *more)
 
 
 _QUERY = {"cursor": str, "limit": int, "under": str, "wait": int}

@@ -19,6 +19,7 @@ from dfs.client import OpenFile
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading, transfer
+from dfs.files.replacing import NewFile
 from dfs.files.user_files import pieces
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.content import Options
@@ -70,22 +71,27 @@ class UploadState(Struct):
 
 
 async def initiate(call: Call) -> UploadState:
-    new, uploads = await call.json(NewUpload), call.parts.uploads
+    new = await call.json(NewUpload)
     options = Options(new.on_conflict, new.modified_at).for_saving(call, bytes_of(new.file_name))
     to = Destination.of(call, await call.node(new.parent_folder_id), options)
-    upload = Upload(
-        uploads.new_id(call.principal.account.uid), to.folder.inode, b"", 0, new.file_size, options
-    )
-    hashes = _hashes(upload, new.chunks)
+    id = call.parts.uploads.new_id(call.principal.account.uid)
+    upload = Upload(id, to.folder.inode, b"", 0, new.file_size, options)
+    upload = replace(upload, hashes=_hashes(upload, new.chunks))
     await to.place()
-    await _require_space(call, upload)
-    async with await to.begin() as begun:
-        inode = (await begun.finish()).inode
-        upload = replace(upload, hidden=begun.temporary, inode=inode, hashes=hashes)
-        await uploads.open.add(upload.id, upload)
-        await to.files.commit()
+    await require_space(call, upload)
+    upload = await begin(call, upload, await to.begin())
     await _take_from_present(call, upload, to)
     return await _state(call, upload)
+
+
+async def begin(call: Call, upload: Upload, new: NewFile) -> Upload:
+    """Store an upload that goes into that empty file."""
+    async with new:
+        inode = (await new.finish()).inode
+        upload = replace(upload, hidden=new.temporary, inode=inode)
+        await call.parts.uploads.open.add(upload.id, upload)
+        await new.files.commit()
+    return upload
 
 
 def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
@@ -97,7 +103,7 @@ def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
     return {chunk.index: chunk.hash.lower() for chunk in chunks}
 
 
-async def _require_space(call: Call, upload: Upload) -> None:
+async def require_space(call: Call, upload: Upload) -> None:
     if await call.parts.uploads.count_of(call.principal.account.uid) >= UPLOADS_MAX:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
@@ -115,7 +121,7 @@ async def _take_from_present(call: Call, upload: Upload, to: Destination) -> Non
     try:
         for index, wanted in upload.hashes.items():
             if await _hash_of(file, upload, index) == wanted:
-                data = _checked(upload, index, pieces(file, *upload.span(index)))
+                data = checked(upload, index, pieces(file, *upload.span(index)))
                 await call.parts.uploads.write(upload, index, data, to.files.caller)
     finally:
         await to.files.discard(0, b"", file)
@@ -136,43 +142,43 @@ async def _state(call: Call, upload: Upload) -> UploadState:
     return UploadState(str(upload.inode), upload.id, upload.chunk_bytes, needed, urls)
 
 
-async def _find(call: Call) -> tuple[Upload, Destination, File | None]:
-    """Return the request's upload, its place, and its file if it is completed."""
-    id, uploads = call.segments["upload_id"], call.parts.uploads
+async def find(call: Call, id: str | None = None) -> tuple[Upload, Destination, File | None]:
+    """Return an upload, its place, and its file if it is completed. By default the route has it."""
+    id, uploads = call.segments["upload_id"] if id is None else id, call.parts.uploads
     if not id.startswith(f"{call.principal.account.uid}-") or not id.isprintable():
-        raise _unknown()
+        raise unknown()
     upload = await uploads.open.read(id)  # first: it is removed after the answer is stored
     done = await uploads.completed.read(id)
     upload = upload if done is None else done.upload
     folder = None if upload is None else await reached(call.finder.by_id(upload.folder))
     if upload is None or folder is None:
-        raise _unknown()
+        raise unknown()
     to = Destination.of(call, call.noted(folder), upload.wish)
     return upload, to, None if done is None else done.file
 
 
-def _unknown() -> WebError:
+def unknown() -> WebError:
     text = "There is no such upload. It may have expired, or was given up."
     return WebError(404, "not_found", text, "Begin it again.")
 
 
 async def state(call: Call) -> UploadState:
-    return await _state(call, (await _find(call))[0])
+    return await _state(call, (await find(call))[0])
 
 
 async def give_up(call: Call) -> None:
-    await call.parts.uploads.purge((await _find(call))[0].id)
+    await call.parts.uploads.purge((await find(call))[0].id)
 
 
 async def put_piece(call: Call) -> None:
-    upload, to, _ = await _find(call)
+    upload, to, _ = await find(call)
     index, body = number_in(call.segments["index"]), call.request.body
     if index is None or index >= upload.count:
         raise invalid(f"The file has {upload.count} pieces.", "Count them from 0.")
     start, stop = upload.span(index)
     if body.length_bytes not in (None, stop - start):
         raise _wrong_size(upload, index)
-    data = _checked(upload, index, _read(body))
+    data = checked(upload, index, _read(body))
     if upload.state == "open":
         await call.parts.uploads.write(upload, index, data, to.files.caller)
     async for _piece in data:  # of a piece that was there: browsers read no answer before the end
@@ -184,9 +190,7 @@ async def _read(body: Body) -> AsyncIterator[Buffer]:
         yield piece
 
 
-async def _checked(
-    upload: Upload, index: int, data: AsyncIterator[Buffer]
-) -> AsyncIterator[Buffer]:
+async def checked(upload: Upload, index: int, data: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
     """Yield a piece's bytes, but none beyond its end. Raises 400 for a wrong size or hash."""
     start, stop = upload.span(index)
     wanted, found = upload.hashes.get(index), hashlib.sha256()
@@ -209,12 +213,12 @@ def _wrong_size(upload: Upload, index: int) -> WebError:
 
 
 async def complete(call: Call) -> File:
-    upload, to, file = await _find(call)
+    upload, to, file = await find(call)
     if file is None:
         try:
             file = await _complete(call, upload, _as_asked(call, to))
         except (Failure, WebError):
-            file = (await _find(call))[2]  # another request may have completed it meanwhile
+            file = (await find(call))[2]  # another request may have completed it meanwhile
             if file is None:
                 raise
     call.note(file.file_id, bytes_of(file.file_name))
@@ -233,10 +237,7 @@ def _as_asked(call: Call, to: Destination) -> Destination:
 
 async def _complete(call: Call, upload: Upload, to: Destination) -> File:
     uploads = call.parts.uploads
-    if needed := await uploads.needed(upload):
-        text = f"{len(needed)} pieces are missing, the first is {needed[0]}."
-        raise WebError(409, "incomplete", text, "Send them, and ask again.")
-    upload = await _sealed(call, upload, to)
+    upload = await sealed(call, upload, to)
     await _must_be_sound(call, upload, to)
     done = Completed(
         replace(upload, hashes={}), await described(call, await _named(call, upload, to))
@@ -261,27 +262,30 @@ async def _must_be_sound(call: Call, upload: Upload, to: Destination) -> None:
         await to.files.discard(0, b"", file)
 
 
-async def _sealed(call: Call, upload: Upload, to: Destination) -> Upload:
-    """Return the upload with a file to which nobody writes any more."""
+async def sealed(call: Call, upload: Upload, to: Destination) -> Upload:
+    """Return the upload with a file to which nobody writes any more. Raises 409."""
 
     def close(known: Upload) -> Upload:
         return replace(known, state="closed") if known.state == "open" else known
 
     uploads = call.parts.uploads
+    if needed := await uploads.needed(upload):
+        text = f"{len(needed)} pieces are missing, the first is {needed[0]}."
+        raise WebError(409, "incomplete", text, "Send them, and ask again.")
     closed = await uploads.open.change(upload.id, close)
     if closed is None:
-        raise _unknown()
+        raise unknown()
     if closed.state == "sealed":
         return closed
     mine = await _copy(closed, to) if await uploads.is_claimed(closed) else closed
     mine = replace(mine, state="sealed")
-    sealed = await uploads.open.change(upload.id, lambda u: u if u.state == "sealed" else mine)
+    final = await uploads.open.change(upload.id, lambda u: u if u.state == "sealed" else mine)
     for other in (closed, mine):
-        if sealed is None or other.inode != sealed.inode:
+        if final is None or other.inode != final.inode:
             await uploads.drop_file(other)
-    if sealed is None:
-        raise _unknown()
-    return sealed
+    if final is None:
+        raise unknown()
+    return final
 
 
 async def _copy(upload: Upload, to: Destination) -> Upload:
@@ -304,7 +308,7 @@ async def _named(call: Call, upload: Upload, to: Destination) -> Node:
         if await uploads.has_file(upload):
             new = await to.files.attributes(upload.inode)
             if new.size_bytes != upload.size_bytes:  # a mount has changed the hidden file
-                raise _unknown()
+                raise unknown()
             return (await to.publish(upload.hidden, new))[0]
     except (Failure, WebError):
         if await uploads.has_file(upload):

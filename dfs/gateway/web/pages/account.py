@@ -7,9 +7,11 @@ the password again.
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import Awaitable, Callable, Mapping
 from datetime import timedelta
 from functools import partial
+from urllib.parse import quote, urlencode
 
 import msgspec
 import segno
@@ -25,15 +27,18 @@ from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, redirect, render
 from dfs.gateway.web.pages.login import new_password
 from dfs.http.connection import Response
+from dfs.sync.messages import device_code
 
 Action = Callable[[Call, Form], Awaitable[Response]]
 
+_DIGEST = re.compile("[0-9a-f]{64}")
 _DAYS = ("7", "30", "90", "365")
 _DONE = {
     "password": "Your password is changed. Your other devices are logged out.",
     "factor": "Your second factor is off.",
     "session": "That device is logged out.",
     "token": "The token is removed.",
+    "device": "The device is logged in. You can go back to its terminal.",
 }
 
 
@@ -55,7 +60,8 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         account=call.principal.account,
         space=(await people.me(call)).space,
         sessions=(await credentials.list_sessions(call)).sessions,
-        tokens=[(token, await _folder_shown(call, token.folder_id)) for token in tokens],
+        devices=[token for token in tokens if token.is_device],
+        tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
         days=_DAYS,
         **values,
     )
@@ -146,6 +152,27 @@ async def make_token(call: Call, form: Form) -> Response:
     return await _page(call, made=await credentials.make_token(call, wanted))
 
 
+def _device(fields: Mapping[str, str]) -> tuple[str, str]:
+    digest, name = fields.get("digest", ""), fields.get("name", "")
+    if not (_DIGEST.fullmatch(digest) and 0 < len(name) <= 100 and name.isprintable()):
+        raise invalid("This link is incomplete.", "Copy all of it from `dfs drive login`.")
+    return digest, name
+
+
+async def offer_device(call: Call) -> Response:
+    digest, name = _device(call.request.query)
+    if not _is_in(call):
+        here = f"{call.request.raw_path}?{urlencode({'digest': digest, 'name': name})}"
+        return redirect(f"/login?next={quote(here, safe='')}")
+    account, code = call.principal.account, device_code(digest)
+    return render("device.html", account=account, digest=digest, name=name, code=code)
+
+
+async def add_device(call: Call, form: Form) -> Response:
+    await credentials.add_device(call, *_device(form))
+    return redirect("/account?done=device")
+
+
 async def end_token(call: Call, _form: Form) -> Response:
     await credentials.end_token(call)
     return redirect("/account?done=token")
@@ -158,10 +185,12 @@ _ACTIONS: dict[str, Action] = {
     "factor/remove": remove_factor,
     "sessions/{session_id}/end": end_session,
     "tokens": make_token,
+    "devices": add_device,
     "tokens/{token_id}/end": end_token,
 }
 ROUTES = (
     Route("GET", "/account", show, is_open=True),
+    Route("GET", "/account/devices/new", offer_device, is_open=True),
     *(
         Route("POST", f"/account/{path}", partial(_posted, action), is_open=True)
         for path, action in _ACTIONS.items()

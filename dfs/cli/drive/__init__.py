@@ -1,0 +1,22 @@
+"""`dfs drive`: the commands of the sync client (`dfs.drive`)."""
+
+from __future__ import annotations
+
+import click
+
+from dfs.cli.drive import choices, login, running, setup
+
+
+@click.group("drive")
+def command() -> None:
+    """Keep a local folder the same as one of the cluster, through a web gateway.
+
+    \b
+      dfs drive login https://files.example.org
+      dfs drive add ~/Drive
+      dfs drive run
+    """
+
+
+for _one in (login.login, *setup.COMMANDS, *running.COMMANDS, *choices.COMMANDS):
+    command.add_command(_one)

@@ -1,0 +1,104 @@
+"""`dfs drive exclude`, `include`, `pause`, `resume`, `confirm` and `undo`."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from dfs.cli import output
+from dfs.cli.drive import folders
+from dfs.drive.real.settings import Order, Own
+from dfs.errors import Code, Failure
+
+
+@click.command()
+@click.argument("path")
+def exclude(path: str) -> None:
+    """Keep PATH at the cluster only. What is synced of it is removed here."""
+    own, inner = folders.containing(path)
+    if not inner:
+        raise Failure(Code.CONFIG, "that is the whole folder: `dfs drive remove` stops syncing it")
+    settings = own.read()
+    settings.excluded = list(dict.fromkeys((*settings.excluded, inner)))
+    own.write(settings)
+    output.line(f"{output.shown(inner)} is excluded{_when(own)}")
+
+
+@click.command()
+@click.argument("path")
+def include(path: str) -> None:
+    """Sync an excluded PATH again."""
+    own, inner = folders.containing(path)
+    settings = own.read()
+    if inner not in settings.excluded:
+        names = ", ".join(map(os.fsdecode, settings.excluded)) or "nothing"
+        raise Failure(Code.CONFIG, f"{path} was not excluded; excluded is {names}")
+    settings.excluded.remove(inner)
+    own.write(settings)
+    output.line(f"{output.shown(inner)} is included{_when(own)}")
+
+
+def _when(own: Own) -> str:
+    return "" if own.is_running() else " from the next `dfs drive run` on"
+
+
+def _set_paused(folder: str | None, is_paused: bool) -> None:
+    for own in folders.meant(folder):
+        settings = own.read()
+        settings.is_paused = is_paused
+        own.write(settings)
+        output.line(f"{own.folder} is {'paused' if is_paused else 'no longer paused'}")
+
+
+@click.command()
+@click.argument("folder", required=False)
+def pause(folder: str | None) -> None:
+    """Stop syncing FOLDER, or all, until `resume`. Its disk can be unmounted then."""
+    _set_paused(folder, True)
+
+
+@click.command()
+@click.argument("folder", required=False)
+def resume(folder: str | None) -> None:
+    """Go on syncing FOLDER, or all."""
+    _set_paused(folder, False)
+
+
+def _waiting(folder: str) -> tuple[Own, list[int], int]:
+    """Return the folder, its held removals, and the id of the folder that it offers."""
+    (own,) = folders.meant(folder)
+    report = own.last_report()
+    if report is None:
+        return own, [0, 0], 0
+    return own, report.status.held or [0, 0], report.status.offered
+
+
+@click.command()
+@click.argument("folder")
+def confirm(folder: str) -> None:
+    """Carry out the removals that wait, or accept another folder at the cluster."""
+    own, held, offered = _waiting(folder)
+    if not any(held) and not offered:
+        raise Failure(Code.CONFIG, f"nothing in {own.folder} waits for a confirmation")
+    own.give(Order("confirm", held, offered))
+    what = (
+        "the new folder is used"
+        if offered
+        else f"{output.counted(sum(held), 'file')} will be removed"
+    )
+    output.line(f"{what}{_when(own)}")
+
+
+@click.command()
+@click.argument("folder")
+def undo(folder: str) -> None:
+    """Copy back the files whose removal waits."""
+    own, held, _ = _waiting(folder)
+    if not any(held):
+        raise Failure(Code.CONFIG, f"no removal in {own.folder} waits; older ones are in the trash")
+    own.give(Order("undo"))
+    output.line(f"{output.counted(sum(held), 'file')} will be copied back{_when(own)}")
+
+
+COMMANDS = exclude, include, pause, resume, confirm, undo

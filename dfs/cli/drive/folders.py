@@ -1,0 +1,41 @@
+"""Finds the synced folder that a command means."""
+
+from __future__ import annotations
+
+import os
+
+from dfs.drive.real import settings
+from dfs.drive.real.settings import Own
+from dfs.errors import Code, Failure
+
+
+def all_folders() -> list[Own]:
+    """Raises Failure CONFIG if there is none."""
+    found = [Own(folder) for folder in settings.read_machine().folders]
+    if not found:
+        raise Failure(Code.CONFIG, "no folder is synced yet: `dfs drive add FOLDER` begins")
+    return found
+
+
+def is_within(path: str, folder: str) -> bool:
+    return os.path.join(path, "").startswith(os.path.join(folder, ""))
+
+
+def containing(path: str) -> tuple[Own, bytes]:
+    """Return the folder that has a path, and the path from its top. It need not exist."""
+    above, name = os.path.split(os.path.abspath(path))
+    for real in (os.path.join(os.path.realpath(above), name), os.path.realpath(path)):
+        for own in all_folders():
+            if is_within(real, own.folder):
+                return own, os.fsencode(real[len(own.folder) :].strip(os.sep).replace(os.sep, "/"))
+    raise Failure(Code.CONFIG, f"{path} is in no synced folder: `dfs drive status` lists them")
+
+
+def meant(folder: str | None) -> list[Own]:
+    """Return the folder with that top; all without one."""
+    if folder is None:
+        return all_folders()
+    own, inner = containing(folder)
+    if inner:
+        raise Failure(Code.CONFIG, f"this is for a whole synced folder: name {own.folder}")
+    return [own]

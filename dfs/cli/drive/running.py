@@ -1,0 +1,129 @@
+"""`dfs drive run` and `dfs drive status`.
+
+Both exit with 0 if all is synced, 4 if some files cannot be, 3 if the gateway cannot be reached,
+and 1 if a folder is stopped or paused. `status` does so only with `--wait`.
+"""
+
+from __future__ import annotations
+
+import logging
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+import click
+import trio
+from filelock import Timeout
+from msgspec.structs import replace
+
+from dfs.cli import output
+from dfs.cli.drive import folders, reports
+from dfs.cli.exits import Exit
+from dfs.drive.real import process, settings
+from dfs.drive.real.machine import Limit
+from dfs.drive.real.settings import Order, Own
+from dfs.drive.status import Status
+
+POLL_S = 0.05
+_EXITS = {"synced": Exit.OK, "incomplete": Exit.PARTIAL, "offline": Exit.UNREACHABLE}
+
+
+def _exit_for(statuses: Sequence[Status]) -> int:
+    return max((_EXITS.get(one.phase, Exit.FAILURE) for one in statuses), default=Exit.OK)
+
+
+@click.command()
+@click.option("--once", is_flag=True, help="End when all is synced, or nothing more can be.")
+@click.option("--quiet", "-q", is_flag=True, help="Show no progress.")
+def run(once: bool, quiet: bool) -> None:
+    """Sync all folders of this machine."""
+    logging.basicConfig(format="dfs: %(message)s")
+    show = reports.Progress(quiet=quiet, once=once)
+    if not once:
+        if not settings.read_machine().folders:
+            output.remark("no folder is synced yet: `dfs drive add FOLDER` begins")
+        trio.run(_until_signal, show)
+        return
+    statuses = []
+    for own in folders.all_folders():
+        statuses.append(status := _sync(own, show))
+        show.clear()
+        if status.phase in ("synced", "incomplete") and not (quiet and status.phase == "synced"):
+            output.lines(reports.lines(own, status))
+        elif status.phase != "synced":
+            output.complain(f"{own.folder}: {status.phase}: {status.message}")
+    raise click.exceptions.Exit(_exit_for(statuses))
+
+
+async def _until_signal(show: process.Show) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(process.run_all, show)
+        if sys.platform == "win32":
+            await trio.sleep_forever()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
+            await anext(signals)
+        nursery.cancel_scope.cancel()
+
+
+def _sync(own: Own, show: process.Show) -> Status:
+    """Sync a folder, or have the client do it that is running."""
+    machine, limits = settings.read_machine(), (Limit(), Limit())
+    limits[0].bytes_per_s, limits[1].bytes_per_s = machine.up, machine.down
+    while True:
+        try:
+            status = trio.run(lambda: process.Syncer(own.folder, limits, show).attempt(once=True))
+        except Timeout:
+            status = _awaited(own, show)
+        if status is not None:
+            return status
+
+
+def _awaited(own: Own, show: process.Show) -> Status | None:
+    """Return the running client's status once it has looked at everything; None if it ends."""
+    order = own.give(Order("check"))
+    while True:
+        is_running, report = own.is_running(), own.last_report()
+        if report is not None and order in report.orders and report.status.phase != "syncing":
+            return report.status
+        if not is_running:
+            return None
+        if report is not None:
+            show(own.folder, report.status)
+        time.sleep(POLL_S)
+
+
+@click.command()
+@click.argument("path", required=False)
+@click.option("--wait", is_flag=True, help="First sync all that has changed before this call.")
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def status(path: str | None, wait: bool, as_json: bool) -> None:
+    """Show what is not synced, and why. With PATH only that, and all that is below it."""
+    found = [folders.containing(path)] if path else [(own, b"") for own in folders.all_folders()]
+    show, results = reports.Progress(quiet=as_json, once=True), []
+    for own, inner in found:
+        now = _sync(own, show) if wait else _last(own)
+        show.clear()
+        results.append((own, reports.narrowed(own, now, inner), inner))
+    texts = [text for own, now, inner in results for text in reports.lines(own, now, inner, path)]
+    output.result([reports.fields(own, now) for own, now, _ in results], texts, as_json)
+    raise click.exceptions.Exit(_exit_for([now for _, now, _ in results]) if wait else Exit.OK)
+
+
+def _last(own: Own) -> Status:
+    if not own.settings_path.exists():
+        return Status("stopped", process.GONE)
+    report = own.last_report()
+    last = Status("syncing") if report is None else report.status
+    if own.read().is_paused:
+        return replace(last, phase="paused", message="`dfs drive resume` goes on")
+    with suppress(OSError):
+        if own.is_running() or last.phase == "stopped":
+            return last
+    since = "" if report is None else f"; it was last {last.phase}"
+    return replace(last, phase="stopped", message=f"`dfs drive run` is not running{since}")
+
+
+COMMANDS = run, status

@@ -1,0 +1,167 @@
+"""`dfs drive add`, `remove`, `limit` and `autostart`: what this machine syncs, and how."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing, suppress
+
+import click
+import trio
+from filelock import Timeout
+
+from dfs.cli import output, sizes
+from dfs.cli.drive import folders
+from dfs.drive.real import autostart as starting
+from dfs.drive.real import settings
+from dfs.drive.real.machine import Connection, Limit
+from dfs.drive.real.settings import FolderSettings, Machine, Own
+from dfs.errors import Code, Failure
+
+RATE_MIN = 8 << 10  # below it a gateway takes the connection for dead
+
+
+@click.command()
+@click.argument("folder")
+@click.argument("path", required=False)
+@click.option("--share", metavar="NAME", help="A folder that was shared with you, or MAKER/NAME.")
+@click.option("--exclude", metavar="PATH", multiple=True, help="Leave out this path below it.")
+def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ...]) -> None:
+    """Sync FOLDER with the cluster's PATH, by default your home.
+
+    Both may have files already: equal ones are joined, and nothing is deleted. A PATH without a
+    leading slash is below your home.
+    """
+    if path is not None and share is not None:
+        raise click.UsageError("Give a PATH or --share, not both")
+    machine, own = settings.read_machine(), Own(os.path.realpath(folder))
+    if not machine.url:
+        raise Failure(Code.CONFIG, "you are not logged in: `dfs drive login URL`")
+    connection = Connection(machine.url, machine.tokens[machine.url], Limit(), Limit())
+    with closing(connection.rest):
+        top, found = trio.run(_source, connection, path, share)
+    excluded = [
+        os.fsencode(os.path.normpath(one).replace(os.sep, "/").strip("/")) for one in exclude
+    ]
+    wanted = FolderSettings(machine.url, top, found, excluded=excluded)
+    with settings.changing_machine() as machine:
+        if _is_new(own, machine, wanted):
+            os.makedirs(own.folder, exist_ok=True)
+            own.path.mkdir(0o700, exist_ok=True)
+            _forget(own)
+            own.write(wanted)
+        machine.folders = list(dict.fromkeys((*machine.folders, os.fsencode(own.folder))))
+    output.line(f"{own.folder} is synced with {wanted.source} while `dfs drive run` runs")
+
+
+async def _source(connection: Connection, path: str | None, share: str | None) -> tuple[int, bytes]:
+    rest = connection.rest
+    if share is not None:
+        found = await connection.shared_folders(share)
+        if len(found) != 1:
+            shares = (await rest.call("GET", "/shares"))["received"]
+            named = (s for s in shares if s["file"]["kind"] == "folder")
+            names = [f"{s['maker']}/{s['file']['file_name']} ({s['share_id']})" for s in named]
+            which = "several shared folders are" if found else "no shared folder is"
+            text = f"{which} called {share}; you have {', '.join(names) or 'none'}"
+            raise Failure(Code.CONFIG, text)
+        return next((id, name.encode()) for id, name in found.items())
+    if not (path or "").startswith("/"):
+        home = (await rest.call("GET", "/me"))["home_folder_id"]
+        if home is None:
+            raise Failure(Code.CONFIG, "you have no home folder: name a PATH from /, or a --share")
+        above = (await rest.call("GET", f"/files/{int(home)}"))["path"]
+        if not path:
+            return int(home), above.encode()
+        path = f"{above.rstrip('/')}/{path}"
+    assert path is not None
+    if not (top := await connection.find(os.fsencode(path))):
+        raise Failure(Code.CONFIG, f"the cluster has no folder {path} for you: make it first")
+    return top[0], os.fsencode(path)
+
+
+def _is_new(own: Own, machine: Machine, wanted: FolderSettings) -> bool:
+    """False if the folder has been synced with the same one. Raises Failure if it cannot be."""
+    for other in (other for other in map(os.fsdecode, machine.folders) if other != own.folder):
+        if folders.is_within(own.folder, other) or folders.is_within(other, own.folder):
+            raise Failure(Code.CONFIG, f"{other} is synced already, and folders cannot be nested")
+    if folders.is_within(os.path.realpath(settings.machine_path()), own.folder):
+        text = f"{own.folder} contains {settings.machine_path()}, with your token"
+        raise Failure(Code.CONFIG, f"{text}: choose a folder further down")
+    if not own.settings_path.exists():
+        return True
+    known = own.read()
+    if (known.url, known.top) == (wanted.url, wanted.top):
+        return False
+    text = f"{own.folder} is synced with {known.source} at {known.url}"
+    raise Failure(Code.CONFIG, f"{text}: `dfs drive remove` it first")
+
+
+def _forget(own: Own) -> None:
+    """Remove all that says what was synced. The trash stays."""
+    for path in own.path.iterdir():
+        if path.name.startswith(("state.db", "status.json", "settings.json")):
+            path.unlink()
+
+
+@click.command()
+@click.argument("folder")
+def remove(folder: str) -> None:
+    """Stop syncing FOLDER. Its files stay, here and at the cluster."""
+    own = Own(os.path.realpath(folder))
+    if not own.settings_path.exists():
+        (own,) = folders.meant(folder)
+    with settings.changing_machine() as machine:
+        machine.folders = [one for one in machine.folders if one != os.fsencode(own.folder)]
+    try:
+        with suppress(FileNotFoundError), own.locked(30.0):
+            _forget(own)
+    except Timeout:
+        raise Failure(Code.ERRNO, f"{own.folder} is still being synced: try again") from None
+    output.line(
+        f"{own.folder} is no longer synced; its .dfs has only the trash, and may be removed"
+    )
+
+
+def _rate(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    rate = 0 if text in ("none", "off") else sizes.size(text.removesuffix("/s"))
+    if 0 < rate < RATE_MIN:
+        raise click.BadParameter("use at least 8K, with a unit, or 0 for no limit.")
+    return rate
+
+
+@click.command()
+@click.option("--up", metavar="SIZE", callback=_rate, help="Bytes a second; 0 for no limit.")
+@click.option("--down", metavar="SIZE", callback=_rate, help="Bytes a second; 0 for no limit.")
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def limit(up: int | None, down: int | None, as_json: bool) -> None:
+    """Limit the speed of all folders together, or show the limits."""
+    with settings.changing_machine() as machine:
+        machine.up = machine.up if up is None else up
+        machine.down = machine.down if down is None else down
+    rates = {"up": machine.up, "down": machine.down}
+    texts = [
+        f"{way}: {f'{output.human_bytes(n)}/s' if n else 'no limit'}" for way, n in rates.items()
+    ]
+    output.result(rates, texts, as_json)
+
+
+@click.command()
+@click.option("--off", is_flag=True, help="Stop it, and do not start it any more.")
+def autostart(off: bool) -> None:
+    """Start `dfs drive run` now, and whenever you log in."""
+    entry = starting.entry()
+    if off:
+        starting.run(entry.stop)
+        entry.path.unlink(missing_ok=True)
+        output.line("dfs drive no longer starts by itself")
+        return
+    entry.path.parent.mkdir(parents=True, exist_ok=True)
+    entry.path.write_bytes(entry.data)
+    if problem := starting.run(entry.start):
+        raise Failure(Code.ERRNO, f"{entry.path} is written, but could not be started: {problem}")
+    output.line(f"dfs drive starts when you log in ({entry.path})")
+
+
+COMMANDS = add, remove, limit, autostart

@@ -1,0 +1,151 @@
+"""The client's calls to the gateway (`dfs.sync.messages`), and their stamps (D7).
+
+All raise `Failure`. Its `detail` is the API's error code, or "" if the gateway has not answered.
+Calls with a stamp must not overlap.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from dfs.drive.nodes import Remote
+from dfs.drive.seams import Random, Transport
+from dfs.drive.state import State
+from dfs.errors import Code, Failure
+from dfs.sync import messages
+from dfs.sync.messages import Stamp
+
+T = TypeVar("T")
+
+STAMP = "stamp"
+_NOT_SYNCED = {"link": "it is a symbolic link", "special": "it is no ordinary file"}
+
+
+class _Needed(msgspec.Struct):
+    chunk_size: int
+    chunks_needed: list[int]
+
+
+def remote_of(node: messages.Node, problem: str = "") -> Remote:
+    """Return a node for the remote tree."""
+    problem = problem or _NOT_SYNCED.get(node.kind, "")
+    problem = problem or ("" if node.is_readable else "you may not read it")
+    facts = node.id, node.version, node.size_bytes, node.mtime_ns, node.permissions
+    return Remote(node.id if node.kind == "folder" else 0, *facts, problem)
+
+
+def nonsense(what: object) -> Failure:
+    """Return the error for an answer that no gateway gives."""
+    return Failure(Code.BAD_MESSAGE, f"the gateway's answer makes no sense ({what})")
+
+
+class Api:
+    """The calls for one synced folder."""
+
+    def __init__(self, transport: Transport, state: State, random: Random) -> None:
+        self._transport, self._state = transport, state
+        self._gap = 2**31 | int.from_bytes(random.token(4), "big")
+
+    @property
+    def top(self) -> int:
+        return self._state.remote.top
+
+    async def changes(self, cursor: str) -> messages.Changes:
+        return await self._stamped("changes", messages.GetChanges, messages.Changes, cursor)
+
+    async def wait(self, cursor: str) -> messages.Waited:
+        return await self._call("wait", messages.Wait(self.top, cursor), messages.Waited)
+
+    async def list_folders(self, folders: list[tuple[int, bytes]]) -> list[messages.Listing]:
+        found = await self._call("list", messages.List(self.top, folders), list[messages.Listing])
+        return _counted(found, 1, len(folders))
+
+    async def fetch(self, files: list[messages.File], *, with_data: bool) -> list[messages.Fetched]:
+        found = await self._stamped(
+            "fetch", messages.Fetch, list[messages.Fetched], files, with_data
+        )
+        return _counted(found, 1, len(files))
+
+    async def batch(self, changes: list[messages.Change]) -> list[messages.Result]:
+        found = await self._stamped("batch", messages.Batch, list[messages.Result], changes)
+        return _counted(found, len(changes), len(changes))
+
+    async def ranges(
+        self, route: str, file: messages.File, ranges: list[messages.Range]
+    ) -> list[bytes]:
+        """`route` is "read" or "segments"."""
+        found = await self._call(route, messages.Ranges(self.top, file, ranges), list[bytes])
+        return _counted(found, len(ranges), len(ranges))
+
+    async def outline(self, file: messages.File) -> messages.Outlined:
+        return await self._until_outlined("outline", messages.Ranges(self.top, file))
+
+    # -- uploads
+
+    async def begin_upload(self, wanted: messages.BeginUpload) -> messages.Upload:
+        return await self._call("uploads", wanted, messages.Upload)
+
+    async def resume_upload(self, id: str) -> messages.Upload:
+        found = await self._transport.send("GET", _upload(id), b"")
+        needed = _decoded(msgspec.json.decode, found, _Needed)
+        return messages.Upload(id, needed.chunk_size, needed.chunks_needed)
+
+    async def put_piece(self, id: str, index: int, data: bytes) -> None:
+        await self._transport.send("PUT", f"{_upload(id)}/{index}", data)
+
+    async def put_delta(self, piece: messages.Piece) -> None:
+        await self._call("uploads/piece", piece, type(None))
+
+    async def seal(self, id: str) -> bytes:
+        """Return the sum of what has arrived."""
+        return (await self._until_outlined("uploads/seal", messages.Seal(id))).sum
+
+    async def give_up(self, id: str) -> None:
+        await self._transport.send("DELETE", _upload(id), b"")
+
+    async def _until_outlined(self, route: str, request: object) -> messages.Outlined:
+        while not (found := await self._call(route, request, messages.Outlined)).sum:
+            pass
+        return found
+
+    async def _stamped(self, route: str, request: Any, answer: type[T], *fields: object) -> T:
+        """The commit also makes durable what the caller has noted about its request (D4)."""
+        last = self._state.setting(STAMP, Stamp, Stamp("", 0, 0))
+        stamp = replace(last, number=last.number + 1 + self._gap)
+        if (
+            self._gap
+        ):  # or retries would bring an old copy of the database up to the cluster's number
+            gaps = (*last.gaps, (last.number, stamp.number))[: messages.GAPS_MAX]
+            stamp, self._gap = replace(stamp, gaps=gaps), 0
+        self._state.set_setting(STAMP, stamp)
+        await self._state.commit()
+        found = await self._call(route, request(self.top, stamp, *fields), answer)
+        self._state.set_setting(STAMP, replace(stamp, seen=stamp.number, gaps=()))
+        return found
+
+    async def _call(self, route: str, request: object, answer: type[T]) -> T:
+        data = await self._transport.send("POST", f"/sync/{route}", msgspec.msgpack.encode(request))
+        return _decoded(msgspec.msgpack.decode, data, answer)
+
+
+def _upload(id: str) -> str:
+    if not id.replace("-", "").isalnum() or not id.isascii():
+        raise nonsense("the id of an upload")
+    return f"/files/upload/{id}"
+
+
+def _decoded(decode: Any, data: bytes, kind: type[T]) -> T:
+    try:
+        found: T = decode(data, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise nonsense(error) from None
+    return found
+
+
+def _counted(found: list[T], least: int, most: int) -> list[T]:
+    if not least <= len(found) <= most:
+        raise nonsense(f"{len(found)} results for {most} requests")
+    return found

@@ -1,0 +1,325 @@
+"""Syncs one folder, in rounds: read the feed, scan, plan, carry out.
+
+Rounds never overlap, and each begins with both trees up to date as far as the client's own changes
+are concerned. Between rounds it sleeps until an event, the feed, a job or a timer wakes it.
+
+If the cluster or the device was restored, the client forgets what was synced and begins as with a
+new folder: it joins equal files, copies missing ones, and keeps both of the rest (D7).
+"""
+
+from __future__ import annotations
+
+import math
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NoReturn
+
+import trio
+
+from dfs.drive import follower, planner
+from dfs.drive.api import STAMP, Api
+from dfs.drive.executor import Executor, changes_cluster, size_of
+from dfs.drive.jobs import Jobs
+from dfs.drive.local_steps import LocalSteps
+from dfs.drive.mass_removals import MassRemovals
+from dfs.drive.names import Rules
+from dfs.drive.nodes import LOCAL, TOP, Pair, Remote
+from dfs.drive.outcomes import Outcomes
+from dfs.drive.remote_steps import RemoteSteps
+from dfs.drive.scanner import Scanner
+from dfs.drive.seams import Env, Folder, Transport
+from dfs.drive.state import State
+from dfs.drive.status import Phase, Status, unsynced
+from dfs.drive.steps import Step, Wait
+from dfs.drive.transfers import Transfers
+from dfs.errors import Code, Failure
+from dfs.sync.messages import Stamp
+
+ROUND_S = 1.0  # for which a round begins batches, or ten times as long as its planning took
+OFFLINE_S, OFFLINE_MAX_S = 0.5, 15.0
+SLEEP_MIN_S, TIDY_S = 0.002, 600.0
+TRANSFERS_AT_ONCE, SUMS_AT_ONCE = 4, 2
+TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
+IDENTITY, RULES, DOUBTED = "identity", "rules", "doubted"
+VIEW_ONLY = "the folder is shared for viewing only"
+HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
+
+
+@dataclass(frozen=True)
+class Setup:
+    """One folder and its surroundings. `top` and `path` are those of the cluster's folder.
+
+    `find` returns the ids of the folders that a path of the cluster means now. `remember` stores
+    the top's id and path outside of the database.
+    """
+
+    env: Env
+    folder: Folder
+    database: sqlite3.Connection
+    transport: Transport
+    rules: Rules
+    device: str
+    top: int
+    path: bytes
+    find: Callable[[bytes], Awaitable[list[int]]]
+    remember: Callable[[int, bytes], None]
+    report: Callable[[Callable[[], Status]], None]
+
+
+class Engine:
+    """`run` raises OSError and sqlite3.Error if the folder or its database cannot be used."""
+
+    def __init__(self, setup: Setup, nursery: trio.Nursery) -> None:
+        env, folder = setup.env, setup.folder
+        self._setup, self._clock, self._nursery = setup, env.clock, nursery
+        self._state = state = State(setup.database, lambda: env.run_blocking(folder.sync))
+        self._woken, self._followed = trio.Event(), trio.Event()
+        self._orders: list[Callable[[], None]] = []
+        self._done_bytes, self._began_s, self._tidied_s = 0, 0.0, -math.inf
+        self._offered = self._accepted = 0  # the id of another folder at the cluster
+        self._is_undoing = False
+        self._sums: dict[tuple[int, int], bytes] = {}  # of remote versions
+        self.phase: Phase = "syncing"
+        self.failure: Failure | None = None
+        if state.setting(IDENTITY, int, 0) != folder.identity():
+            self._begin_anew(state.remote.top or setup.top)
+            state.reset_local()
+            state.set_setting(IDENTITY, folder.identity())
+        api, self._outcomes = Api(setup.transport, state, env.random), Outcomes(env.clock)
+        self._scanner = Scanner(env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE))
+        self._follower = follower.Follower(env, state, api, setup.rules)
+        transfers = Transfers(env, state, folder, api, self._advance)
+        parts = setup.device, self._scanner, transfers, self._outcomes, self._jobs(SUMS_AT_ONCE)
+        self._local = LocalSteps(env, state, folder, *parts)
+        self._remote = RemoteSteps(state, api, self._follower, transfers, self._outcomes)
+        sides = self._local, self._remote
+        work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, self._advance
+        self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
+        self._removals = MassRemovals(env.clock, state)
+        self._planned: list[Step] = []
+        self._held: set[Step] = set()
+        if state.setting(RULES, bytes, b"") != setup.rules.fingerprint:
+            state.set_setting(RULES, setup.rules.fingerprint)
+            self._follower.list_all_soon()
+        for key, name in state.dirty():  # the last process may have listed them only once
+            if state.synced((key, name)) is not None:
+                self._scanner.doubt((state.pairs[key].keys[LOCAL], name))
+        transfers.clear_staging()
+
+    def _jobs(self, at_once: int, most: int = SUMS_MAX) -> Jobs:
+        return Jobs(self._nursery, at_once, most, self._wake)
+
+    # -- from outside
+
+    def hint(self, paths: Iterable[bytes]) -> None:
+        """See `Scanner.hint`."""
+        self._scanner.hint(paths)
+        self._wake()
+
+    def check_all(self) -> None:
+        """Scan everything, read the feed, and try again what has failed."""
+
+        def order() -> None:
+            self._scanner.scan_all_soon()
+            self._outcomes.retry_all()
+            self._follower.is_due = True
+
+        self._order(order)
+
+    def confirm(self, numbers: Sequence[int], top: int = 0) -> None:
+        """Allow so many of the removals that wait, and the folder that was offered."""
+        self._accepted = top
+        self._order(lambda: self._removals.confirm(numbers))
+
+    def undo(self) -> None:
+        """Copy back the files whose removal waits."""
+        self._is_undoing, self.phase = True, "syncing"
+        self._wake()
+
+    def _order(self, order: Callable[[], None]) -> None:
+        self._orders.append(order)
+        self.phase = "syncing"
+        self._wake()
+
+    def _wake(self) -> None:
+        self._woken.set()
+
+    # -- rounds
+
+    async def run(self, *, once: bool = False) -> None:
+        """Sync until cancelled; with `once`, until nothing more can be done."""
+        self._nursery.start_soon(self._listen)
+        pause_s = OFFLINE_S
+        while True:
+            self._woken = trio.Event()
+            try:
+                phase, sleep_s = await self._round(is_watched=not once)
+                self.failure, pause_s = None, OFFLINE_S
+            except Failure as failure:
+                self.failure, self._follower.is_due = failure, True
+                phase = "offline" if failure.retryable else "stopped"
+                sleep_s, pause_s = pause_s, min(2 * pause_s, OFFLINE_MAX_S)
+                await self._scanner.scan()  # so that the status names what is not synced
+                self._plan()
+            await self._state.commit()
+            self.phase = "syncing" if self._orders else phase
+            self._setup.report(self.status)
+            if once and self.phase != "syncing":
+                return
+            with self._clock.move_on_after(sleep_s):
+                await self._woken.wait()
+
+    async def _round(self, *, is_watched: bool) -> tuple[Phase, float]:
+        """Returns the phase, and for how long nothing is due."""
+        clock, state = self._clock, self._state
+        while self._orders:
+            self._orders.pop(0)()
+        self._setup.folder.identity()
+        await self._catch_up()
+        self._local.trash.check()
+        if not is_watched and state.local.detached:  # no event says where it went
+            self._scanner.scan_all_soon()
+        await self._scanner.scan()
+        began_s = clock.monotonic()
+        due = self._plan()
+        planning_s = clock.monotonic() - began_s
+        if self._is_undoing and not self._scanner.is_busy and not self._follower.is_due:
+            self._is_undoing = False
+            self._removals.undo()
+            return "syncing", 0.0
+        is_settled = not (self._scanner.is_busy or self._follower.is_due or self._is_undoing)
+        if is_settled:
+            await self._executor.tidy(self._planned)
+        tried = await self._executor.run(due, max(ROUND_S, 10 * planning_s))
+        self._removals.count(tried)
+        if tried or self._follower.is_due:
+            return "syncing", 0.0
+        await clock.sleep(2 * planning_s)  # a large backlog of jobs must not keep it planning
+        due_s = min(self._scanner.next_due(), self._outcomes.next_due()) - clock.monotonic()
+        sleep_s = max(SLEEP_MIN_S, min(due_s, self._local.trash.seconds_until_due()))
+        is_trying = any(
+            not isinstance(one, Wait) and not self._problem(one) for one in self._planned
+        )
+        if is_trying or not is_settled or self._scanner.is_busy or self._local.trash.is_busy:
+            return "syncing", sleep_s
+        self._rest()
+        return "incomplete" if any(map(self._problem, self._planned)) else "synced", sleep_s
+
+    def _plan(self) -> list[Step]:
+        """Returns the steps that are due."""
+        plan = planner.plan(self._state, self._sums, self._remote.unmovable)
+        self._state.set_clean(plan.clean_spots, plan.clean_pairs)
+        self._planned, outcomes = plan.steps, self._outcomes
+        outcomes.keep_only(plan.steps)
+        steps = [s for s in plan.steps if self._follower.may_change or not changes_cluster(s)]
+        steps = self._removals.admit(steps)
+        self._held = {step for held in self._removals.held for step in held}
+        return [step for step in steps if not isinstance(step, Wait) and outcomes.is_due(step)]
+
+    def _rest(self) -> None:
+        """Forget what was needed only while there was work."""
+        self._done_bytes = 0
+        if not self._planned:
+            self._sums.clear()
+            self._remote.unmovable.clear()
+        if self._clock.monotonic() - self._tidied_s > TIDY_S:
+            self._tidied_s = self._clock.monotonic()
+            self._local.trash.limit_soon()
+            if not self._planned:
+                self._state.tidy()
+
+    async def _listen(self) -> NoReturn:
+        """Wake the rounds when the cluster has news, or cannot be reached."""
+        while True:
+            await self._followed.wait()
+            try:
+                await self._follower.wait()
+            except Failure:
+                await self._clock.sleep(OFFLINE_S)  # the round finds out what is wrong
+            self._followed, self._follower.is_due = trio.Event(), True
+            self._wake()
+
+    # -- restores
+
+    async def _catch_up(self) -> None:
+        state, followed = self._state, self._followed
+        if state.setting(DOUBTED, bool, False):
+            self._follower.is_due = True
+            await self._find_top_again()
+        try:
+            await self._follower.catch_up()
+        except Failure as failure:
+            if failure.detail not in ("other_history", "top_gone"):
+                raise
+            if failure.detail == "top_gone":
+                await self._find_top_again(failure)
+            else:
+                self._begin_anew(state.remote.top)
+                await self._find_top_again()
+            await self._follower.catch_up()
+        self._offered = 0
+        self._setup.remember(
+            state.remote.top, state.setting(follower.PATH, bytes, self._setup.path)
+        )
+        followed.set()
+
+    async def _find_top_again(self, gone: Failure | None = None) -> None:
+        """Raises Failure unless the top's path leads to the top, or the user accepts another."""
+        state = self._state
+        top, found = (
+            state.remote.top,
+            await self._setup.find(state.setting(follower.PATH, bytes, self._setup.path)),
+        )
+        if gone is not None and (top in found or len(found) != 1):
+            raise gone
+        offered = found[0] if top not in found and len(found) == 1 else top
+        if top not in found and offered != self._accepted:
+            self._offered = offered
+            text = "the cluster's folder may not be the one that was synced; your files stay"
+            raise Failure(Code.ERRNO, f"{text}. `dfs drive confirm` goes on, and deletes nothing")
+        if offered != top:
+            self._begin_anew(offered)
+        state.set_setting(DOUBTED, False)
+
+    def _begin_anew(self, top: int) -> None:
+        state = self._state
+        for key in list(state.pairs):
+            state.forget_pair(key)
+        state.remote.reset(Remote(top, top))
+        state.set_pair(TOP, Pair((TOP, top), (0, b"")))
+        state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))
+        state.set_setting(follower.CURSOR, "")
+        state.set_setting(DOUBTED, True)
+        self._sums.clear()
+
+    # -- status
+
+    def _advance(self, length_bytes: int) -> None:
+        if not self._done_bytes:
+            self._began_s = self._clock.monotonic()
+        self._done_bytes += length_bytes
+        self._setup.report(self.status)
+
+    def _problem(self, step: Step) -> str:
+        if isinstance(step, Wait):
+            return step.reason
+        if changes_cluster(step) and not self._follower.may_change:
+            return VIEW_ONLY
+        return HELD if step in self._held else self._outcomes.reason(step)
+
+    def status(self) -> Status:
+        """Describe the last plan."""
+        problems = [(step, self._problem(step)) for step in self._planned]
+        # In the end only names in a folder with a problem wait without a reason of their own.
+        shown = [one for one in problems if one[1] or self.phase not in ("synced", "incomplete")]
+        shown.sort(key=lambda one: bool(one[1]))
+        files = {one.path: one for one in (unsynced(self._state, *both) for both in shown)}
+        left = sum(size_of(step) for step, problem in problems if not problem)
+        done, took_s = self._done_bytes, self._clock.monotonic() - self._began_s
+        left_s = left * took_s / done if left and done and took_s > 1 else None
+        message = self.failure.message if self.failure else ""
+        numbers = self._removals.numbers()
+        return Status(
+            self.phase, message, list(files.values()), numbers, done, left, left_s, self._offered
+        )

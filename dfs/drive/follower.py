@@ -1,0 +1,165 @@
+"""Keeps the remote tree equal to the cluster's folder, by listings and the feed.
+
+The feed omits what has changed in a folder while that was unreadable or elsewhere. So a folder is
+listed, with all below it, whenever it gets a name or becomes readable. Everything is listed once a
+day, and when the cursor has expired. A name is gone when the feed has been read to its end once
+more, since its new name may follow there (D5).
+
+A catch-up always ends with a stamped request, so the stamp covers all that the tree has (D7).
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from dfs.drive.api import Api, nonsense, remote_of
+from dfs.drive.names import Rules
+from dfs.drive.nodes import EXCLUDED, Place
+from dfs.drive.seams import Env
+from dfs.drive.state import State
+from dfs.errors import Failure
+from dfs.sync import messages
+
+EVERYTHING_NS = 86_400 * 10**9
+WAIT_S = messages.WAIT_MAX_S + 15  # after which a connection is taken for dead
+FOLDERS_AT_ONCE = 200
+CURSOR, LISTED, PATH, EXCLUDED_IDS = "cursor", "listed", "path", "excluded"
+
+
+class Follower:
+    """The only writer of the remote tree. `is_due`: the tree is known to be behind."""
+
+    def __init__(self, env: Env, state: State, api: Api, rules: Rules) -> None:
+        self._clock, self._state, self._tree = env.clock, state, state.remote
+        self._api, self._rules = api, rules
+        self.is_due, self.may_change = True, True
+        self._reads = 0
+        self._skipped = "", ""  # between these cursors nothing has changed
+        # An excluded folder stays so when somebody renames it: its id, and the path that was given.
+        known = state.setting(EXCLUDED_IDS, dict[int, bytes], {})
+        self._excluded = {id: path for id, path in known.items() if path in rules.excluded}
+
+    def list_all_soon(self) -> None:
+        self._state.set_setting(LISTED, 0)
+        self.is_due = True
+
+    async def wait(self) -> None:
+        """Return when there may be changes. Raises Failure."""
+        start = cursor = self._state.setting(CURSOR, str, "")
+        while True:
+            with self._clock.move_on_after(WAIT_S) as timeout:
+                answer = await self._api.wait(cursor)
+            if timeout.cancelled_caught or answer.has_changes:
+                return
+            if (now := self._state.setting(CURSOR, str, "")) == start:
+                self._skipped = start, (cursor := answer.cursor)
+            else:
+                start = cursor = now
+
+    async def catch_up(self) -> None:
+        """Learn all that has changed before this call. Raises Failure."""
+        listed_ns, now_ns = self._state.setting(LISTED, int, 0), self._clock.wall_ns()
+        if not listed_ns or abs(now_ns - listed_ns) > EVERYTHING_NS:
+            self._state.set_setting(LISTED, now_ns)
+            self._tree.set_incomplete(self._tree.top, True)
+            self.is_due = True
+        if not self.is_due:
+            return
+        self.is_due = False
+        try:
+            await self._read()
+            while self._tree.incomplete:
+                await self._list_all()
+                await self._read()
+        except BaseException:
+            self.is_due = True
+            raise
+        self.is_due |= bool(self._tree.unsure or self._tree.detached)
+
+    async def _read(self) -> None:
+        tree, has_more = self._tree, True
+        self._reads += 1
+        while has_more:
+            answer = await self._changes()
+            for entry in answer.entries:
+                if entry.folder in tree.folders:
+                    self._take((entry.folder, entry.name), entry.node, entry.is_renamed)
+            self._state.set_setting(CURSOR, answer.cursor)
+            self._state.set_setting(PATH, answer.path)
+            has_more, self.may_change = answer.has_more, answer.may_change
+        if not tree.incomplete:
+            tree.unsure = {at: read for at, read in tree.unsure.items() if read == self._reads}
+            for key in [key for key, read in tree.detached.items() if read != self._reads]:
+                tree.drop(key)
+
+    async def _changes(self) -> messages.Changes:
+        cursor = self._state.setting(CURSOR, str, "")
+        try:
+            return await self._api.changes(
+                self._skipped[1] if self._skipped[0] == cursor else cursor
+            )
+        except Failure as failure:
+            if failure.detail != "cursor":
+                raise
+        self._tree.set_incomplete(self._tree.top, True)
+        return await self._api.changes("")
+
+    async def _list_all(self) -> None:
+        tree = self._tree
+        seen = dict[int, dict[bytes, None]]()  # the names so far, of folders with several pages
+        while tree.incomplete:
+            for key in list(islice(tree.incomplete, FOLDERS_AT_ONCE)):
+                if not tree.is_attached(key) or tree.problem(key):
+                    tree.set_incomplete(key, False)  # it is listed when that changes
+            keys = list(islice(tree.incomplete, FOLDERS_AT_ONCE))
+            wanted = [(key, next(reversed(seen.get(key, {})), b"")) for key in keys]
+            listings = await self._api.list_folders(wanted) if wanted else []
+            for key, listing in zip(keys, listings, strict=False):
+                self._take_page(key, listing, seen)
+
+    def _take_page(
+        self, key: int, listing: messages.Listing, seen: dict[int, dict[bytes, None]]
+    ) -> None:
+        tree, names = self._tree, seen.setdefault(key, {})
+        for name, node in listing.entries:
+            names[name] = None
+            self._take((key, name), node, is_renamed=True)
+        if listing.has_more and listing.entries:
+            return
+        del seen[key]
+        tree.set_incomplete(key, False)
+        if not listing.error:
+            for name in tree.names(key):
+                if name not in names:
+                    tree.put((key, name), None, self._reads)
+        elif key == tree.top:
+            tree.set_incomplete(key, True)
+            raise nonsense(f"the folder cannot be listed: {listing.error}")
+        elif key in tree.where:  # the feed will say what has become of it
+            unknown = messages.Node("folder", key, 0, 0, 0, tree.folders[key].permissions, False)
+            self._take(tree.where[key], unknown, is_renamed=False)
+
+    def _take(self, place: Place, node: messages.Node | None, is_renamed: bool) -> None:
+        tree = self._tree
+        if node is None:
+            tree.put(place, None, self._reads)
+            return
+        if node.id in (0, tree.top, place[0]):
+            raise nonsense("a folder contains itself")
+        remote = remote_of(node, self._problem(place, node))
+        is_news = is_renamed or tree.where.get(remote.key) != place
+        was_unknown = remote.key in tree.folders and tree.folders[remote.key].problem
+        tree.put(place, remote, self._reads)
+        if remote.key and (is_news or was_unknown):
+            tree.set_incomplete(remote.key, True)
+
+    def _problem(self, place: Place, node: messages.Node) -> str:
+        if refusal := self._rules.refusal(place[1]):
+            return refusal
+        path, is_folder = self._tree.path(place), node.kind == "folder"
+        if path in self._rules.excluded and is_folder and node.id not in self._excluded:
+            self._excluded[node.id] = path
+            self._state.set_setting(EXCLUDED_IDS, self._excluded)
+        if path in self._rules.excluded or node.id in self._excluded:
+            return EXCLUDED
+        return self._rules.problem(path, is_folder=is_folder)

@@ -1,0 +1,105 @@
+"""Holds back removals when there are suspiciously many, until the user decides (D6).
+
+Each direction counts by itself. What was removed in the last `WINDOW_NS` counts with what is
+planned. Once removals are held they stay so, also after a restart, and later ones join them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from dfs.drive.local_steps import agree
+from dfs.drive.nodes import SIDES, Record
+from dfs.drive.seams import Clock
+from dfs.drive.state import State
+from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
+
+FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
+WINDOW_NS = 600 * 10**9
+SETTING = "removals"
+
+
+class _Count(Record, frozen=True):
+    """`recent` has times and numbers of removals. `allowed`: how many the user has confirmed."""
+
+    recent: tuple[tuple[int, int], ...] = ()
+    is_held: bool = False
+    allowed: int = 0
+
+
+class MassRemovals:
+    """`held` has, for each side, the removals of the last plan that wait."""
+
+    def __init__(self, clock: Clock, state: State) -> None:
+        self._clock, self._state = clock, state
+        self._counts = state.setting(SETTING, list[_Count], [_Count(), _Count()])
+        self.held: list[list[RemoveFile | RemoveFolder]] = [[], []]
+
+    def admit(self, steps: Sequence[Step]) -> list[Step]:
+        """Return the steps without the removals that have to wait."""
+        for side in SIDES:
+            removals, count = _removals(steps, side), self._counts[side]
+            files = sum(isinstance(step, RemoveFile) for step in removals)
+            files += sum(isinstance(step, Wait) and step.removes == side for step in steps)
+            if files <= count.allowed:
+                is_held = False
+            else:
+                is_held = count.is_held or self._is_mass(count, files - count.allowed)
+            self._set(side, replace(count, is_held=is_held, allowed=count.allowed if files else 0))
+            self.held[side] = removals if is_held else []
+        waiting = {step for side in SIDES for step in self.held[side]}
+        return [step for step in steps if step not in waiting] if waiting else list(steps)
+
+    def _is_mass(self, count: _Count, planned: int) -> bool:
+        done = sum(number for _, number in self._recent(count))
+        if done + planned < FILES_MIN:
+            return False
+        return done + planned > min(FILES_MAX, (self._state.count_synced() + done) // 2)
+
+    def _recent(self, count: _Count) -> tuple[tuple[int, int], ...]:
+        now_ns = self._clock.wall_ns()
+        return tuple(one for one in count.recent if abs(now_ns - one[0]) < WINDOW_NS)
+
+    def count(self, tried: Sequence[Step]) -> None:
+        """Count the removals that were carried out."""
+        for side, count in enumerate(self._counts):
+            files = (step for step in _removals(tried, side) if isinstance(step, RemoveFile))
+            done = sum(self._state.synced(step.at.spot) is None for step in files)
+            new = ((self._clock.wall_ns(), done - count.allowed),) if done > count.allowed else ()
+            if done:
+                recent = self._recent(count) + new
+                self._set(side, _Count(recent, count.is_held, max(0, count.allowed - done)))
+
+    def numbers(self) -> list[int]:
+        """Return how many files wait, for each side."""
+        return [sum(isinstance(step, RemoveFile) for step in held) for held in self.held]
+
+    def confirm(self, numbers: Sequence[int]) -> None:
+        """Allow as many removals as the user has been shown."""
+        for side, number in zip(SIDES, numbers, strict=True):
+            if number:
+                self._set(side, _Count(allowed=number))
+
+    def undo(self) -> None:
+        """Forget that the files were synced, so that they are copied back."""
+        for side in SIDES:
+            for step in self.held[side]:
+                if isinstance(step, RemoveFile):
+                    agree(self._state, step.at, None)
+                elif step.key in self._state.pairs:
+                    self._state.forget_pair(step.key)
+            if self.held[side]:
+                self._set(side, _Count())
+            self.held[side] = []
+
+    def _set(self, side: int, count: _Count) -> None:
+        if count != self._counts[side]:
+            self._counts[side] = count
+            self._state.set_setting(SETTING, self._counts)
+
+
+def _removals(steps: Iterable[Step], side: int) -> list[RemoveFile | RemoveFolder]:
+    found = (step for step in steps if isinstance(step, RemoveFile | RemoveFolder))
+    return [step for step in found if step.side == side and not step.is_eviction]

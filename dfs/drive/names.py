@@ -1,0 +1,81 @@
+"""Which names are synced, and what conflict copies are called. Pure.
+
+A name that does not fit is skipped, never changed (D10). One that the file system takes for another
+needs no rule here: nothing that the client does replaces a name.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Collection
+from datetime import UTC, datetime
+
+from pathspec import GitIgnoreSpec
+
+from dfs.drive.nodes import IGNORED
+from dfs.drive.seams import OWN
+
+IGNORE_FILE = b".dfsignore"
+NAME_MAX_BYTES = 255
+ENDING_MAX_BYTES = 16
+# Lock files and unfinished downloads, and what desktops leave in folders.
+_BY_DEFAULT = re.compile(
+    rb"\..+\.sw[a-px]|.+~|\.~lock\..*#|~\$.*|\.#.*|#.*#|lu\w+\.tmp|~.*\.tmp|\.goutputstream-.*"
+    rb"|.*\.(?:crdownload|part)|\.DS_Store|Thumbs\.db|desktop\.ini",
+    re.DOTALL,
+)
+
+
+class Rules:
+    """`ignored` is the text of `IGNORE_FILE`, in git's syntax. Raises ValueError.
+
+    `refusal` says why the local file system cannot have a name.
+    """
+
+    def __init__(
+        self, ignored: bytes, excluded: Collection[bytes], refusal: Callable[[bytes], str]
+    ) -> None:
+        self.excluded, self._refusal = excluded, refusal
+        self.fingerprint = b"\0".join((ignored, *sorted(excluded)))
+        lines = _text(ignored).splitlines()
+        self._spec = GitIgnoreSpec.from_lines(lines) if lines else None
+
+    def problem(self, path: bytes, *, is_folder: bool) -> str:
+        """Return why a path, whose folder is synced, is not; else ""."""
+        name = path.rpartition(b"/")[2]
+        if name.lower() == OWN or path.lower() == IGNORE_FILE:
+            return IGNORED
+        is_ignored = None
+        if self._spec is not None:
+            is_ignored = self._spec.check_file(os.fsdecode(path) + "/" * is_folder).include
+        if is_ignored is None and not is_folder:
+            is_git_lock = name.endswith(b".lock") and b"/.git/" in b"/" + path
+            is_ignored = is_git_lock or _BY_DEFAULT.fullmatch(name) is not None
+        return IGNORED if is_ignored else ""
+
+    def refusal(self, name: bytes) -> str:
+        """Return why a name from the cluster cannot be used here, or ""."""
+        if name in (b"", b".", b"..") or b"/" in name or b"\0" in name:
+            return "that is no name"
+        return self._refusal(name)
+
+
+def _text(data: bytes) -> str:
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")):  # as PowerShell writes files
+        return data.decode("utf-16", "replace")
+    return data.decode("utf-8-sig", "surrogateescape")
+
+
+def conflict_name(name: bytes, device: str, now_ns: int, number: int, *, is_folder: bool) -> bytes:
+    """Return `a (conflict, DEVICE, DATE).txt`, with the number from 2 on, shortened to fit."""
+    stem, ending = os.path.splitext(name)
+    if is_folder or len(ending) > ENDING_MAX_BYTES:
+        stem, ending = name, b""
+    day = datetime.fromtimestamp(now_ns // 10**9, UTC).astimezone().date()
+    device = re.sub(r"[^\w .-]", "_", device)[:30]
+    count = f", {number}" if number > 1 else ""
+    ending = f" (conflict, {device}, {day}{count})".encode() + ending
+    if len(stem + ending) > NAME_MAX_BYTES:
+        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
+    return stem + ending

@@ -1,0 +1,290 @@
+"""Decides what has to be done, from the dirty spots of the three trees. Pure.
+
+The steps of one plan are independent: any of them may be carried out or fail, in any order. What
+depends on another step waits for a later plan. Files are known by their names first: a file has
+moved only if its old name is free and its new one was not synced (D8).
+
+    one side has changed a file              the other side gets it
+    both have, to the same bytes             nothing travels
+    both have, a text                        merged if the lines are apart
+    both have, otherwise                     the cluster's keeps the name, ours is a conflict copy
+    changed or moved against removed         it stays
+    changed against moved                    both apply
+    moved on both sides                      the cluster's move wins
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping
+from functools import cached_property
+from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from dfs.drive import steps
+from dfs.drive.folder_plans import GONE, HERE, FolderPlans, Presence, is_unchanged
+from dfs.drive.merging import is_text_name
+from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
+from dfs.drive.state import State
+from dfs.drive.steps import Agree, At, Step, Wait
+from dfs.sync.messages import SMALL_BYTES
+
+N = TypeVar("N", bound=Local | Remote)
+Node = Local | Remote
+
+
+class Plan(NamedTuple):
+    """The steps, and the dirty spots and pairs that need none."""
+
+    steps: list[Step]
+    clean_spots: list[Spot]
+    clean_pairs: list[int]
+
+
+class _Seen(NamedTuple):
+    """One dirty spot."""
+
+    at: At
+    local: Local | None
+    remote: Remote | None
+    synced: Synced | None
+
+    def on(self, side: int) -> Node | None:
+        return self.remote if side else self.local
+
+
+def plan(state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]) -> Plan:
+    """`sums` has those of remote versions, and `unmovable` the ids that cannot be moved."""
+    return _Planner(state, sums, unmovable).plan()
+
+
+class _Planner:
+    def __init__(
+        self, state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]
+    ) -> None:
+        self._state, self._trees, self._sums, self._unmovable = state, state.trees, sums, unmovable
+        self._folders = FolderPlans(state, unmovable)
+        self._seen = [self._look(spot) for spot in state.dirty()]
+        self._decided: dict[Spot, list[Step]] = {}  # the old and new names of moved files
+
+    def plan(self) -> Plan:
+        for seen in (*self._seen, *self._in_detached()):
+            if seen.synced is not None and (seen.local is None or seen.remote is None):
+                self._find_move(seen, seen.synced)
+        found, spots, pairs = dict[Step, None](), [], []
+        for seen in self._seen:
+            some = self._decided.get(seen.at.spot) or self._for_spot(seen)
+            found |= dict.fromkeys(some)
+            if not some:
+                spots.append(seen.at.spot)
+        for key in self._state.dirty_pairs:
+            found |= dict.fromkeys(some := self._folders.for_pair(key))
+            # One that is gone on a side stays dirty: a new folder may take its name.
+            if not some and all(self._folders.presence(key, side) is HERE for side in SIDES):
+                pairs.append(key)
+        return Plan(list(found), spots, pairs)
+
+    def _look(self, spot: Spot) -> _Seen:
+        at, state = self._folders.at(spot), self._state
+        return _Seen(at, state.local.get(at.local), state.remote.get(at.remote), state.synced(spot))
+
+    def _is_known(self, at: At, side: int) -> bool:
+        """Whether the tree of that side can be believed there."""
+        is_settled = self._folders.presence(at.pair, side) in (HERE, GONE, Presence.EXCLUDED)
+        return is_settled and at.on(side) not in self._trees[side].unsure
+
+    # -- one spot
+
+    def _for_spot(self, seen: _Seen) -> list[Step]:
+        at, local, remote, synced = seen
+        if local is not None and local.problem == IGNORED and remote is None and synced is None:
+            return []
+        if not (self._is_known(at, LOCAL) and self._is_known(at, REMOTE)):
+            gone = [side for side in SIDES if synced and seen.on(side) is None]
+            is_passing = len(gone) == 1 and self._folders.presence(at.pair, gone[0]) is HERE
+            return [Wait(at, removes=1 - gone[0] if is_passing else None)]
+        is_excluded = self._folders.presence(at.pair, REMOTE) is Presence.EXCLUDED
+        if is_excluded or (remote is not None and remote.problem == EXCLUDED):
+            return self._for_excluded(seen)
+        problem = (local and local.problem) or (remote and remote.problem)
+        if problem:
+            if any(node and node.problem not in (IGNORED, EXCLUDED) for node in (local, remote)):
+                return [Wait(at, problem)]
+            return [] if synced is None else [Agree(at, None)]  # or its removal would count later
+        found = self._for_files(at, _file(local), _file(remote), synced)
+        for side in SIDES:
+            node = seen.on(side)
+            if node is not None and node.key and node.key not in self._state.paired[side]:
+                found += self._folders.for_new(side, at, node.key)
+        return found
+
+    def _for_excluded(self, seen: _Seen) -> list[Step]:
+        at, local, _, synced = seen
+        if local is None or local.key in self._state.paired[LOCAL] or local.problem == IGNORED:
+            return [] if synced is None else [Agree(at, None)]
+        if synced is not None and is_unchanged(local, synced):
+            return [steps.RemoveFile(at, LOCAL, synced, is_eviction=True)]
+        is_waiting = not (local.key or local.sum or local.problem)
+        return [
+            Wait(at, "" if is_waiting else "it is excluded, but the cluster lacks this version")
+        ]
+
+    def _for_files(
+        self, at: At, local: Local | None, remote: Remote | None, synced: Synced | None
+    ) -> list[Step]:
+        if local is not None and not local.sum:
+            return [Wait(at)]
+        if local is None and remote is None:
+            return [] if synced is None else [Agree(at, None)]
+        if own := self._own_work(at, local, remote, synced):
+            return own
+        if local is not None and remote is not None:
+            return self._for_both(at, local, remote, synced)
+        side = LOCAL if remote is None else REMOTE  # that has the file
+        if synced is not None and synced.removing == 1 - side:
+            return [Agree(at, None)]
+        if synced is not None and is_unchanged(local or remote, synced):
+            if self._trees[1 - side].incomplete:  # it may have moved there
+                return [Wait(at, removes=side)]
+            return [steps.RemoveFile(at, side, synced)]
+        if local is not None:
+            return self._folders.obstacles(REMOTE, at) or [steps.Upload(at, local, None, synced)]
+        assert remote is not None
+        return self._folders.obstacles(LOCAL, at) or [steps.Download(at, remote, None)]
+
+    def _own_work(
+        self, at: At, local: Local | None, remote: Remote | None, synced: Synced | None
+    ) -> list[Step]:
+        """Recognize a step that had its effect, but was not recorded (D4)."""
+        note = self._state.note(at.local)
+        for sum, then in note.fetched:
+            if local is not None and local.sum == sum:
+                return [Agree(at, then)]
+        if remote is None or is_unchanged(remote, synced):
+            return []
+        for sent in note.sent:
+            if sent.size_bytes == remote.size_bytes and remote.version not in self._sums:
+                return [steps.Compare(at, remote)]
+            if sent.sum == self._sums.get(remote.version):
+                return [Agree(at, Synced(sent, remote))]
+        return []
+
+    def _for_both(self, at: At, local: Local, remote: Remote, synced: Synced | None) -> list[Step]:
+        if synced is not None and is_unchanged(local, synced):
+            if is_unchanged(remote, synced):
+                return _for_attributes(at, local, remote, synced)
+            return [steps.Download(at, remote, local)]
+        if is_unchanged(remote, synced):
+            return [steps.Upload(at, local, remote, synced)]
+        if local.size_bytes == remote.size_bytes and remote.version not in self._sums:
+            return [steps.Compare(at, remote)]
+        if local.sum == self._sums.get(remote.version):
+            return [Agree(at, Synced(local, remote))]
+        is_small = max(local.size_bytes, remote.size_bytes) < SMALL_BYTES
+        if synced is not None and is_small and is_text_name(at.name):
+            return [steps.Merge(at, local, remote, synced)]
+        return [steps.KeepBoth(at, local, remote.permissions)]
+
+    # -- moved files
+
+    def _in_detached(self) -> Iterator[_Seen]:
+        """Yield the files of folders that have just vanished. Some may have been moved out."""
+        for side, tree in enumerate(self._trees):
+            for folder in (one for key in tree.detached for one in tree.below(key)):
+                key = self._state.paired[side].get(folder, 0)
+                for name, synced in self._state.synced_in(key).items():
+                    yield _Seen(self._folders.at((key, name)), None, None, synced)
+
+    @cached_property
+    def _new_files(self) -> tuple[dict[int, tuple[At, Node]], ...]:
+        """For each side, the files whose names were not synced, by inode."""
+        found = dict[int, tuple[At, Node]](), dict[int, tuple[At, Node]]()
+        for seen in self._seen:
+            for side in SIDES:
+                node = seen.on(side)
+                is_new = node is not None and (node.key or seen.synced is None)
+                if node and is_new and self._folders.presence(seen.at.pair, side) is HERE:
+                    self._index(side, seen.at, node, found[side])
+        return found
+
+    def _index(self, side: int, at: At, top: Node, found: dict[int, tuple[At, Node]]) -> None:
+        waiting = [(at, top)]
+        for at, node in waiting:
+            if node.problem or node.key in self._state.paired[side]:
+                continue
+            if node.key:
+                keys, children = (node.key, node.key), self._trees[side].children(node.key)
+                waiting += [(At(0, keys, name), child) for name, child in children.items()]
+            else:
+                found[node.inode if isinstance(node, Local) else node.id] = at, node
+
+    def _new_name(self, side: int, synced: Synced) -> tuple[At, Node] | None:
+        inode = synced.remote.id if side else synced.local.inode
+        found = self._new_files[side].get(inode)
+        if found is None or found[0].spot in self._decided:
+            return None
+        is_other = isinstance(found[1], Local) and found[1].sum not in (b"", synced.local.sum)
+        return None if is_other else found
+
+    def _find_move(self, seen: _Seen, synced: Synced) -> None:
+        at = seen.at
+        new = [self._new_name(side, synced) if seen.on(side) is None else None for side in SIDES]
+        targets = [one[0] for one in new if one is not None]
+        if not targets or synced.removing is not None:
+            return
+        is_summed = not any(one and isinstance(one[1], Local) and not one[1].sum for one in new)
+        places = (at, *targets)
+        is_known = all(one.pair and self._is_known(one, side) for one in places for side in SIDES)
+        found: list[Step] = [Wait(at)]
+        if is_summed and is_known:
+            found = self._for_move(seen, synced, new)
+        if found:
+            self._decided[at.spot] = found
+        if found and synced.remote.id not in self._unmovable:
+            self._decided |= {one.spot: found for one in targets if one.pair}
+
+    def _for_move(
+        self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]
+    ) -> list[Step]:
+        """Return no steps if it has to be handled as a removal and a new file."""
+        at, (here, there) = seen.at, new
+        if here is not None and there is not None:
+            if here[0] == there[0]:
+                return [Agree(at, synced, here[0])]
+            return self._move(LOCAL, here[0], here[1], there[0], at, synced)
+        side, moved = (REMOTE, here) if here is not None else (LOCAL, there)
+        assert moved is not None
+        node, to = _file(seen.on(side)), moved[0]
+        if side == REMOTE and (node is None or synced.remote.id in self._unmovable):
+            permissions = synced.remote.permissions
+            if self._state.note(to.local).permissions != permissions:
+                return [steps.Inherit(to, permissions)]
+            return [] if node is None else [Wait(at)]  # removed once the upload is done
+        if node is None or node.problem:
+            return []
+        return self._move(side, at, node, to, at, synced)
+
+    def _move(self, side: int, at: At, node: Node, to: At, home: At, synced: Synced) -> list[Step]:
+        is_taken = self._trees[side].get(to.on(side)) is not None
+        presences = [self._folders.presence(one.pair, REMOTE) for one in (home, to)]
+        if is_taken or Presence.EXCLUDED in presences:
+            return []
+        inode = node.inode if isinstance(node, Local) else node.id
+        move = steps.MoveFile(at, side, inode, to, home.spot, synced)
+        return self._folders.obstacles(side, to) or [move]
+
+
+def _file(node: N | None) -> N | None:
+    return None if node is None or node.key else node
+
+
+def _for_attributes(at: At, local: Local, remote: Remote, synced: Synced) -> list[Step]:
+    """Both sides have the synced bytes."""
+    for side, now, then in ((LOCAL, remote, synced.remote), (REMOTE, local, synced.local)):
+        mtime_ns = None if now.mtime_ns == then.mtime_ns else now.mtime_ns
+        is_executable = None if now.is_executable == then.is_executable else now.is_executable
+        if mtime_ns is not None or is_executable is not None:
+            return [steps.Touch(at, side, local, remote, synced, mtime_ns, is_executable)]
+    if (local.inode, remote) != (synced.local.inode, synced.remote):
+        return [Agree(at, replace(synced, local=local, remote=remote))]
+    return []

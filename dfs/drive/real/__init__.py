@@ -1,0 +1,1 @@
+"""The sync client on a real machine: its folder, watcher, connection, settings and process."""

@@ -1,0 +1,70 @@
+"""Has the system start `dfs drive run` when the user logs in: by systemd, launchd or Windows."""
+
+from __future__ import annotations
+
+import os
+import plistlib
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+NAME = "dfs-drive"
+COMMAND = sys.executable, "-m", "dfs.cli.main", "drive", "run"
+
+
+class Entry(NamedTuple):
+    """A file, and the commands that start and stop what it describes."""
+
+    path: Path
+    data: bytes
+    start: list[str]
+    stop: list[str]
+
+
+def entry(platform: str = sys.platform) -> Entry:
+    home, base = Path.home(), os.environ.get("XDG_CONFIG_HOME")
+    variables = {"XDG_CONFIG_HOME": base} if base else {}
+    if platform == "darwin":
+        path = home / "Library/LaunchAgents" / f"{NAME}.plist"
+        agent = {"Label": NAME, "ProgramArguments": COMMAND, "KeepAlive": True}
+        data = plistlib.dumps(agent | {"EnvironmentVariables": variables})
+        return Entry(
+            path, data, *(["launchctl", how, "-w", str(path)] for how in ("load", "unload"))
+        )
+    if platform == "win32":
+        startup = home / "AppData/Roaming/Microsoft/Windows/Start Menu/Programs/Startup"
+        command = subprocess.list2cmdline(COMMAND).replace("%", "%%")
+        return Entry(
+            startup / f"{NAME}.cmd", f'@start "{NAME}" /min {command}\r\n'.encode(), [], []
+        )
+    lines = [
+        "[Unit]\nDescription=dfs drive: keeps local folders synced\n\n[Service]",
+        "ExecStart=" + " ".join(_quoted(word).replace("$", "$$") for word in COMMAND),
+        *(f"Environment={_quoted(f'{name}={value}')}" for name, value in variables.items()),
+        "Restart=on-failure\nRestartSec=10\n\n[Install]\nWantedBy=default.target\n",
+    ]
+    path = Path(base or home / ".config", "systemd/user", f"{NAME}.service")
+    start = ["systemctl", "--user", "enable", "--now", str(path)]
+    stop = ["systemctl", "--user", "disable", "--now", path.name]
+    return Entry(path, os.fsencode("\n".join(lines)), start, stop)
+
+
+def _quoted(word: str) -> str:
+    """Quote as systemd wants it."""
+    for old, new in (("\\", "\\\\"), ('"', '\\"'), ("%", "%%"), ("\n", "\\n")):
+        word = word.replace(old, new)
+    return f'"{word}"'
+
+
+def run(command: list[str]) -> str:
+    """Returns why the command has failed, or ""."""
+    try:
+        done = (
+            subprocess.run(command, capture_output=True, text=True, check=False)
+            if command
+            else None
+        )
+    except OSError as error:
+        return f"{command[0]}: {error.strerror}"
+    return (done.stderr.strip() or f"{command[0]} has failed") if done and done.returncode else ""

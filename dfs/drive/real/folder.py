@@ -1,0 +1,206 @@
+"""The local folder (`dfs.drive.seams.Folder`).
+
+Each call opens the directory, checks its inode, and works relative to that descriptor. So nothing
+happens in another directory that has taken the path, and no symlink leads out of the folder.
+Windows has no such descriptors, and only the check.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import shutil
+import stat
+import sys
+import unicodedata
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from dfs.drive.real import renames
+from dfs.drive.real.renames import Path
+from dfs.drive.seams import OWN, STAGING, TRASH, Directory, Name, Stat
+
+_KINDS: dict[int, Any] = {stat.S_IFREG: "file", stat.S_IFDIR: "folder", stat.S_IFLNK: "link"}
+_FLAGS = sum(getattr(os, flag, 0) for flag in ("O_BINARY", "O_NOFOLLOW", "O_NONBLOCK"))
+_HAS_DESCRIPTORS = os.open in os.supports_dir_fd
+_NUMBER_MASK, _TIME_MAX = 2**63 - 1, 2**63 - 1
+_NOT_ON_WINDOWS = re.compile(
+    r'.*[<>:"\\|?*\x00-\x1f\udc80-\udcff].*|.*[. ]|(con|prn|aux|nul|com\d|lpt\d)(\..*)?',
+    re.IGNORECASE | re.DOTALL,
+)
+_PROBE = "\N{LATIN SMALL LETTER E WITH ACUTE}".encode()
+
+
+class RealFolder:
+    """Raises OSError unless the directory has the client's own one."""
+
+    def __init__(self, path: str) -> None:
+        self._root = os.fsencode(path)
+        self._own = os.lstat(os.path.join(self._root, OWN))
+        for directory in (TRASH, STAGING):
+            with suppress(FileExistsError):
+                os.mkdir(os.path.join(self._root, directory.path), 0o700)
+        self._mode_mask, self._decomposes = 0o7777, False
+        self._probe()
+
+    def _probe(self) -> None:
+        """Find out whether the file system has an executable bit, and changes names."""
+        name = Name(STAGING, _PROBE)
+        with suppress(FileNotFoundError):
+            self.unlink(name)
+        file = self.create(name)
+        try:
+            file.set(None, 0o600)
+            self._mode_mask = 0o7666 if file.stat().mode & stat.S_IXUSR else 0o7777
+        finally:
+            file.close()
+        self._decomposes = _PROBE not in self.names(STAGING)
+        self.unlink(name)
+
+    def identity(self) -> int:
+        if not os.path.samestat(self._own, os.lstat(os.path.join(self._root, OWN))):
+            raise OSError(errno.ESTALE, "another directory has taken the folder's path")
+        return self._own.st_ino & _NUMBER_MASK
+
+    def refusal(self, name: bytes) -> str:
+        text = name.decode(errors="surrogateescape")
+        if sys.platform == "win32" and _NOT_ON_WINDOWS.fullmatch(text):
+            return "Windows does not allow its name"
+        if self._decomposes and not unicodedata.is_normalized("NFD", text):
+            return "this file system would change the accents in its name"
+        return ""
+
+    @contextmanager
+    def _opened(self, directory: Directory) -> Iterator[tuple[int | None, bytes]]:
+        """Yield a descriptor, or else the path with which names have to begin."""
+        path, descriptor = os.path.join(self._root, directory.path), None
+        try:
+            try:
+                if _HAS_DESCRIPTORS:
+                    flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
+                    descriptor = os.open(path, os.O_RDONLY | flags)
+                found = self._stat(os.stat(path if descriptor is None else descriptor))
+            except OSError as error:
+                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                    raise
+                found = None
+            if found is None or found.kind != "folder" or directory.inode not in (0, found.inode):
+                raise OSError(errno.ESTALE, "its folder has been moved")
+            yield descriptor, path if descriptor is None else b""
+        finally:
+            if descriptor is not None:
+                os.close(descriptor)
+
+    @contextmanager
+    def _at(self, name: Name) -> Iterator[Path]:
+        with self._opened(name.directory) as (descriptor, path):
+            yield Path(descriptor, os.path.join(path, name.name))
+
+    def _stat(self, found: os.stat_result) -> Stat:
+        kind = _KINDS.get(stat.S_IFMT(found.st_mode), "special")
+        if getattr(found, "st_reparse_tag", 0) == 0xA0000003:  # a junction of Windows
+            kind = "link"
+        if kind == "folder" and found.st_dev != self._own.st_dev:
+            kind = "mount"
+        mtime_ns = max(-_TIME_MAX, min(found.st_mtime_ns, _TIME_MAX))
+        mode = found.st_mode & self._mode_mask
+        return Stat(
+            kind, found.st_ino & _NUMBER_MASK, found.st_size, mtime_ns, found.st_ctime_ns, mode
+        )
+
+    def names(self, directory: Directory) -> list[bytes]:
+        with self._opened(directory) as (descriptor, path):
+            listed = os.listdir(path) if descriptor is None else os.listdir(descriptor)
+            return [os.fsencode(name) for name in listed]
+
+    def stats(self, directory: Directory, names: Iterable[bytes]) -> list[Stat | None]:
+        found = list[Stat | None]()
+        with self._opened(directory) as (descriptor, path):
+            for name in names:
+                try:
+                    at = os.path.join(path, name) if path else name
+                    found.append(self._stat(os.lstat(at, dir_fd=descriptor)))
+                except FileNotFoundError:
+                    found.append(None)
+        return found
+
+    def open(self, name: Name) -> _File:
+        return self._open(name, os.O_RDONLY)
+
+    def create(self, name: Name) -> _File:
+        return self._open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+
+    def _open(self, name: Name, flags: int) -> _File:
+        with self._at(name) as at:
+            descriptor = os.open(at.name, flags | _FLAGS, 0o666, dir_fd=at.directory)
+            return _File(self, descriptor, at.name, is_new=bool(flags & os.O_CREAT))
+
+    def rename(self, old: Name, new: Name) -> None:
+        with self._at(old) as source, self._at(new) as target:
+            renames.rename(source, target, is_own=old.directory in (TRASH, STAGING))
+
+    def exchange(self, one: Name, other: Name) -> None:
+        with self._at(one) as first, self._at(other) as second:
+            renames.exchange(first, second)
+
+    def unlink(self, name: Name) -> None:
+        with self._at(name) as at:
+            os.unlink(at.name, dir_fd=at.directory)
+
+    def make_directory(self, name: Name) -> None:
+        with self._at(name) as at:
+            os.mkdir(at.name, dir_fd=at.directory)
+
+    def remove_directory(self, name: Name) -> None:
+        with self._at(name) as at:
+            os.rmdir(at.name, dir_fd=at.directory)
+
+    def sync(self) -> None:
+        with self._opened(STAGING) as (descriptor, _):
+            renames.sync_file_system(descriptor)
+
+    def free_bytes(self) -> int:
+        return shutil.disk_usage(self._root).free
+
+
+class _File:
+    """One thread uses it at a time. `path` is used only where descriptors cannot be."""
+
+    def __init__(self, folder: RealFolder, descriptor: int, path: bytes, *, is_new: bool) -> None:
+        self._folder, self._descriptor, self._path, self._is_new = folder, descriptor, path, is_new
+
+    def stat(self) -> Stat:
+        return self._folder._stat(os.fstat(self._descriptor))
+
+    def read(self, offset: int, length_bytes: int) -> bytes:
+        os.lseek(self._descriptor, offset, os.SEEK_SET)
+        data = os.read(self._descriptor, length_bytes)
+        while len(data) < length_bytes and (
+            more := os.read(self._descriptor, length_bytes - len(data))
+        ):
+            data += more
+        return data
+
+    def write(self, offset: int, data: bytes) -> None:
+        os.lseek(self._descriptor, offset, os.SEEK_SET)
+        rest = memoryview(data)
+        while rest:
+            rest = rest[os.write(self._descriptor, rest) :]
+
+    def set(self, mtime_ns: int | None, mode: int | None) -> None:
+        with suppress(PermissionError):
+            if mtime_ns is not None:
+                target = self._descriptor if os.utime in os.supports_fd else self._path
+                os.utime(target, ns=(os.fstat(self._descriptor).st_atime_ns, mtime_ns))
+        with suppress(PermissionError, NotImplementedError):
+            if mode is not None and sys.platform != "win32":
+                os.fchmod(self._descriptor, mode)
+
+    def close(self) -> None:
+        try:
+            if self._is_new and not renames.HAS_SYNCFS:
+                os.fsync(self._descriptor)
+        finally:
+            os.close(self._descriptor)

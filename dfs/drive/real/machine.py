@@ -1,0 +1,98 @@
+"""The clock, the threads and the connection of a real machine (`dfs.drive.seams`)."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from threading import Lock
+from typing import TypeVar
+
+import trio
+
+from dfs.errors import Failure
+from dfs.rest import RestClient
+
+T = TypeVar("T")
+
+RETRY_FOR_S = 10.0
+BURST_S = 0.25
+
+
+class RealEnv:
+    """It is its own clock and source of random numbers."""
+
+    def __init__(self) -> None:
+        self.clock = self.random = self
+
+    def monotonic(self) -> float:
+        return time.monotonic()
+
+    def wall_ns(self) -> int:
+        return time.time_ns()
+
+    async def sleep(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    def move_on_after(self, seconds: float) -> AbstractContextManager[trio.CancelScope]:
+        return trio.move_on_after(seconds)
+
+    def token(self, length_bytes: int) -> bytes:
+        return os.urandom(length_bytes)
+
+    async def run_blocking(self, work: Callable[[], T]) -> T:
+        return await trio.to_thread.run_sync(work)
+
+
+class Limit:
+    """Slows down all threads that pass bytes in one direction. `bytes_per_s` 0: no limit."""
+
+    def __init__(self) -> None:
+        self.bytes_per_s = 0
+        self._lock, self._free_s = Lock(), 0.0
+
+    def __call__(self, length_bytes: int) -> None:
+        if not (rate := self.bytes_per_s):
+            return
+        with self._lock:
+            now = time.monotonic()
+            self._free_s = max(self._free_s, now - BURST_S) + length_bytes / rate
+            wait_s = self._free_s - now
+        time.sleep(max(0.0, wait_s))
+
+
+class Connection:
+    """The requests of one folder to its gateway. None leaves while `is_current` says no."""
+
+    def __init__(self, url: str, token: str, up: Limit, down: Limit) -> None:
+        self.rest, self._limits = RestClient(url, token, RETRY_FOR_S), (up, down)
+        self.is_current: Callable[[], bool] = lambda: True
+
+    async def send(self, method: str, route: str, body: bytes) -> bytes:
+        if not self.is_current():  # a new rule may ignore what is about to be sent
+            await trio.sleep_forever()
+        return await self.rest.send(method, route, body, *self._limits)
+
+    async def find(self, path: bytes) -> list[int]:
+        """Return the id of the folder at a path, or those of the shares with that name."""
+        if not path.startswith(b"/"):
+            return list(await self.shared_folders(os.fsdecode(path)))
+        try:
+            file = await self.rest.call("GET", "/files", {"path": path})
+        except Failure as failure:
+            if failure.errno not in (errno.ENOENT, errno.ENOTDIR):
+                raise
+            return []
+        return [int(file["file_id"])] if file["kind"] == "folder" else []
+
+    async def shared_folders(self, name: str) -> dict[int, str]:
+        """Return ids and names of the received shares with that name, `MAKER/NAME`, or share id."""
+        found = {}
+        for one in (await self.rest.call("GET", "/shares"))["received"]:
+            own = one["file"]["file_name"]
+            is_meant = name in (own, one["file"]["path"], f"{one['maker']}/{own}", one["share_id"])
+            if is_meant and one["file"]["kind"] == "folder":
+                found[int(one["file"]["file_id"])] = own
+        return found

@@ -1,0 +1,238 @@
+"""The process of `dfs drive run`: an engine for each folder, for as long as that can be used.
+
+An engine begins again from its database when its settings or rules change, when the machine has
+slept, and after an error of the folder or the database. So a folder may be unmounted and come back.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import NoReturn
+
+import trio
+from filelock import Timeout
+from msgspec.structs import replace
+
+from dfs.drive.engine import Engine, Setup
+from dfs.drive.names import IGNORE_FILE, Rules
+from dfs.drive.real import settings, watcher
+from dfs.drive.real.folder import RealFolder
+from dfs.drive.real.machine import Connection, Limit, RealEnv
+from dfs.drive.real.settings import FolderSettings, Own, Report
+from dfs.drive.status import Status
+from dfs.errors import Code, Failure
+
+POLL_S = 0.25  # for orders and changed settings
+AGAIN_S = 2.0  # after an error
+SLEPT_S = 10.0
+ORDERS_SHOWN = 50
+GONE = "the folder or its .dfs is gone, perhaps with its disk; nothing is deleted meanwhile"
+Show = Callable[[str, Status], None]
+
+
+class Syncer:
+    """Keeps one folder synced. `show` gets its status when that may have changed."""
+
+    def __init__(self, folder: str | bytes, limits: tuple[Limit, Limit], show: Show) -> None:
+        self._own, self._limits, self._show = Own(folder), limits, show
+        self._env = RealEnv()
+        self._orders = deque[str](maxlen=ORDERS_SHOWN)
+        self._describe: Callable[[], Status] | None = None
+        self._is_due = trio.Event()
+        self._published: Report | None = None
+        self.failure: Failure | None = None
+
+    async def run(self) -> NoReturn:
+        while True:
+            if await self.attempt(once=False) is not None:
+                await trio.sleep(AGAIN_S)
+
+    async def attempt(self, *, once: bool) -> Status | None:
+        """Run an engine. Returns the status with which it has ended; None if it shall begin again.
+
+        Raises Timeout with `once` if another process syncs the folder.
+        """
+        try:
+            with self._own.locked():
+                status = await self._locked(once=once)
+                if status is not None:
+                    self._publish(status)
+                return status
+        except Timeout:
+            if once:
+                raise
+            status = Status("stopped", "another `dfs drive run` syncs this folder")
+        except OSError as error:
+            status = Status("stopped", _explained(error))
+        self._show(self._own.folder, status)
+        return status
+
+    async def _locked(self, *, once: bool) -> Status | None:
+        status: Status | None
+        try:
+            marks, wanted = self._marks(), self._own.read()
+            status = Status("paused", "`dfs drive resume` goes on")
+            if not wanted.is_paused:
+                status = await self._sync(wanted, marks, once=once)
+        except (OSError, sqlite3.Error, Failure, ExceptionGroup) as error:
+            status = Status("stopped", _explained(error))
+        return status
+
+    async def _sync(self, wanted: FolderSettings, marks: object, *, once: bool) -> Status | None:
+        machine, folder = settings.read_machine(), RealFolder(self._own.folder)
+        if wanted.url not in machine.tokens:
+            raise Failure(Code.CONFIG, f"you are not logged in: `dfs drive login {wanted.url}`")
+        connection = Connection(wanted.url, machine.tokens[wanted.url], *self._limits)
+        rules, status = self._rules(wanted, folder), None
+        with closing(_connect(self._own.database)) as database, closing(connection.rest):
+            connection.is_current = lambda: self._marks() == marks
+            top = wanted.top, wanted.path, connection.find, partial(self._remember, wanted)
+            about = rules, machine.device, *top, self._changed
+            async with trio.open_nursery() as nursery:
+                engine = Engine(Setup(self._env, folder, database, connection, *about), nursery)
+                self._take_orders(engine)
+                self._is_due = trio.Event()
+                self._publish(Status("syncing"))
+                nursery.start_soon(self._keep_publishing)
+                nursery.start_soon(self._obey, engine, marks, nursery.cancel_scope)
+                if not once:
+                    await nursery.start(watcher.watch, self._own.folder, engine.hint)
+                await engine.run(once=once)
+                status, self.failure = engine.status(), engine.failure
+                nursery.cancel_scope.cancel()
+        return status
+
+    def _remember(self, known: FolderSettings, top: int, path: bytes) -> None:
+        if (top, path) != (known.top, known.path):
+            self._own.write(replace(self._own.read(), top=top, path=path))
+            known.top, known.path = top, path
+
+    def _rules(self, wanted: FolderSettings, folder: RealFolder) -> Rules:
+        path = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
+        try:
+            return Rules(
+                path.read_bytes() if os.path.lexists(path) else b"", wanted.excluded, folder.refusal
+            )
+        except (ValueError, OSError) as error:
+            raise Failure(Code.CONFIG, f"{path} cannot be used: {error}") from None
+
+    def _marks(self) -> object:
+        """Return what changes when the engine has to begin again."""
+        ignored = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
+        return [_mark(one) for one in (self._own.settings_path, ignored, settings.machine_path())]
+
+    async def _obey(self, engine: Engine, marks: object, scope: trio.CancelScope) -> None:
+        while True:
+            offset_s = self._env.wall_ns() / 1e9 - self._env.monotonic()  # which stops in sleep
+            await trio.sleep(POLL_S)
+            has_slept = abs(self._env.wall_ns() / 1e9 - self._env.monotonic() - offset_s) > SLEPT_S
+            if has_slept or self._marks() != marks:
+                await trio.sleep(2 * POLL_S)  # an editor may be in the middle of saving the rules
+                scope.cancel()
+                return
+            self._take_orders(engine)
+
+    def _take_orders(self, engine: Engine) -> None:
+        for name, order in self._own.take_orders().items():
+            if order.kind == "confirm":
+                engine.confirm(order.numbers, order.top)
+            elif order.kind == "undo":
+                engine.undo()
+            engine.check_all()
+            self._orders.append(name)
+
+    def _changed(self, describe: Callable[[], Status]) -> None:
+        self._describe = describe
+        self._is_due.set()
+
+    async def _keep_publishing(self) -> NoReturn:
+        """A long list of files takes at most a tenth of the time."""
+        while True:
+            await self._is_due.wait()
+            self._is_due, began_s = trio.Event(), trio.current_time()
+            assert self._describe is not None
+            self._publish(self._describe())
+            await trio.sleep(max(POLL_S, 10 * (trio.current_time() - began_s)))
+
+    def _publish(self, status: Status) -> None:
+        report = Report(status, list(self._orders))
+        if report != self._published:
+            self._own.report(report)
+        self._published = report
+        self._show(self._own.folder, status)
+
+
+async def run_all(show: Show) -> NoReturn:
+    """Sync the machine's folders, also those that are added later, until cancelled."""
+    limits, scopes, mark = (Limit(), Limit()), dict[bytes, trio.CancelScope](), object()
+
+    async def run_one(folder: bytes, scope: trio.CancelScope) -> None:
+        with scope:
+            await Syncer(folder, limits, show).run()
+
+    async with trio.open_nursery() as nursery:
+        while True:
+            if mark != (mark := _mark(settings.machine_path())):
+                machine = settings.read_machine()
+                limits[0].bytes_per_s, limits[1].bytes_per_s = machine.up, machine.down
+                for folder in [folder for folder in scopes if folder not in machine.folders]:
+                    scopes.pop(folder).cancel()
+                for folder in (folder for folder in machine.folders if folder not in scopes):
+                    scopes[folder] = trio.CancelScope()
+                    nursery.start_soon(run_one, folder, scopes[folder])
+            await trio.sleep(2 * POLL_S)
+    raise AssertionError("only cancelling ends it")
+
+
+def _connect(path: Path) -> sqlite3.Connection:
+    database = sqlite3.connect(path)
+    try:
+        for setting in (
+            "locking_mode=EXCLUSIVE",
+            "journal_mode=WAL",
+            "synchronous=FULL",
+            "fullfsync=1",
+        ):
+            database.execute(f"PRAGMA {setting}")
+        database.execute("PRAGMA cache_size=-16000")
+    except sqlite3.Error:
+        database.close()
+        raise
+    return database
+
+
+def _mark(path: Path) -> object:
+    try:
+        found = path.stat()
+    except OSError:
+        return None
+    return found.st_ino, found.st_mtime_ns, found.st_size
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    for one in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+        yield from _leaves(one)
+    if not isinstance(error, BaseExceptionGroup):
+        yield error
+
+
+def _explained(group: BaseException) -> str:
+    """Return why a folder cannot be synced. Raises what is a fault of the program."""
+    errors = list(_leaves(group))
+    if not all(isinstance(one, OSError | sqlite3.DatabaseError | Failure) for one in errors):
+        raise group
+    error = errors[0]
+    if isinstance(error, Failure):
+        return error.message
+    if isinstance(error, OSError):
+        is_gone = isinstance(error, FileNotFoundError | NotADirectoryError)
+        return GONE if is_gone else f"the folder cannot be used: {error.strerror}"
+    if getattr(error, "sqlite_errorname", "") in ("SQLITE_CORRUPT", "SQLITE_NOTADB"):
+        return ".dfs/state.db is damaged: remove it, and all files are compared anew"
+    return f"its database cannot be written: {error}"

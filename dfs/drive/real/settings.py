@@ -1,0 +1,184 @@
+"""The files through which commands and the running client talk. All are JSON, replaced atomically.
+
+    CONFIG/drive.json       `Machine`: logins, folders and limits; only its owner may read it
+    FOLDER/.dfs/settings.json   `FolderSettings`
+    FOLDER/.dfs/orders/NAME     an `Order`, which the client removes when it has taken it
+    FOLDER/.dfs/status.json     the client's `Report`
+    FOLDER/.dfs/lock            is locked by the client that syncs the folder
+
+CONFIG is `$XDG_CONFIG_HOME/dfs` if that variable is set, else the system's place for settings.
+Both settings files have `"format": "dfs drive 1"`.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Literal, TypeVar
+
+import msgspec
+import platformdirs
+from filelock import FileLock, Timeout
+from msgspec import Struct, field
+
+from dfs.drive.seams import OWN
+from dfs.drive.status import Status
+from dfs.errors import Code, Failure, quoted, unknown_format
+
+T = TypeVar("T")
+
+FORMAT = "dfs drive 1"
+
+
+class Machine(Struct):
+    """`tokens` are by URL, and `url` is that of the last login. Limits are in bytes a second."""
+
+    format: str = FORMAT
+    device: str = field(default_factory=lambda: socket.gethostname().partition(".")[0])
+    url: str = ""
+    tokens: dict[str, str] = {}
+    folders: list[bytes] = []
+    up: int = 0
+    down: int = 0
+
+
+class FolderSettings(Struct):
+    """`top` is the id of the cluster's folder. Its `path` has no leading slash if it is a share."""
+
+    url: str
+    top: int
+    path: bytes
+    format: str = FORMAT
+    excluded: list[bytes] = []
+    is_paused: bool = False
+
+    @property
+    def source(self) -> str:
+        """The cluster's folder, for people."""
+        return quoted(self.path if self.path.startswith(b"/") else b"the share " + self.path)
+
+
+class Order(Struct):
+    """The user has confirmed so many removals, here and at the cluster, or that `top`."""
+
+    kind: Literal["check", "confirm", "undo"]
+    numbers: list[int] = []
+    top: int = 0
+
+
+class Report(Struct):
+    """`orders` are the names of the last ones that had been taken when the status was made."""
+
+    status: Status
+    orders: list[str] = []
+
+
+def machine_path() -> Path:
+    base = os.environ.get("XDG_CONFIG_HOME")
+    return (Path(base, "dfs") if base else platformdirs.user_config_path("dfs")) / "drive.json"
+
+
+def read_machine() -> Machine:
+    """Raises Failure CONFIG."""
+    try:
+        return _read_settings(machine_path(), Machine)
+    except FileNotFoundError:
+        return Machine()
+
+
+@contextmanager
+def changing_machine() -> Iterator[Machine]:
+    """A context with the settings, which are written at its end."""
+    path = machine_path()
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    with FileLock(path.with_suffix(".lock")):
+        yield (machine := read_machine())
+        _write(path, msgspec.json.format(msgspec.json.encode(machine)), sync=True)
+
+
+class Own:
+    """The client's directory in one folder."""
+
+    def __init__(self, folder: str | bytes) -> None:
+        self.folder = os.fsdecode(folder)
+        self.path = Path(self.folder, os.fsdecode(OWN))
+        self.database, self._orders = self.path / "state.db", self.path / "orders"
+        self.settings_path, self._status = self.path / "settings.json", self.path / "status.json"
+
+    def read(self) -> FolderSettings:
+        """Raises OSError, and Failure CONFIG."""
+        return _read_settings(self.settings_path, FolderSettings)
+
+    def write(self, settings: FolderSettings) -> None:
+        _write(self.settings_path, msgspec.json.format(msgspec.json.encode(settings)), sync=True)
+
+    @contextmanager
+    def locked(self, wait_s: float = 0.2) -> Iterator[None]:
+        """A context in which nobody else syncs the folder. Raises Timeout."""
+        self.settings_path.stat()  # the lock must not make the directory
+        with FileLock(self.path / "lock", timeout=wait_s, thread_local=False):
+            yield
+
+    def is_running(self) -> bool:
+        try:
+            with self.locked(0):
+                return False
+        except Timeout:
+            return True
+
+    def give(self, order: Order) -> str:
+        """Returns the order's name."""
+        self._orders.mkdir(exist_ok=True)
+        name = os.urandom(8).hex()
+        _write(self._orders / name, msgspec.json.encode(order), sync=False)
+        return name
+
+    def take_orders(self) -> dict[str, Order]:
+        found = {}
+        with suppress(FileNotFoundError):
+            for name in (name for name in os.listdir(self._orders) if "." not in name):
+                with suppress(msgspec.DecodeError):
+                    found[name] = msgspec.json.decode(
+                        (self._orders / name).read_bytes(), type=Order
+                    )
+                (self._orders / name).unlink()
+        return found
+
+    def report(self, report: Report) -> None:
+        """A full disk must not stop the client."""
+        with suppress(OSError):
+            _write(self._status, msgspec.json.encode(report), sync=False)
+
+    def last_report(self) -> Report | None:
+        try:
+            return msgspec.json.decode(self._status.read_bytes(), type=Report)
+        except (OSError, msgspec.DecodeError):
+            return None
+
+
+def _read_settings(path: Path, kind: type[T]) -> T:
+    try:
+        found = msgspec.json.decode(path.read_bytes())
+        if isinstance(found, dict) and found.get("format", FORMAT) != FORMAT:
+            raise unknown_format(str(path), f"its format is {found['format']!r}")
+        return msgspec.convert(found, kind)
+    except msgspec.DecodeError as error:
+        text = f"{path} is damaged ({error}): remove it, and set up `dfs drive` again"
+        raise Failure(Code.CONFIG, text) from None
+
+
+def _write(path: Path, data: bytes, *, sync: bool) -> None:
+    new = path.with_name(f"{path.name}.{os.getpid()}")
+    try:
+        with open(new, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+            file.write(data)
+            file.flush()
+            if sync:
+                os.fsync(file.fileno())
+        os.replace(new, path)
+    except OSError:
+        new.unlink(missing_ok=True)
+        raise

@@ -1,0 +1,83 @@
+"""Passes the operating system's events for a folder on, as hints for the scanner (D9).
+
+The watcher does not report overflows, and fails for a name that is not UTF-8. After any failure it
+asks for a full scan, and begins again. Where it cannot work at all, that amounts to polling.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from collections.abc import Callable
+from typing import NoReturn
+
+import trio
+
+from dfs.drive.seams import OWN
+
+log = logging.getLogger(__name__)
+
+STEP_MS, BATCH_MS = 50, 200
+PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
+
+
+async def watch(
+    path: str,
+    hint: Callable[[list[bytes]], None],
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> NoReturn:
+    """Watch until cancelled. It has started once no later event can be missed."""
+    stop, ready = threading.Event(), trio.Event()
+    prefix, pause_s = os.path.join(os.fsencode(path), b""), PAUSE_S
+    token = trio.lowlevel.current_trio_token()
+    skips = False  # unreadable directories; that also hides the lack of watches
+
+    def follow(is_first: bool, skips: bool) -> None:
+        import watchfiles
+
+        events = watchfiles.watch(
+            path,
+            watch_filter=None,
+            debounce=BATCH_MS,
+            step=STEP_MS,
+            stop_event=stop,
+            rust_timeout=STEP_MS,
+            yield_on_timeout=True,
+            ignore_permission_denied=skips,
+        )
+        for number, changes in enumerate(events):
+            paths = [os.fsencode(changed).removeprefix(prefix) for _, changed in changes]
+            paths = [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]
+            if not number:
+                token.run_sync_soon(ready.set)
+                paths += [] if is_first else [b""]
+            if paths and not stop.is_set():
+                token.run_sync_soon(hint, paths)
+
+    async def report_start() -> None:
+        await ready.wait()
+        task_status.started()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(report_start)
+        while True:
+            began_s = trio.current_time()
+            try:
+                await trio.to_thread.run_sync(
+                    follow, not ready.is_set(), skips, abandon_on_cancel=True
+                )
+            except (OSError, RuntimeError) as error:
+                skips |= isinstance(error, PermissionError)
+                if pause_s == PAUSE_S:
+                    log.warning("%s: changes may be noticed late: %s", path, error)
+            except BaseException:
+                stop.set()
+                raise
+            ready.set()
+            hint([b""])
+            is_lasting = trio.current_time() - began_s < PAUSE_S
+            pause_s = min(2 * pause_s, PAUSE_MAX_S) if is_lasting else PAUSE_S
+            await trio.sleep(pause_s)
+    raise AssertionError("only cancelling ends it")

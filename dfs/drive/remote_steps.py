@@ -1,0 +1,137 @@
+"""Carries out the steps that change the cluster, as batches of conditional changes (D1).
+
+What a batch sends is durable here, and noted, before it leaves. If its answer is lost, the planner
+recognizes the client's own changes by these notes (D4).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from dfs.drive import steps
+from dfs.drive.api import Api, nonsense, remote_of
+from dfs.drive.follower import Follower
+from dfs.drive.local_steps import NOTED_MAX, agree
+from dfs.drive.merging import is_text_name
+from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, Synced
+from dfs.drive.outcomes import STALE_CODES, Outcomes
+from dfs.drive.state import State
+from dfs.drive.steps import Step
+from dfs.drive.transfers import Transfers
+from dfs.sync import messages
+
+Request = tuple[Step, messages.Change]
+
+
+class RemoteSteps:
+    """`unmovable` has the ids that the cluster cannot move, since quota, key or share differ."""
+
+    def __init__(
+        self, state: State, api: Api, follower: Follower, transfers: Transfers, outcomes: Outcomes
+    ) -> None:
+        self._state, self._api, self._follower = state, api, follower
+        self._transfers, self._outcomes = transfers, outcomes
+        self.unmovable: set[int] = set()
+
+    def prepare_upload(self, step: steps.Upload, data: bytes, upload: str) -> Request:
+        """The file has been read, or sent as that upload."""
+        at, local, old, synced = step.at, step.local, step.replaces, step.synced
+        permissions = synced.remote.permissions if synced else self._state.permissions(at.local)
+        is_kept = old and synced and synced.local.is_executable == local.is_executable
+        self._note_sent(at.local, local)
+        if not upload and is_text_name(at.name):
+            self._state.set_base(local.sum, data)
+        (folder, name), version = at.remote, old.version if old else None
+        what = local.sum, local.mtime_ns, None if is_kept else local.is_executable, permissions
+        return step, messages.Save(folder, name, version, *what, data, upload)
+
+    def prepare(self, step: Step) -> Request:
+        return step, self._prepare(step)
+
+    def _prepare(self, step: Step) -> messages.Change:
+        state, at = self._state, step.at
+        with_folder = at.keys[LOCAL] not in state.local.folders
+        match step:
+            case steps.RemoveFile(synced=synced):
+                state.set_synced(at.spot, replace(synced, removing=REMOTE))
+                return messages.Remove(*at.remote, synced.remote.version, with_folder)
+            case steps.MoveFile():
+                self._note_sent(step.to.local, step.synced.local)
+                return messages.Move(*at.remote, step.inode, *step.to.remote)
+            case steps.Touch():
+                version = step.remote.version
+                return messages.Touch(*at.remote, version, step.mtime_ns, step.is_executable)
+            case steps.MoveFolder():
+                pair = state.pairs[step.key]
+                state.set_pair(step.key, replace(pair, moving=(REMOTE, step.to.spot)))
+                return messages.Move(*at.remote, pair.keys[REMOTE], *step.to.remote)
+            case steps.RemoveFolder():
+                id = state.pairs[step.key].keys[REMOTE]
+                return messages.Remove(*at.remote, (id, 0), with_folder)
+        assert isinstance(step, steps.MakeFolder), step
+        known = state.pairs[step.key].permissions if step.key else state.permissions(at.local)
+        return messages.MakeFolder(*at.remote, known)
+
+    def _note_sent(self, place: Place, local: Local) -> None:
+        note = self._state.note(place)
+        sent = (local, *(one for one in note.sent if one.sum != local.sum))[:NOTED_MAX]
+        self._state.set_note(place, replace(note, sent=sent))
+
+    async def carry_out(self, requests: Sequence[Request]) -> int:
+        """Returns how many have succeeded. Raises Failure."""
+        if not requests:
+            return 0
+        self._state.needs_sync = self._follower.is_due = True
+        results = await self._api.batch([change for _, change in requests])
+        for (step, change), result in zip(requests, results, strict=True):
+            if result.error:
+                self._refused(step, change, result)
+            elif isinstance(step, steps.RemoveFile):
+                agree(self._state, step.at, None)
+            elif isinstance(step, steps.RemoveFolder):
+                self._state.forget_pair(step.key)
+            elif result.node is None:
+                raise nonsense("a result lacks its file")
+            else:
+                self._done(step, change, remote_of(result.node))
+        await self._state.commit()
+        return sum(not result.error for result in results)
+
+    def _done(self, step: Step, change: messages.Change, remote: Remote) -> None:
+        state, at = self._state, step.at
+        match step:
+            case steps.Upload():
+                assert isinstance(change, messages.Save)
+                agree(state, at, Synced(step.local, remote), None if change.upload else change.data)
+                self._transfers.forget(change.upload)
+            case steps.MoveFile():
+                agree(state, step.to, step.synced)
+                state.set_synced(step.home, None)
+            case steps.Touch():
+                state.set_synced(at.spot, replace(step.synced, local=step.local, remote=remote))
+            case steps.MoveFolder():
+                state.set_pair(
+                    step.key, replace(state.pairs[step.key], home=step.to.spot, moving=None)
+                )
+            case steps.MakeFolder():
+                pair = Pair((step.other, remote.id), at.spot, remote.permissions)
+                state.set_pair(step.key or state.new_key(), pair)
+                state.set_note(at.local)
+
+    def _refused(self, step: Step, change: messages.Change, result: messages.Result) -> None:
+        if isinstance(step, steps.RemoveFile):
+            self._state.set_synced(step.at.spot, step.synced)
+        if isinstance(change, messages.Move) and result.error in ("other_quota", "other_share"):
+            self.unmovable.add(change.id)
+        else:
+            self.failed(step, result.error, result.message)
+
+    def failed(self, step: Step, code: str, message: str = "") -> None:
+        """Note a refusal. If it says twice that the remote tree is wrong, the folder is listed."""
+        tree, folder = self._state.remote, step.at.keys[REMOTE]
+        self._follower.is_due = True
+        attempts = self._outcomes.failed_there(step, code, message)
+        if attempts == 2 and code in STALE_CODES and folder in tree.folders:
+            tree.set_incomplete(folder, True)

@@ -1,0 +1,339 @@
+"""Keeps the local tree equal to the folder.
+
+Events are only hints (D9): they say where to look, once the name has been quiet for a moment. A
+file is summed after an event and whenever its stat differs. One that was changed just before is
+summed again later, since a second write may leave its times as they are. A name is gone when two
+listings, `CONFIRM_S` apart, lack it (D5). A folder has moved if its inode and a file in it agree
+(D8); any other folder gets a new key.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+from collections.abc import Iterable
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from dfs.drive import reading
+from dfs.drive.jobs import Jobs
+from dfs.drive.names import Rules
+from dfs.drive.nodes import EXCLUDED, LOCAL, TOP, Local, Place
+from dfs.drive.seams import Directory, Env, Folder, Name, Stat
+from dfs.drive.state import State
+from dfs.drive.tree import NOT_LOOKED
+from dfs.sync.messages import SMALL_BYTES
+
+QUIET_S, QUIET_MAX_S, POSTPONED_MAX_S = 0.1, 3.0, 10.0
+CONFIRM_S = 0.5
+RACY_S = 2.0
+RETRY_S = 0.1
+EVERYTHING_S = 600.0
+EVENTS_MAX = 1000  # after so many, some may have been dropped
+NAMES_AT_ONCE = 500
+ATTEMPTS = 3  # to sum a file, after which it is reported
+_NOT_SYNCED = {
+    "link": "it is a symbolic link",
+    "special": "it is no ordinary file",
+    "mount": "it is on another file system",
+}
+_MOVED = errno.ESTALE, errno.ENOENT, errno.ENOTDIR, errno.ELOOP
+
+
+class Scanner:
+    """The only writer of the local tree."""
+
+    def __init__(self, env: Env, state: State, folder: Folder, rules: Rules, jobs: Jobs) -> None:
+        self._env, self._state, self._tree = env, state, state.local
+        self._folder, self._rules, self._jobs = folder, rules, jobs
+        self._events: dict[bytes, tuple[float, float]] = {}  # by path: the first and the last
+        self._counted, self._everything_s = 0, 0.0
+        self._due: dict[Place, float] = {}  # names to look at, and when
+        self._racy: dict[Place, float] = {}  # files to sum again, and when
+        self._summing: dict[Place, tuple[Local, bool]] = {}  # with whether the sum will be racy
+        self._expected: dict[Place, int] = {}
+        self._attempts: dict[Place, int] = {}  # to sum a file, in vain
+        self._retry_s = math.inf
+        self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
+
+    def hint(self, paths: Iterable[bytes]) -> None:
+        """Take the paths of events. The path b"" means that any name may have changed."""
+        now = self._env.clock.monotonic()
+        for path in paths:
+            self._counted += 1
+            for one in (path, b"") if self._counted >= EVENTS_MAX else (path,):
+                self._events[one] = self._events.get(one, (now,))[0], now
+
+    def scan_all_soon(self) -> None:
+        self._everything_s = 0.0
+
+    def doubt(self, place: Place) -> None:
+        """The client is about to change that name, or has found it changed."""
+        self._tree.unsure[place] = NOT_LOOKED
+        self._due[place] = 0.0
+
+    def expect(self, place: Place, key: int) -> None:
+        """The client itself has moved that folder there, so no file in it has to agree."""
+        self._expected[place] = key
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the tree is about to change."""
+        tree, lacks_sums = self._tree, any(not node.sum for node, _ in self._summing.values())
+        return bool(self._events or tree.unsure or tree.detached or tree.incomplete or lacks_sums)
+
+    def next_due(self) -> float:
+        """Return when there is something to scan."""
+        events = (_due(path, *times) for path, times in self._events.items())
+        is_retrying = self._retry_s < math.inf
+        detached = (since + CONFIRM_S for since in self._tree.detached.values() if not is_retrying)
+        times = *events, *detached, *self._due.values(), *self._racy.values()
+        return min(self._everything_s, self._retry_s, *times)
+
+    async def scan(self) -> None:
+        """Look at everything that is due."""
+        tree, now = self._tree, self._env.clock.monotonic()
+        self._retry_s, wanted = math.inf, self._take_due(now)
+        failed = set[int]()
+        while keys := [
+            key
+            for key in (*wanted, *filter(tree.is_attached, tree.incomplete))
+            if key not in failed
+        ]:
+            for key in dict.fromkeys(keys):
+                names = wanted.pop(key, {})
+                if key in tree.folders and not await self._scan(key, names, wanted):
+                    failed.add(key)
+                    self._retry_s = self._env.clock.monotonic() + RETRY_S
+                    self._due |= {(key, name): self._retry_s for name in names}
+        for key, since in list(tree.detached.items()):
+            if since == NOT_LOOKED:  # in an earlier process
+                tree.detached[key] = now
+            elif now - since >= CONFIRM_S and not failed:
+                tree.drop(key)
+        tree.unsure = {at: since for at, since in tree.unsure.items() if at[0] in tree.folders}
+        self._collect_sums()
+
+    def _take_due(self, now: float) -> dict[int, dict[bytes, None]]:
+        wanted = dict[int, dict[bytes, None]]()
+        for path in [path for path, times in self._events.items() if _due(path, *times) <= now]:
+            del self._events[path]
+            if path:
+                self._due[self._nearest(path)] = now
+            else:
+                self._everything_s = now
+        if self._everything_s <= now:
+            self._everything_s, self._counted = now + EVERYTHING_S, 0
+            self._tree.set_incomplete(TOP, True)
+        for times in (self._due, self._racy):
+            for place in [place for place, due in times.items() if due <= now]:
+                wanted.setdefault(place[0], {})[place[1]] = None
+                del times[place]
+        return wanted
+
+    def _nearest(self, path: bytes) -> Place:
+        """Return the place of a path, or of the first folder on it that is not in the tree."""
+        key, (*above, last) = TOP, path.split(b"/")
+        for name in above:
+            node = self._tree.get((key, name))
+            if node is None or not node.key or node.problem:
+                return key, name
+            key = node.key
+        return key, last
+
+    async def _scan(
+        self, key: int, hinted: dict[bytes, None], wanted: dict[int, dict[bytes, None]]
+    ) -> bool:
+        """Scan the hinted names of a folder, or all. Returns False if the folder has moved."""
+        tree = self._tree
+        if not tree.is_attached(key):
+            return True  # it is scanned whole if it turns up again
+        if tree.problem(key):
+            tree.set_incomplete(key, False)
+            tree.unsure = {at: since for at, since in tree.unsure.items() if at[0] != key}
+            return True
+        try:
+            await self._list(key, hinted)
+        except OSError as error:
+            if key == TOP:
+                raise
+            parent, name = place = tree.where.get(key, (TOP, b""))
+            if error.errno in _MOVED or not name:
+                wanted.setdefault(parent, {})[name] = None
+                self._due[place] = self._env.clock.monotonic() + RETRY_S
+                return False
+            tree.put(place, replace(tree.folders[key], problem=_unreadable(error)), 0.0)
+            return await self._scan(key, hinted, wanted)
+        return True
+
+    async def _list(self, key: int, hinted: dict[bytes, None]) -> None:
+        tree, directory = self._tree, self._state.directory(key)
+        is_whole, began = key in tree.incomplete, self._env.clock.monotonic()
+        present, known = dict.fromkeys(self._folder.names(directory)), set(tree.names(key))
+        prefix = directory.path + b"/" if directory.path else b""
+        names = [name for name in present if is_whole or name in hinted or name not in known]
+        for start in range(0, len(names), NAMES_AT_ONCE):
+            some = names[start : start + NAMES_AT_ONCE]
+            for name, found in zip(some, self._folder.stats(directory, some), strict=True):
+                if found is None:
+                    del present[name]
+                elif found.kind == "folder":
+                    self._take_folder((key, name), prefix + name, found, is_whole)
+                elif prefix + name not in self._events or name not in known:
+                    self._take_file((key, name), Name(directory, name), found, name in hinted)
+            await trio.lowlevel.checkpoint()
+        unsure = [name for folder, name in tree.unsure if folder == key] if is_whole else []
+        for name in (*sorted(known), *hinted, *unsure):
+            if name not in present:
+                self._take_absence((key, name), began)
+        tree.set_incomplete(key, False)
+
+    def _take_absence(self, place: Place, listed_s: float) -> None:
+        tree, now = self._tree, self._env.clock.monotonic()
+        tree.put(place, None, now)
+        self._attempts.pop(place, None)
+        if place in tree.unsure and listed_s - tree.unsure[place] >= CONFIRM_S:
+            del tree.unsure[place]
+        elif place in tree.unsure:
+            self._due[place] = tree.unsure[place] + CONFIRM_S + 0.001
+
+    def _problem(self, place: Place, path: bytes, *, is_folder: bool) -> str:
+        """What is excluded and was synced is left to the planner, which removes it here."""
+        if path in self._rules.excluded:
+            state, old = self._state, self._tree.get(place)
+            is_paired = old is not None and old.key in state.paired[LOCAL]
+            if not is_paired and not state.synced((state.paired[LOCAL].get(place[0], 0), place[1])):
+                return EXCLUDED
+        return self._rules.problem(path, is_folder=is_folder)
+
+    # -- folders
+
+    def _take_folder(self, place: Place, path: bytes, found: Stat, is_whole: bool) -> None:
+        tree, old = self._tree, self._tree.get(place)
+        problem = self._problem(place, path, is_folder=True)
+        is_same = old is not None and old.key and old.inode == found.inode
+        key = old.key if old is not None and is_same else 0
+        key = key or (0 if problem else self._moved(place, path, found)) or self._state.new_key()
+        self._by_inode[found.inode] = key
+        tree.put(place, Local(key, found.inode, problem=problem), self._env.clock.monotonic())
+        if problem or is_whole or not is_same or (old is not None and old.problem):
+            tree.set_incomplete(key, not problem)
+
+    def _moved(self, place: Place, path: bytes, found: Stat) -> int:
+        """Return the key of the folder that was moved to that path, or 0."""
+        key = self._by_inode.get(found.inode, TOP)
+        if key == TOP or key not in self._tree.folders:
+            return 0
+        if self._expected.pop(place, 0) == key:
+            return key
+        if key in self._tree.where:  # a bind mount shows a directory twice
+            directory, name = self._state.name(self._tree.where[key])
+            there = self._stats(directory, [name])[0] if self._tree.is_attached(key) else None
+            is_listed = there is not None and name in self._folder.names(directory)
+            if is_listed and there is not None and there.inode == found.inode:
+                return 0
+        return key if self._has_same_file(key, Directory(path, found.inode)) else 0
+
+    def _has_same_file(self, key: int, directory: Directory) -> bool:
+        children = self._tree.children(key)
+        found = self._stats(directory, list(children))
+        for (name, old), now in zip(children.items(), found, strict=True):
+            if now is None or now.inode != old.inode:
+                continue
+            if now.kind == "folder" and old.key:
+                inner = Directory(directory.path + b"/" + name, now.inode)
+                if self._has_same_file(old.key, inner):
+                    return True
+            elif (now.size_bytes, now.mtime_ns) == (old.size_bytes, old.mtime_ns):
+                return True
+        return False
+
+    def _stats(self, directory: Directory, names: list[bytes]) -> list[Stat | None]:
+        try:
+            return self._folder.stats(directory, names)
+        except OSError:
+            return [None] * len(names)
+
+    # -- files
+
+    def _take_file(self, place: Place, name: Name, found: Stat, is_hinted: bool) -> None:
+        path, old = b"/".join(filter(None, (name.directory.path, name.name))), self._tree.get(place)
+        problem = self._problem(place, path, is_folder=found.kind == "mount")
+        if problem := problem or _NOT_SYNCED.get(found.kind, ""):
+            self._put(place, Local(0, 0, problem=problem))
+            return
+        is_same = old is not None and old.is_as(found) and bool(old.sum)
+        if old is not None and is_same and not (old.is_racy or is_hinted):
+            self._put(place, old)
+            return
+        now_ns, times = self._env.clock.wall_ns(), (found.ctime_ns, found.mtime_ns)
+        is_racy = any(abs(now_ns - time) < RACY_S * 1e9 for time in times)
+        node = Local.of(found)
+        if path in self._events:  # it is new, and still being written
+            self._put(place, node)
+        elif found.size_bytes >= SMALL_BYTES:
+            self._put(place, replace(old, is_racy=True) if old is not None and is_same else node)
+            if place not in self._summing or not self._summing[place][0].is_as(found):
+                self._summing[place] = (
+                    replace(node, sum=old.sum if old and is_same else b""),
+                    is_racy,
+                )
+        else:
+            try:
+                self._summed(place, node, reading.read_small(self._folder, name, node)[1], is_racy)
+            except OSError as error:
+                self._not_summed(place, node, error)
+
+    def _collect_sums(self) -> None:
+        for place, (node, is_racy) in list(self._summing.items()):
+            now = self._tree.get(place)
+            if now is None or replace(now, is_racy=False) != node:
+                del self._summing[place]
+                continue
+            work = partial(reading.sum_of, self._env, self._folder, self._state.name(place), node)
+            try:
+                if (sum := self._jobs.result((place, node), work)) is None:
+                    continue
+                if place not in self._tree.unsure:
+                    self._summed(place, node, sum, is_racy)
+            except OSError as error:
+                self._not_summed(place, node, error)
+            del self._summing[place]
+        self._jobs.drop_unwanted()
+
+    def _summed(self, place: Place, node: Local, sum: bytes, is_racy: bool) -> None:
+        self._put(place, replace(node, sum=sum, is_racy=is_racy))
+        self._attempts.pop(place, None)
+        if is_racy:
+            self._racy[place] = self._env.clock.monotonic() + RACY_S
+
+    def _not_summed(self, place: Place, node: Local, error: OSError) -> None:
+        self._attempts[place] = attempts = self._attempts.get(place, 0) + 1
+        if error.errno in _MOVED and attempts >= ATTEMPTS:
+            self._put(place, Local(0, 0, problem="it keeps changing"))
+            self._racy[place] = self._env.clock.monotonic() + POSTPONED_MAX_S
+        elif error.errno in _MOVED:
+            self._put(place, replace(node, sum=b""))
+            self.hint([self._tree.path(place)])
+            self._due[place] = self._env.clock.monotonic() + POSTPONED_MAX_S  # its path may change
+        else:
+            self._put(place, Local(0, 0, problem=_unreadable(error)))
+            if error.errno != errno.EACCES:  # such as another program's lock
+                self._racy[place] = self._env.clock.monotonic() + POSTPONED_MAX_S
+
+    def _put(self, place: Place, node: Local) -> None:
+        self._tree.put(place, node, self._env.clock.monotonic())
+
+
+def _due(path: bytes, first_s: float, last_s: float) -> float:
+    """A name that keeps changing has to be quiet for longer, but is not postponed for ever."""
+    if not path:
+        return min(last_s + QUIET_MAX_S, first_s + EVERYTHING_S / 10)
+    quiet_s = min(QUIET_MAX_S, max(QUIET_S, (last_s - first_s) / 2))
+    return min(last_s + quiet_s, first_s + POSTPONED_MAX_S)
+
+
+def _unreadable(error: OSError) -> str:
+    return f"it cannot be read: {error.strerror}"

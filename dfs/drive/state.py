@@ -1,0 +1,238 @@
+"""The client's database: the local tree, the remote tree, and what was last synced.
+
+Only scans write the local tree, and only listings and the feed the remote one. Each change makes
+its spot *dirty*, and the planner looks at nothing else. `commit` syncs the folder before the
+database whenever the database says something new about the folder's files (D4).
+
+It is SQLite with the application id "dfsd" and the user version 1. Records are those of
+`dfs.drive.nodes`. `SCHEMA` has the tables.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, TypeVar
+
+import msgspec
+import trio
+from msgspec.msgpack import encode
+
+from dfs.drive.merging import is_text_name
+from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
+from dfs.drive.seams import Directory, Name
+from dfs.drive.tree import Tree
+from dfs.errors import unknown_format
+from dfs.sync.messages import Permissions
+
+T = TypeVar("T")
+
+MAGIC, VERSION = int.from_bytes(b"dfsd", "big"), 1
+SCHEMA = f"""
+BEGIN;
+CREATE TABLE settings (key TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID;
+-- The two trees. The top has the parent 0, and a detached folder NULL.
+CREATE TABLE nodes (side, folder, name, node, PRIMARY KEY (side, folder, name)) WITHOUT ROWID;
+CREATE TABLE folders (side, key, parent, name, node, incomplete, PRIMARY KEY (side, key));
+CREATE INDEX subfolders ON folders (side, parent);
+-- What was last synced. A text file has the sum of its `base` for merging.
+CREATE TABLE pairs (key INTEGER PRIMARY KEY, pair);
+CREATE TABLE synced (pair, name, synced, base, PRIMARY KEY (pair, name)) WITHOUT ROWID;
+CREATE INDEX by_base ON synced (base) WHERE base IS NOT NULL;
+CREATE TABLE bases (sum BLOB PRIMARY KEY, data);
+CREATE TABLE notes (folder, name, note, PRIMARY KEY (folder, name)) WITHOUT ROWID;
+CREATE TABLE dirty (pair, name, PRIMARY KEY (pair, name)) WITHOUT ROWID;
+-- See `dfs.drive.trash`.
+CREATE TABLE trash (name BLOB PRIMARY KEY, due_ns, size_bytes, record);
+CREATE INDEX by_due ON trash (due_ns);
+PRAGMA application_id = {MAGIC};
+PRAGMA user_version = {VERSION};
+COMMIT;
+"""
+_SYNCED, _NOTE = msgspec.msgpack.Decoder(Synced), msgspec.msgpack.Decoder(Note)
+_NO_NOTE = Note()
+
+
+class State:
+    """All that the client knows of one folder. `sync` makes that folder durable."""
+
+    def __init__(self, database: sqlite3.Connection, sync: Callable[[], Awaitable[None]]) -> None:
+        self.run, self._database, self._sync = database.execute, database, sync
+        _prepare(database)
+        self.local = Tree(database, LOCAL, Local, self._changed, self._moved)
+        self.remote = Tree(database, REMOTE, Remote, self._changed, self._moved)
+        self.trees: tuple[Tree[Any], Tree[Any]] = self.local, self.remote
+        rows = self.run("SELECT key, pair FROM pairs")
+        self.pairs = {key: msgspec.msgpack.decode(pair, type=Pair) for key, pair in rows}
+        self.paired = tuple({p.keys[side]: k for k, p in self.pairs.items()} for side in (0, 1))
+        self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
+        self.needs_sync = False
+
+    async def commit(self) -> None:
+        """Make all changes durable."""
+        async with self._committing:  # a job's commit must not overtake a round's sync
+            while self.needs_sync:
+                self.needs_sync = False
+                try:
+                    await self._sync()
+                except BaseException:
+                    self.needs_sync = True
+                    raise
+            self._database.commit()
+
+    def setting(self, key: str, kind: type[T], default: T) -> T:
+        row = self.run("SELECT value FROM settings WHERE key=?", (key,)).fetchone()
+        return default if row is None else msgspec.msgpack.decode(row[0], type=kind)
+
+    def set_setting(self, key: str, value: object) -> None:
+        self.run("REPLACE INTO settings VALUES (?, ?)", (key, encode(value)))
+
+    def new_key(self) -> int:
+        """Return a number that was never used."""
+        key = self.setting("last key", int, TOP) + 1
+        self.set_setting("last key", key)
+        return key
+
+    def directory(self, key: int) -> Directory:
+        """Return where a local folder was last seen."""
+        path = self.local.path(self.local.where[key]) if key in self.local.where else b""
+        return Directory(path, self.local.folders[key].inode if key in self.local.folders else -1)
+
+    def name(self, place: Place) -> Name:
+        return Name(self.directory(place[0]), place[1])
+
+    # -- synced files
+
+    def synced(self, spot: Spot) -> Synced | None:
+        row = self.run("SELECT synced FROM synced WHERE pair=? AND name=?", spot).fetchone()
+        return None if row is None else _SYNCED.decode(row[0])
+
+    def synced_in(self, pair: int) -> dict[bytes, Synced]:
+        rows = self.run("SELECT name, synced FROM synced WHERE pair=?", (pair,))
+        return {name: _SYNCED.decode(synced) for name, synced in rows}
+
+    def count_synced(self) -> int:
+        return int(self.run("SELECT count(*) FROM synced").fetchone()[0])
+
+    def set_synced(self, spot: Spot, synced: Synced | None) -> None:
+        old = self.run("SELECT base FROM synced WHERE pair=? AND name=?", spot).fetchone()
+        if synced is None:
+            self.run("DELETE FROM synced WHERE pair=? AND name=?", spot)
+        else:
+            base = synced.local.sum if is_text_name(spot[1]) else None
+            self.run("REPLACE INTO synced VALUES (?, ?, ?, ?)", (*spot, encode(synced), base))
+        if old and old[0] and not self.run("SELECT 1 FROM synced WHERE base=?", old).fetchone():
+            self.run("DELETE FROM bases WHERE sum=?", old)
+        self.set_dirty(spot)
+
+    def base(self, sum: bytes) -> bytes | None:
+        row = self.run("SELECT data FROM bases WHERE sum=?", (sum,)).fetchone()
+        return None if row is None else bytes(row[0])
+
+    def set_base(self, sum: bytes, data: bytes) -> None:
+        self.run("INSERT OR IGNORE INTO bases VALUES (?, ?)", (sum, data))
+
+    def note(self, place: Place) -> Note:
+        row = self.run("SELECT note FROM notes WHERE folder=? AND name=?", place).fetchone()
+        return _NO_NOTE if row is None else _NOTE.decode(row[0])
+
+    def set_note(self, place: Place, note: Note = _NO_NOTE) -> None:
+        if note == _NO_NOTE:
+            self.run("DELETE FROM notes WHERE folder=? AND name=?", place)
+        else:
+            self.run("REPLACE INTO notes VALUES (?, ?, ?)", (*place, encode(note)))
+
+    def permissions(self, place: Place) -> Permissions | None:
+        """Return those of the original of a local name that is new to the cluster."""
+        return self.note(place).permissions or self.note((0, self.local.path(place))).permissions
+
+    def reset_local(self) -> None:
+        """Forget the local tree. Its folders get new keys, so notes go by their paths now."""
+        for place in self.run("SELECT folder, name FROM notes WHERE folder != 0").fetchall():
+            self.set_note((0, self.local.path(place)), Note(permissions=self.permissions(place)))
+            self.set_note(place)
+        self.local.reset(Local(TOP, 0))
+
+    def tidy(self) -> None:
+        """Remove the notes and bases of work that has come to nothing."""
+        self.run("DELETE FROM bases WHERE sum NOT IN (SELECT base FROM synced WHERE base > '')")
+        for place in self.run("SELECT folder, name FROM notes").fetchall():
+            if self.local.get(place) is None:
+                self.set_note(place)
+
+    # -- synced folders
+
+    def set_pair(self, key: int, pair: Pair) -> None:
+        old = self.pairs.get(key)
+        self.pairs[key], self.dirty_pairs[key] = pair, None
+        self.run("REPLACE INTO pairs VALUES (?, ?)", (key, encode(pair)))
+        self.set_dirty(pair.home)
+        if old is None or old.keys != pair.keys:
+            for side, paired in enumerate(self.paired):
+                if old is not None and old.keys[side] != pair.keys[side]:
+                    self._unpair(side, old)
+                paired[pair.keys[side]] = key
+            self._set_all_dirty(key)
+
+    def forget_pair(self, key: int) -> None:
+        """Forget that a folder and its files were synced. They keep their permissions."""
+        pair = self.pairs.pop(key)
+        self.dirty_pairs.pop(key, None)
+        folder = pair.keys[LOCAL]
+        for name, synced in self.synced_in(key).items() if folder in self.local.folders else ():
+            self.set_note((folder, name), Note(permissions=synced.remote.permissions))
+        for table in ("synced", "dirty"):
+            self.run(f"DELETE FROM {table} WHERE pair=?", (key,))
+        self.run("DELETE FROM pairs WHERE key=?", (key,))
+        for side in (LOCAL, REMOTE):
+            self._unpair(side, pair)
+
+    def _unpair(self, side: int, pair: Pair) -> None:
+        folder = pair.keys[side]
+        self.paired[side].pop(folder, None)
+        if side == LOCAL and folder in self.local.where:
+            self.set_note(self.local.where[folder], Note(permissions=pair.permissions))
+        if folder in self.trees[side].where:
+            self._changed(side, self.trees[side].where[folder])
+
+    # -- what the planner has to look at
+
+    def dirty(self) -> list[Spot]:
+        return self.run("SELECT pair, name FROM dirty").fetchall()
+
+    def set_dirty(self, spot: Spot) -> None:
+        if spot[0] in self.pairs:
+            self.run("INSERT OR IGNORE INTO dirty VALUES (?, ?)", spot)
+            self.dirty_pairs[spot[0]] = None
+
+    def set_clean(self, spots: Iterable[Spot], pairs: Iterable[int]) -> None:
+        self._database.executemany("DELETE FROM dirty WHERE pair=? AND name=?", spots)
+        for key in pairs:
+            del self.dirty_pairs[key]
+
+    def _set_all_dirty(self, key: int) -> None:
+        self.dirty_pairs[key] = None
+        insert = "INSERT OR IGNORE INTO dirty SELECT ?, name FROM"
+        self.run(f"{insert} synced WHERE pair=?", (key, key))
+        for side, folder in enumerate(self.pairs[key].keys):
+            self.run(f"{insert} nodes WHERE side=? AND folder=?", (key, side, folder))
+
+    def _changed(self, side: int, place: Place) -> None:
+        self.set_dirty((self.paired[side].get(place[0], 0), place[1]))
+
+    def _moved(self, side: int, folder: int, with_contents: bool) -> None:
+        if key := self.paired[side].get(folder):
+            self.dirty_pairs[key] = None
+            if with_contents:
+                self._set_all_dirty(key)
+
+
+def _prepare(database: sqlite3.Connection) -> None:
+    found = [database.execute(f"PRAGMA {what}").fetchone()[0] for what in _HEADER]
+    if found == [0, 0]:
+        database.executescript(SCHEMA)
+    elif found != [MAGIC, VERSION]:
+        raise unknown_format("the folder's .dfs/state.db", f"its version is {found[1]}")
+
+
+_HEADER = "application_id", "user_version"

@@ -1,0 +1,291 @@
+"""Moves the bytes of files: into the staging directory, or into an upload at the cluster.
+
+Nothing here gives a file its name. If the other side has an older version of a large file, only the
+differences travel (`dfs.sync.deltas`). If the result has the wrong sum, the file travels whole. A
+transfer waits out a lost connection, and an upload also goes on after a restart.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import stat
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from dfs.drive import reading
+from dfs.drive.api import Api, nonsense
+from dfs.drive.nodes import Local, Remote
+from dfs.drive.seams import STAGING, Env, File, Folder, Name, Stat
+from dfs.drive.state import State
+from dfs.drive.steps import Download, Upload
+from dfs.errors import Failure
+from dfs.sync import deltas, messages
+from dfs.sync.deltas import Part, Span
+from dfs.sync.messages import DATA_MAX_BYTES, ITEMS_MAX, SMALL_BYTES
+
+T = TypeVar("T")
+
+UPLOADS = "uploads"
+UNMATCHED_MAX_BYTES = 128 << 20  # of runs, beyond which a file without any match travels whole
+SEGMENTS_AT_ONCE_BYTES = 64 << 20
+SPARE_BYTES = 32 << 20  # that downloads leave free, for the database
+PAUSE_S, PAUSE_MAX_S, PATIENCE_S = 0.5, 15.0, 600.0
+UploadKey = tuple[int, bytes]  # the remote folder, and the sum
+
+
+class Staged(NamedTuple):
+    """A whole download that does not have its name yet."""
+
+    name: Name
+    local: Local
+
+
+def file_of(step: Download | Upload, remote: Remote) -> messages.File:
+    return messages.File(*step.at.remote, remote.version)
+
+
+def with_bit(mode: int, is_executable: bool) -> int:
+    """Return the mode with which those who may read may also execute, or nobody."""
+    if is_executable == bool(mode & stat.S_IXUSR):
+        return mode
+    return mode | stat.S_IXUSR | (mode & 0o444) >> 2 if is_executable else mode & ~0o111
+
+
+class Transfers:
+    """`advance` is called with the number of bytes that a transfer has finished."""
+
+    def __init__(
+        self, env: Env, state: State, folder: Folder, api: Api, advance: Callable[[int], None]
+    ) -> None:
+        self._env, self._state, self._folder, self._api = env, state, folder, api
+        self._advance = advance
+        self._uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
+
+    # -- downloads
+
+    def clear_staging(self) -> None:
+        for name in self._folder.names(STAGING):
+            self._folder.unlink(Name(STAGING, name))
+
+    def discard(self, name: Name) -> None:
+        with suppress(OSError):
+            self._folder.unlink(name)
+
+    def require_space(self, size_bytes: int) -> None:
+        if self._folder.free_bytes() < size_bytes + SPARE_BYTES:
+            raise OSError(errno.ENOSPC, "there is no space left on this device")
+
+    @contextmanager
+    def _staging(self) -> Iterator[tuple[Name, File]]:
+        name = Name(STAGING, self._env.random.token(8).hex().encode())
+        try:
+            with closing(self._folder.create(name)) as file:
+                yield name, file
+        except BaseException:
+            self.discard(name)
+            raise
+
+    def stage(self, data: bytes, sum: bytes, remote: Remote, old: Stat | None) -> Staged:
+        """Write a small file, with the time of the remote one and the permissions of the old."""
+        with self._staging() as (name, file):
+            file.write(0, data)
+            return Staged(name, _finish(file, sum, remote, old))
+
+    async def download(self, step: Download, name: Name) -> Staged:
+        """Fetch a large file. Raises ESTALE if the local one, `name`, changes meanwhile."""
+        wanted, size_bytes = file_of(step, step.remote), step.remote.size_bytes
+        self.require_space(size_bytes)
+        outline = await self._patiently(self._api.outline, wanted)
+        whole, old = [Span(0, size_bytes, None)], step.replaces
+        opened: AbstractContextManager[File | None] = nullcontext()
+        if old is not None:
+            opened = reading.unchanged(self._folder, name, old)
+        with self._staging() as (staged, file), opened as base:
+            spans = whole
+            if base is not None and old is not None and old.size_bytes >= SMALL_BYTES:
+                found = await self._common(base, old, wanted, outline, is_upload=False)
+                spans = deltas.covering(found, size_bytes)
+            sum = await self._assemble(file, base, wanted, spans)
+            if sum != outline.sum and spans != whole:
+                sum = await self._assemble(file, base, wanted, whole)
+            if sum != outline.sum:
+                raise nonsense("a download has another SHA-256")
+            return Staged(staged, _finish(file, sum, step.remote, base.stat() if base else None))
+
+    async def _assemble(
+        self, file: File, base: File | None, wanted: messages.File, spans: list[Span]
+    ) -> bytes:
+        found = hashlib.sha256()
+
+        def write(piece: list[Span], fetched: Iterator[bytes]) -> None:
+            for offset, length, source in piece:
+                data = (
+                    next(fetched) if source is None or base is None else base.read(source, length)
+                )
+                file.write(offset, data)
+                found.update(data)
+
+        for piece in deltas.in_pieces(spans, DATA_MAX_BYTES):
+            ranges = [(span.offset, span.length) for span in piece if span.source is None]
+            data = await self._patiently(self._api.ranges, "read", wanted, ranges) if ranges else []
+            await self._env.run_blocking(partial(write, piece, iter(data)))
+            self._advance(sum(span.length for span in piece))
+        return found.digest()
+
+    # -- uploads
+
+    async def upload(self, step: Upload, name: Name) -> str:
+        """Send a large file, and return the id of the sealed upload. Raises ESTALE (D3)."""
+        local, old = step.local, step.replaces
+        base = file_of(step, old) if old is not None and old.size_bytes >= SMALL_BYTES else None
+        with reading.unchanged(self._folder, name, local) as file:
+            found = []
+            if base is not None:
+                outline = await self._patiently(self._api.outline, base)
+                found = await self._common(file, local, base, outline, is_upload=True)
+            for known in (found, []) if found else (found,):
+                id = await self._send(step, file, base, deltas.covering(known, local.size_bytes))
+                if await self._patiently(self._api.seal, id) == local.sum:
+                    return id
+                await self._give_up(id)
+        raise reading.changed()
+
+    async def _send(
+        self, step: Upload, file: File, base: messages.File | None, spans: list[Span]
+    ) -> str:
+        upload = await self._begin(step, spans)
+        needed = set(upload.needed)
+        for index, piece in enumerate(deltas.in_pieces(spans, upload.piece_bytes)):
+            length = sum(span.length for span in piece)
+            new_bytes = sum(span.length for span in piece if span.source is None)
+            if not step.local.is_as(file.stat()):
+                raise reading.changed()
+            if index in needed and (base is None or new_bytes > min(DATA_MAX_BYTES, length - 1)):
+                data = await self._env.run_blocking(partial(file.read, piece[0].offset, length))
+                await self._patiently(self._api.put_piece, upload.id, index, data)
+            elif index in needed and base is not None:
+                parts = await self._env.run_blocking(partial(_parts, file, piece))
+                delta = messages.Piece(self._api.top, upload.id, index, base, parts)
+                await self._patiently(self._api.put_delta, delta)
+            self._advance(length)
+        return upload.id
+
+    async def _begin(self, step: Upload, spans: list[Span]) -> messages.Upload:
+        key = upload_key(step)
+        for id in [id for id, known in self._uploads.items() if known == key]:
+            try:
+                return await self._patiently(self._api.resume_upload, id)
+            except Failure as failure:
+                if failure.detail != "not_found":
+                    raise
+                self.forget(id)
+        same = [(one.offset, one.length) for one in spans if one.source == one.offset]
+        same = sorted(same, key=lambda one: -one[1])[:ITEMS_MAX]
+        old = None if step.replaces is None else file_of(step, step.replaces)
+        wanted = messages.BeginUpload(self._api.top, key[0], step.local.size_bytes, old, same)
+        upload = await self._patiently(self._api.begin_upload, wanted)
+        self._uploads[upload.id] = key
+        self._state.set_setting(UPLOADS, self._uploads)
+        await self._state.commit()
+        return upload
+
+    def forget(self, id: str) -> None:
+        """An upload is over."""
+        if self._uploads.pop(id, None):
+            self._state.set_setting(UPLOADS, self._uploads)
+
+    async def give_up_all_but(self, wanted: Container[UploadKey]) -> None:
+        for id in [id for id, key in self._uploads.items() if key not in wanted]:
+            await self._give_up(id)
+
+    async def _give_up(self, id: str) -> None:
+        try:
+            await self._api.give_up(id)
+        except Failure as failure:
+            if failure.retryable:
+                raise
+        self.forget(id)
+
+    # -- both
+
+    async def sum_of(self, file: messages.File) -> bytes:
+        """Return the sum of a large remote file."""
+        return (await self._patiently(self._api.outline, file)).sum
+
+    async def _common(
+        self,
+        file: File,
+        local: Local,
+        remote: messages.File,
+        outline: messages.Outlined,
+        *,
+        is_upload: bool,
+    ) -> list[Span]:
+        """Return the parts of the new version that the old one has, too."""
+        outliner = deltas.Outliner()
+        await reading.feed(self._env, file, local.size_bytes, outliner.add)
+        ours, theirs = deltas.parts_of(outliner.finish()[1]), deltas.parts_of(outline.runs)
+        (up, only_ours), (down, only_theirs) = (
+            deltas.match(theirs, ours),
+            deltas.match(ours, theirs),
+        )
+        found = up if is_upload else down
+        is_hopeless = not found and local.size_bytes > UNMATCHED_MAX_BYTES
+        if is_hopeless or not only_ours or not only_theirs:
+            return found
+        ours, theirs = [], []
+        for run in only_ours:
+            table = await self._env.run_blocking(partial(_segments, file, run))
+            ours += deltas.parts_of(table, run.offset)
+        for runs in _groups(only_theirs):
+            ranges = [(run.offset, run.length) for run in runs]
+            tables = await self._patiently(self._api.ranges, "segments", remote, ranges)
+            for run, table in zip(runs, tables, strict=True):
+                theirs += deltas.parts_of(table, run.offset)
+        return found + (deltas.match(theirs, ours) if is_upload else deltas.match(ours, theirs))[0]
+
+    async def _patiently(self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        clock = self._env.clock
+        until_s, pause_s = clock.monotonic() + PATIENCE_S, PAUSE_S
+        while True:
+            try:
+                return await call(*arguments)
+            except Failure as failure:
+                if not failure.retryable or clock.monotonic() > until_s:
+                    raise
+            await clock.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_MAX_S)
+
+
+def upload_key(step: Upload) -> UploadKey:
+    """Return what identifies an upload. Equal files with other names have their own."""
+    return step.at.remote[0], step.local.sum + step.at.name
+
+
+def _finish(file: File, sum: bytes, remote: Remote, old: Stat | None) -> Local:
+    file.set(remote.mtime_ns, with_bit((old or file.stat()).mode & 0o777, remote.is_executable))
+    return Local.of(file.stat(), sum)
+
+
+def _parts(file: File, piece: list[Span]) -> list[bytes | messages.Range]:
+    return [file.read(at, n) if source is None else (source, n) for at, n, source in piece]
+
+
+def _segments(file: File, run: Part) -> bytes:
+    return deltas.segments_of(file.read(run.offset, run.length))
+
+
+def _groups(runs: Iterable[Part]) -> Iterator[list[Part]]:
+    group, size_bytes = list[Part](), 0
+    for run in runs:
+        group.append(run)
+        if (size_bytes := size_bytes + run.length) > SEGMENTS_AT_ONCE_BYTES or len(
+            group
+        ) == ITEMS_MAX:
+            yield group
+            group, size_bytes = [], 0
+    if group:
+        yield group

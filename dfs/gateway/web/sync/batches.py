@@ -1,0 +1,203 @@
+"""Carries out a batch of a sync client's changes, and commits them together.
+
+Every change is conditional: it replaces or removes only the version that the client names, takes
+only a name that is free, and removes only an empty folder. A file gets its name only if its bytes
+have the client's sum.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import stat
+
+import trio
+
+from dfs.errors import Failure, ignoring, os_failure
+from dfs.files.inheritance import for_another_group
+from dfs.files.replacing import PRIVATE, FinalName, NewFile
+from dfs.files.user_files import CHANGE, stamp_of
+from dfs.gateway.common.ancestors import Step
+from dfs.gateway.common.rights import Node, check_name
+from dfs.gateway.web.api import uploads
+from dfs.gateway.web.api.files import mover
+from dfs.gateway.web.call import API, Call, Route
+from dfs.gateway.web.conditions import SaveOptions
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.saving import MODE, Destination
+from dfs.gateway.web.sync.contents import outline_of
+from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
+from dfs.http.connection import Response
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, SetXattr, Unlink
+from dfs.namespace import acls
+from dfs.namespace.permissions import in_group, owns
+from dfs.sync import messages
+from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
+
+
+async def batch(call: Call) -> Response:
+    wanted = await body_of(call, messages.Batch)
+    scope, results = await Scope.of(call, wanted.top), []
+    async with scope.stamped(wanted.stamp):
+        for change in wanted.changes:
+            try:
+                results.append(Result(await _carry_out(scope, change)))
+            except (Failure, WebError) as error:
+                refusal = refusal_of(error)
+                results.append(Result(None, refusal.code, f"{refusal.message} {refusal.help}"))
+            await trio.lowlevel.checkpoint()
+    return answer(results)
+
+
+async def _carry_out(scope: Scope, change: messages.Change) -> messages.Node | None:
+    match change:
+        case Save():
+            return await _save(scope, change)
+        case Touch():
+            return await _touch(scope, change)
+        case Move():
+            return await _move(scope, change)
+        case MakeFolder():
+            return await _make_folder(scope, change)
+        case Remove():
+            await _remove(scope, change)
+            return None
+
+
+def _entry(scope: Scope, folder: Node, name: bytes, attributes: Attributes) -> messages.Node:
+    scope.call.note(str(attributes.inode), name)
+    scope.call.parts.ancestries.remember(attributes.inode, folder.inode, name)
+    return described(Node((*folder.ancestry, Step(name, attributes)), folder.rights))
+
+
+async def _save(scope: Scope, save: Save) -> messages.Node:
+    call, folder = scope.call, await scope.folder(save.folder)
+    to = Destination.of(call, folder, SaveOptions(save.name))
+    written: list[Attributes] = []
+
+    async def place() -> FinalName:
+        old = await to.files.child(folder.inode, save.name)
+        if (stamp_of(old) if old else None) != save.replaces:
+            raise os_failure(errno.ESTALE)
+        return FinalName(save.name, old, True, to.replacer(old) if old else None)
+
+    async def adjust(place: FinalName) -> None:
+        inode = new.attributes.inode
+        if place.old is None and save.permissions is not None:
+            await _restrict(scope, inode, to.files.caller, save.permissions)
+        mode = _with_bit((await to.files.attributes(inode)).mode, save.is_executable)
+        await to.files.perform(SetAttributes(inode, ROOT, mode=mode, mtime_ns=save.mtime_ns))
+        # Before the rename: what a mount writes afterwards must not count as the client's version.
+        written[:] = [await to.files.attributes(inode)]
+
+    old, mode = (await place()).old, MODE if save.permissions is None else PRIVATE
+    if save.upload:
+        new = await _uploaded(call, to, save, mode)
+        await new.publish(place, adjust)
+        await call.parts.uploads.purge(save.upload)
+    else:
+        _must_match(hashlib.sha256(save.data).digest(), save.sum)
+        async with await to.begin_replacing(old, to.leftovers.temporary_name, mode=mode) as new:
+            await new.file.write(0, save.data)
+            await new.finish()
+            await new.publish(place, adjust)
+    return _entry(scope, folder, save.name, written[0])
+
+
+async def _uploaded(call: Call, to: Destination, save: Save, mode: int) -> NewFile:
+    upload, _, _ = await uploads.find(call, save.upload)
+    is_there = upload.folder == save.folder and await call.parts.uploads.has_file(upload)
+    if upload.state != "sealed" or not is_there:
+        raise uploads.unknown()
+    found = (await outline_of(call, upload)).sum
+    if not found:  # another gateway has sealed it
+        raise WebError(409, "not_yet", "The upload is being verified.", "Try again.")
+    _must_match(found, save.sum)
+    attributes = await to.files.attributes(upload.inode)
+    return NewFile(to.files, upload.folder, upload.hidden, attributes, mode)
+
+
+def _must_match(found: bytes, wanted: bytes) -> None:
+    if found != wanted:
+        raise WebError(400, "hash", "The file has another SHA-256.", "Send it again.")
+
+
+def _with_bit(mode: int, is_executable: bool | None) -> int | None:
+    """Return the mode with which those who may read may also execute, or nobody. None: it stays."""
+    if is_executable is None or is_executable == bool(mode & stat.S_IXUSR):
+        return None
+    mode = stat.S_IMODE(mode)
+    return mode | stat.S_IXUSR | (mode & 0o444) >> 2 if is_executable else mode & ~0o111
+
+
+async def _restrict(
+    scope: Scope, inode: int, caller: Credentials, permissions: messages.Permissions
+) -> None:
+    """Give a new file or folder the permissions of its original, as far as its owner could."""
+    (mode, gid), new = permissions, await scope.root.attributes(inode)
+    if caller.actor not in (None, caller.uid):  # a share's receiver gives nobody more than usual
+        mode &= ~0o022
+    if gid != new.gid and not (in_group(caller, gid) and caller.actor in (None, caller.uid)):
+        mode, gid = for_another_group(mode), new.gid
+    if new.acl:  # from the folder's default
+        await scope.root.perform(SetXattr(inode, acls.ACCESS, b"", 0, ROOT))
+    mode |= 0o700 | new.mode & stat.S_ISGID if stat.S_ISDIR(new.mode) else stat.S_IRUSR
+    await scope.root.perform(SetAttributes(inode, ROOT, gid=gid))
+    await scope.root.perform(SetAttributes(inode, ROOT, mode=mode))
+
+
+async def _touch(scope: Scope, touch: Touch) -> messages.Node:
+    node = await scope.file(messages.File(touch.folder, touch.name, touch.version))
+    found, mode = node.attributes, _with_bit(node.attributes.mode, touch.is_executable)
+    for right in node.rights:
+        if right.may_change and owns(found, right.caller):
+            operation = SetAttributes(node.inode, right.caller, mode=mode, mtime_ns=touch.mtime_ns)
+            await scope.root.perform(operation)
+            found = await scope.root.attributes(node.inode)
+            break
+    if stamp_of(found) != touch.version:
+        raise os_failure(errno.ESTALE)
+    return _entry(scope, await scope.folder(touch.folder), touch.name, found)
+
+
+async def _move(scope: Scope, move: Move) -> messages.Node:
+    check_name(move.new_name)
+    source, target = await scope.folder(move.folder), await scope.folder(move.new_folder)
+    files, node = scope.call.files(mover(source, target)), await scope.child(move.folder, move.name)
+    if node.inode != move.id:
+        raise os_failure(errno.ESTALE)
+    await files.rename(move.folder, move.name, move.new_folder, move.new_name, exclusive=True)
+    moved = await files.child(move.new_folder, move.new_name)
+    if moved is not None and moved.inode != move.id:  # a rename cannot name its source's inode
+        with ignoring(errno.EEXIST, errno.ENOENT):
+            await files.rename(target.inode, move.new_name, move.folder, move.name, exclusive=True)
+        raise os_failure(errno.ESTALE)
+    return _entry(scope, target, move.new_name, node.attributes)
+
+
+async def _make_folder(scope: Scope, make: MakeFolder) -> messages.Node:
+    check_name(make.name)
+    folder = await scope.folder(make.folder)
+    files = scope.call.files(folder.caller_for(CHANGE))
+    made = await files.make_directory(folder.inode, make.name, 0o700 if make.permissions else 0o777)
+    if make.permissions is not None:
+        await _restrict(scope, made.inode, files.caller, make.permissions)
+    return _entry(scope, folder, make.name, await files.attributes(made.inode))
+
+
+async def _remove(scope: Scope, remove: Remove) -> None:
+    node = await scope.child(remove.folder, remove.name)
+    keep = int(Keep.WITH_DIRECTORY if remove.with_folder else Keep.ALONE)
+    where = remove.folder, remove.name, node.remover()
+    if node.inode != remove.version[0]:
+        raise os_failure(errno.ESTALE)
+    if node.is_folder:
+        await scope.call.parts.uploads.leftovers.sweep(node.inode)
+        expects = node.inode, (await scope.root.attributes(node.inode)).ctime_ns
+        await scope.root.perform(RemoveDirectory(*where, expects, keep))
+    else:
+        await scope.root.perform(Unlink(*where, remove.version, keep))
+
+
+ROUTES = (Route("POST", f"{API}/sync/batch", batch, "Sync: many changes", bytes, bytes),)

@@ -1,0 +1,124 @@
+"""The calls with which a sync client follows the cluster's tree: listings, changes and waiting.
+
+The feed has no entry for what changed in a folder while that was unreadable or not below the top.
+But the folder itself is reported then, so the client knows that it has to list it later.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+
+from dfs.client.feed import Cursor
+from dfs.daemon import memory_budget
+from dfs.errors import Code, Failure, ignoring
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import folders
+from dfs.gateway.web.api.sync import page_after
+from dfs.gateway.web.call import API, Call, Route
+from dfs.gateway.web.errors import invalid
+from dfs.gateway.web.feed_reader import Page
+from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
+from dfs.http.connection import Response
+from dfs.sync import messages
+from dfs.sync.messages import Entry, Listing
+
+ENTRIES_MAX = 5000  # in one answer
+PAGES_MAX = 20  # of the feed, for one answer
+
+
+async def list_folders(call: Call) -> Response:
+    wanted = await body_of(call, messages.List)
+    scope, left, listings = await Scope.of(call, wanted.top), ENTRIES_MAX, []
+    for id, after in wanted.folders:
+        try:
+            found, ends = await folders.page(call, await scope.folder(id), after, left)
+        except Failure as failure:
+            listings.append(Listing(error=refusal_of(failure).code))
+            continue
+        for node in found:
+            if node.is_folder:
+                call.parts.ancestries.remember(node.inode, id, node.name)
+        listings.append(Listing([(node.name, described(node)) for node in found], not ends))
+        if not (left := left - len(found)):
+            break
+    return answer(listings)
+
+
+async def changes(call: Call) -> Response:
+    wanted = await body_of(call, messages.GetChanges)
+    entries = list[Entry]()
+    scope = await Scope.of(call, wanted.top)
+    async with scope.stamped(wanted.stamp):
+        await scope.root.commit()  # what this gateway has changed is in the feed now
+        end = await call.parts.feed.end()
+        cursor = _parsed(wanted.cursor) if wanted.cursor else end
+        for _ in range(PAGES_MAX):
+            if cursor == end or len(entries) >= ENTRIES_MAX:
+                break
+            page = await page_after(call, cursor)
+            entries += await _entries(scope, page)
+            cursor, end = page.end, max(end, page.end)
+    top = scope.may_change, scope.top.path
+    return answer(messages.Changes(entries, str(cursor), cursor != end, *top))
+
+
+async def wait(call: Call) -> Response:
+    wanted, feed = await body_of(call, messages.Wait), call.parts.feed
+    top, cursor = (await Scope.of(call, wanted.top)).top.inode, _parsed(wanted.cursor)
+    with call.parts.env.clock.move_on_after(messages.WAIT_MAX_S):
+        while True:
+            page = await page_after(call, await feed.wait_past(cursor))
+            if top in page.changed.values() or await _folders_below(call, page, top):
+                return answer(messages.Waited(str(cursor), True))
+            cursor = max(cursor, page.end)
+    return answer(messages.Waited(str(cursor), False))
+
+
+def _parsed(cursor: str) -> Cursor:
+    with ignoring(Code.CONFIG):
+        return Cursor.parse(cursor)
+    raise invalid("That is no cursor.", "Begin without one.")
+
+
+async def _folders_below(call: Call, page: Page, top: int) -> list[int]:
+    changed = dict.fromkeys(directory for directory, _ in page.changed)
+    return [one for one in changed if await call.parts.feed.is_below(page, one, top)]
+
+
+async def _entries(scope: Scope, page: Page) -> list[Entry]:
+    found, listable = dict[tuple[int, bytes], Entry](), dict[int, Node]()
+    for directory in await _folders_below(scope.call, page, scope.top.inode):
+        node = await _nearest(scope, directory)
+        if node is not None and node.right_to(LIST):
+            listable[directory] = node
+        elif node is not None and node.inode != scope.top.inode:
+            name = node.ancestry[-2].attributes.inode, node.name
+            found[name] = Entry(*name, described(node))
+    for name in page.changed:
+        if name[0] in listable:
+            node = await scope.finder.child(listable[name[0]], name[1])
+            found[name] = Entry(*name, described(node) if node else None, name in page.renamed)
+    memory_budget.take(len(found) * memory_budget.ENTRY_BYTES)
+    return list(found.values())
+
+
+async def _nearest(scope: Scope, directory: int) -> Node | None:
+    """Return the folder, or the first one above it that cannot be listed. None: it is elsewhere."""
+    node: Node | None = await reached(scope.finder.by_id(scope.top.inode))
+    async with aclosing(scope.call.parts.ancestries.to(directory)) as ancestries:
+        ancestry = await anext(ancestries, None) or ()
+    inodes = [step.attributes.inode for step in ancestry]
+    if scope.top.inode not in inodes:
+        return None
+    for step in ancestry[inodes.index(scope.top.inode) + 1 :]:
+        if node is not None and node.right_to(LIST):
+            node = node.below(*step)
+    return node
+
+
+ROUTES = (
+    Route("POST", f"{API}/sync/list", list_folders, "Sync: list many folders", bytes, bytes),
+    Route("POST", f"{API}/sync/changes", changes, "Sync: what has changed", bytes, bytes),
+    Route("POST", f"{API}/sync/wait", wait, "Sync: wait for a change", bytes, bytes),
+)

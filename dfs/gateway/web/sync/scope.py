@@ -1,0 +1,138 @@
+"""One request of a sync client: its body, its answer, and the folders below its top."""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import TypeVar
+
+import msgspec
+
+from dfs.client import OpenFile
+from dfs.errors import Code, Failure, os_failure
+from dfs.files import encrypted
+from dfs.files.user_files import stamp_of
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import errors
+from dfs.gateway.web.api.schemas import kind_of
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.folders import must_be_folder
+from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sync.stamps import stamped
+from dfs.http.connection import Response
+from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.sync import messages
+
+T = TypeVar("T")
+
+LIST = READ | EXECUTE
+
+
+async def body_of(call: Call, kind: type[T]) -> T:
+    """Return the request's body. Raises 400 and 413."""
+    try:
+        return msgspec.msgpack.decode(await call.data(messages.BODY_MAX_BYTES), type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        help = "Use `dfs drive`, which sends msgpack."
+        raise errors.invalid(f"The body is not as expected: {error}.", help) from None
+
+
+def answer(value: object) -> Response:
+    """Return the response with that value."""
+    return Response(200, {"Content-Type": "application/msgpack"}, msgspec.msgpack.encode(value))
+
+
+def described(node: Node) -> messages.Node:
+    """Return a file as the protocol has it.
+
+    An ACL may grant less than the mode says, so a copy of such a file is for its owner alone.
+    """
+    found, is_folder = node.attributes, node.is_folder
+    return messages.Node(
+        kind_of(found.mode),
+        found.inode,
+        0 if is_folder else found.data_version,
+        0 if is_folder else found.size_bytes,
+        0 if is_folder else found.mtime_ns,
+        (found.mode & (0o700 if found.acl else 0o777), found.gid),
+        node.right_to(LIST if is_folder else READ) is not None,
+    )
+
+
+def refusal_of(error: Failure | WebError) -> WebError:
+    """Return the refusal of one item of a request. Raises what concerns the whole request."""
+    if isinstance(error, Failure) and (error.retryable or error.code is Code.NO_SESSION):
+        raise error
+    return error if isinstance(error, WebError) else errors.of_failure(error)
+
+
+class Scope:
+    """The folders that one request may use."""
+
+    def __init__(self, call: Call, top: Node) -> None:
+        self.call, self.top = call, top
+        self.finder, self.root = call.finder, call.files(ROOT)
+        self._last = top
+
+    @classmethod
+    async def of(cls, call: Call, top: int) -> Scope:
+        """Raises 404 `top_gone` unless the principal may list that folder."""
+        node = await reached(call.finder.by_id(top))
+        if node is None or not node.is_folder or not node.right_to(LIST):
+            text = "The synced folder is removed, or you may no longer read it."
+            raise WebError(404, "top_gone", text, "Restore it, or ask its owner.")
+        return cls(call, call.noted(node))
+
+    @property
+    def may_change(self) -> bool:
+        """Whether any right on the top allows changes, there or further down."""
+        return any(right.may_change for right in self.top.rights)
+
+    def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[None]:
+        """See `dfs.gateway.web.sync.stamps`."""
+        return stamped(self.root, self.call.principal.account.uid, stamp)
+
+    async def folder(self, id: int) -> Node:
+        """Return the top, or a folder below it. Raises ENOENT."""
+        if self._last.inode != id:
+            node = must_be_folder(await self.finder.by_id(id))
+            if all(step.attributes.inode != self.top.inode for step in node.ancestry):
+                raise os_failure(errno.ENOENT)
+            self._last = node
+        return self._last
+
+    async def child(self, folder: int, name: bytes) -> Node:
+        """Return what a name leads to. Raises ESTALE if there is none."""
+        node = await self.finder.child(await self.folder(folder), name)
+        if node is None:
+            raise os_failure(errno.ESTALE)
+        return self.call.noted(node)
+
+    async def file(self, wanted: messages.File) -> Node:
+        """Return a regular file. Raises ESTALE unless it has that version."""
+        node = await self.child(wanted.folder, wanted.name)
+        if not stat.S_ISREG(node.attributes.mode) or stamp_of(node.attributes) != wanted.version:
+            raise os_failure(errno.ESTALE)
+        return node
+
+    @asynccontextmanager
+    async def reading(self, node: Node) -> AsyncIterator[OpenFile]:
+        """A context with the open file. Raises ESTALE at its end if that was written to."""
+        files = self.call.files(node.caller_for(READ))
+        file = await files.open(node.inode)
+        try:
+            if await encrypted.record_if_encrypted(files, node.attributes, file):
+                raise encrypted.EncryptedError
+            yield file
+            if _state(await files.attributes(node.inode)) != _state(node.attributes):
+                raise os_failure(errno.ESTALE)
+        finally:
+            await files.discard(0, b"", file)
+
+
+def _state(file: Attributes) -> tuple[int, int]:
+    return file.data_version, file.size_bytes

@@ -1,0 +1,1 @@
+"""What the sync client (`dfs.drive`) and the web gateway share: their messages, and deltas."""

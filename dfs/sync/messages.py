@@ -1,0 +1,276 @@
+"""The requests and answers of the sync protocol, version 1.
+
+Each request is a POST to `/api/v1/sync/ROUTE`. Bodies are msgpack maps with the fields below, and
+unknown fields are ignored. Names are bytes. A refused request gets the REST API's JSON error. In
+requests for many things each has its own `error`: one of the API's codes, or "".
+
+Every request names its `top`, the folder that is synced. A folder that is not below it does not
+exist for the request. So nothing is changed in a folder that somebody has just moved away.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+ITEMS_MAX = 1000  # folders, files or changes in one request
+DATA_MAX_BYTES = 4 << 20  # of files, in one request or answer
+BODY_MAX_BYTES = DATA_MAX_BYTES + (1 << 20)
+SMALL_BYTES = 1 << 20  # shorter files travel whole, and many in one request
+WAIT_MAX_S = 50
+GAPS_MAX = 100
+
+Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+Time = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
+Text = Annotated[str, Meta(max_length=100)]
+Few = Meta(max_length=ITEMS_MAX)
+Version = tuple[Number, Number]  # a file's id and data version, which identify its bytes
+Range = tuple[Number, Number]  # offset and length
+Permissions = tuple[Annotated[int, Meta(ge=0, le=0o777)], Annotated[int, Meta(ge=0, le=2**32 - 2)]]
+
+
+class Stamp(Struct, frozen=True):
+    """Shows that cluster and client have the same history (`dfs.gateway.web.sync.stamps`).
+
+    `drive` is random. The client numbers its requests; `seen` is the last one that was answered.
+    Each of its processes skips a random range of numbers. `gaps` are those since `seen`.
+    """
+
+    drive: Annotated[str, Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
+    seen: Number
+    number: Number
+    gaps: Annotated[tuple[tuple[Number, Number], ...], Meta(max_length=GAPS_MAX)] = ()
+
+
+class Node(Struct, frozen=True, array_like=True, gc=False):
+    """A file or folder. `permissions` are mode and group for a copy that is no less private."""
+
+    kind: Literal["file", "folder", "link", "special"]
+    id: Number
+    version: Number
+    size_bytes: Number
+    mtime_ns: Time
+    permissions: Permissions
+    is_readable: bool
+
+
+class Entry(Struct, frozen=True, array_like=True, gc=False):
+    """What a name leads to now. `is_renamed`: the name has changed, not only its inode."""
+
+    folder: Number
+    name: bytes
+    node: Node | None
+    is_renamed: bool = False
+
+
+# -- the remote tree
+
+
+class GetChanges(Struct):
+    """`changes`: what has changed after the cursor. Without one, the answer says where to begin."""
+
+    top: Number
+    stamp: Stamp
+    cursor: Text = ""
+
+
+class Changes(Struct):
+    """Without `has_more`, all that changed before the request has been sent."""
+
+    entries: list[Entry]
+    cursor: Text
+    has_more: bool
+    may_change: bool  # whether the top is more than a share for viewing
+    path: bytes  # of the top
+
+
+class Wait(Struct):
+    """`wait`: answer when something may have changed after the cursor, or after `WAIT_MAX_S`."""
+
+    top: Number
+    cursor: Text
+
+
+class Waited(Struct):
+    """Nothing below the top has changed up to `cursor`."""
+
+    cursor: Text
+    has_changes: bool
+
+
+class List(Struct):
+    """`list`: the entries of folders, each after a name. Later folders may be left out."""
+
+    top: Number
+    folders: Annotated[list[tuple[Number, bytes]], Few]
+
+
+class Listing(Struct):
+    """A page of one folder."""
+
+    entries: list[tuple[bytes, Node]] = []
+    has_more: bool = False
+    error: Text = ""
+
+
+# -- contents
+
+
+class File(Struct, frozen=True, array_like=True):
+    """A name, and the version that it must lead to."""
+
+    folder: Number
+    name: bytes
+    version: Version
+
+
+class Fetch(Struct):
+    """`fetch`: small files as they are now, whatever their versions. Later ones may be left out."""
+
+    top: Number
+    stamp: Stamp
+    files: Annotated[list[File], Few]
+    with_data: bool
+
+
+class Fetched(Struct):
+    """One file. `sum` is the SHA-256 of its bytes."""
+
+    node: Node | None = None
+    sum: bytes = b""
+    data: bytes = b""
+    error: Text = ""
+
+
+class Ranges(Struct):
+    """`read` answers the bytes of these ranges, and `segments` their tables (`dfs.sync.deltas`).
+
+    `outline` takes no ranges, and answers `Outlined`.
+    """
+
+    top: Number
+    file: File
+    ranges: Annotated[list[Range], Few] = []
+
+
+class Outlined(Struct):
+    """A file's sum and its table of runs. Without a sum the gateway is not finished: ask again."""
+
+    sum: bytes = b""
+    runs: bytes = b""
+
+
+class BeginUpload(Struct):
+    """`uploads`: begin a large file. `same`: where it equals the file that it replaces, `base`."""
+
+    top: Number
+    folder: Number
+    size_bytes: Annotated[int, Meta(ge=0, le=1 << 50)]
+    base: File | None = None
+    same: Annotated[list[Range], Few] = []
+
+
+class Upload(Struct):
+    """An upload in pieces, as in the REST API."""
+
+    id: Text
+    piece_bytes: Annotated[int, Meta(ge=1)]
+    needed: list[Number]
+
+
+class Piece(Struct):
+    """`uploads/piece`: one piece, made of new bytes and of ranges of the base."""
+
+    top: Number
+    upload: Text
+    index: Number
+    base: File
+    parts: list[bytes | Range]
+
+
+class Seal(Struct):
+    """`uploads/seal`: no more pieces follow. Answers `Outlined`, without runs."""
+
+    upload: Text
+
+
+# -- changes; each fails with `changed` or `exists` unless the cluster has what it expects
+
+
+class Save(Struct, tag="save"):
+    """Make `data`, or a sealed upload, the file of that name. `replaces` None: the name is free."""
+
+    folder: Number
+    name: bytes
+    replaces: Version | None
+    sum: bytes
+    mtime_ns: Time
+    is_executable: bool | None  # None: as the replaced file
+    permissions: Permissions | None = None  # of a new file
+    data: bytes = b""
+    upload: Text = ""
+
+
+class Touch(Struct, tag="touch"):
+    """Set the time of a file, or its executable bit. What its owner alone may do is left out."""
+
+    folder: Number
+    name: bytes
+    version: Version
+    mtime_ns: Time | None
+    is_executable: bool | None
+
+
+class Move(Struct, tag="move"):
+    """Give the file or folder with that id a free name."""
+
+    folder: Number
+    name: bytes
+    id: Number
+    new_folder: Number
+    new_name: bytes
+
+
+class MakeFolder(Struct, tag="mkdir"):
+    """Make a folder with a free name."""
+
+    folder: Number
+    name: bytes
+    permissions: Permissions | None = None
+
+
+class Remove(Struct, tag="remove"):
+    """Remove that version of a file, or the empty folder with that id.
+
+    `with_folder`: its folder is removed next, and the trash shall restore both together.
+    """
+
+    folder: Number
+    name: bytes
+    version: Version
+    with_folder: bool = False
+
+
+Change = Save | Touch | Move | MakeFolder | Remove
+
+
+class Batch(Struct):
+    """`batch`: independent changes. They are durable when the answer, a `Result` each, comes."""
+
+    top: Number
+    stamp: Stamp
+    changes: Annotated[list[Change], Few]
+
+
+class Result(Struct):
+    """The outcome of one change. `message` is for people."""
+
+    node: Node | None = None
+    error: Text = ""
+    message: str = ""
+
+
+def device_code(digest: str) -> str:
+    """Return what a device and the browser both show of the digest of its new token."""
+    return f"{digest[:4]}-{digest[4:8]}".upper()

@@ -1,0 +1,252 @@
+"""Sync clients on fake folders, which use the real gateways of a simulated cluster."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from urllib.parse import quote
+
+import trio
+
+from dfs.client.tree import Tree
+from dfs.drive.engine import Engine, Setup
+from dfs.drive.names import Rules
+from dfs.drive.status import Status
+from dfs.errors import Code, Failure
+from dfs.messages.common import ROOT
+from dfs.rest import errors
+from tests.drive.fake_folder import FLAVOURS, FakeFolder
+from tests.gateway.web.site import ANN, Site, User, on_site
+
+
+class Killed(BaseException):
+    """The client's process has ended in a system call."""
+
+
+class Link:
+    """A device's connection. A request goes on at the gateway whatever becomes of its sender.
+
+    `fate` returns the delay of a request, and "request" or "answer" if that is lost.
+    """
+
+    def __init__(self, site: Site, user: User, nursery: trio.Nursery) -> None:
+        self._clock, self.user, self._nursery = site.scene.clock, user, nursery
+        self.fate: Callable[[str], tuple[float, str]] = lambda route: (0.001, "")
+        self.routes: list[str] = []
+        self.shared: list[int] = []  # the ids of received shares
+        self.sent_bytes = self.received_bytes = 0
+
+    async def send(self, method: str, route: str, body: bytes) -> bytes:
+        (delay_s, lost), answers, done = self.fate(route), [], trio.Event()
+
+        async def deliver() -> None:
+            await self._clock.sleep(delay_s)
+            answers.append(await self.user.ask(method, route.lstrip("/"), body))
+            done.set()
+
+        self.routes.append(route)
+        if lost != "request":
+            self._nursery.start_soon(deliver)
+        if lost:
+            await self._clock.sleep(0.02)
+            raise Failure(Code.CONNECTION_LOST, "the link is cut")
+        await done.wait()
+        (answer,) = answers
+        assert answer.status != 500, answer
+        self.sent_bytes += len(body)
+        self.received_bytes += len(answer.data)
+        if answer.status >= 300:
+            raise errors.of_answer(answer.status, answer.data, "the gateway", "")
+        return answer.data
+
+    async def find(self, path: bytes) -> list[int]:
+        if not path.startswith(b"/"):
+            return self.shared
+        answer = await self.user.ask("GET", f"files?path={quote(path)}")
+        return [int(answer.json["file_id"])] if answer.status == 200 else []
+
+
+class Device:
+    """A folder, its database, and the client's process while that runs."""
+
+    def __init__(self, site: Site, name: str, link: Link, top: int, flavour: str) -> None:
+        self.name, self.link, self.top = name, link, top
+        self.path = b"share" if link.shared else b"/ann"
+        self.env = site.scene.world.env(name)
+        self.folder = FakeFolder(self.env.clock.wall_ns, FLAVOURS[flavour])
+        self.folder.on_event, self.folder.before_call = self._event, self._call
+        self.database = sqlite3.connect(":memory:")
+        self.ignored, self.excluded = b"", list[bytes]()
+        self.meanwhile: Callable[[], None] = lambda: None  # before each system call
+        self.loses_event: Callable[[], bool] = lambda: False
+        self.engine: Engine | None = None
+        self.calls_max, self._calls = 3000, (0.0, 0)  # in one moment
+        self._scope, self._is_killed = trio.CancelScope(), False
+
+    def _event(self, path: bytes) -> None:
+        if self.engine is not None and not self.loses_event():
+            self.engine.hint([path])
+
+    def _call(self) -> None:
+        now = self.env.clock.monotonic()
+        self._calls = now, self._calls[1] + 1 if now == self._calls[0] else 0
+        assert self._calls[1] < self.calls_max, (
+            "the client spins",
+            self.engine and self.engine._planned,
+        )
+        if not self._is_killed:
+            self.meanwhile()
+        if self._is_killed:
+            raise Killed
+
+    def kill(self, *, power: bool = False) -> None:
+        """End the process. What it has not committed is lost."""
+        self._is_killed = True
+        self.database.rollback()
+        self.database.execute("PRAGMA query_only=1")
+        self._scope.cancel()
+        if power:
+            self.folder.cut_power()
+
+    async def run(self, *, once: bool) -> Status | None:
+        """Run one process. Returns None if it was killed, or has found no usable folder."""
+        self._scope, self._is_killed, status = trio.CancelScope(), False, None
+        self.database.rollback()
+        self.database.execute("PRAGMA query_only=0")
+        rules = Rules(self.ignored, self.excluded, self.folder.refusal)
+        about = (
+            self.link,
+            rules,
+            self.name,
+            self.top,
+            self.path,
+            self.link.find,
+            *[lambda *_: None] * 2,
+        )
+        try:
+            with self._scope:
+                async with trio.open_nursery() as nursery:
+                    engine = Engine(Setup(self.env, self.folder, self.database, *about), nursery)
+                    self.engine = None if once else engine
+                    await engine.run(once=once)
+                    status = engine.status()
+                    nursery.cancel_scope.cancel()
+        except* (Killed, OSError, sqlite3.OperationalError):
+            if (
+                not self._is_killed
+                and self.folder.is_mounted
+                and b".dfs" in self.folder.top.entries
+            ):
+                raise
+        self.engine = None
+        return status
+
+    async def sync(self, phase: str = "synced") -> Status:
+        """Like `dfs drive run --once`."""
+        with self.env.clock.fail_after(300):
+            status = await self.run(once=True)
+        assert status is not None
+        assert status.phase == phase, status
+        return status
+
+    # -- for directed tests
+
+    def place(self, path: str):
+        """Return directory and name. Missing directories are made."""
+        at, (*above, name) = self.folder.top, path.encode().split(b"/")
+        for one in above:
+            if self.folder.child(at, one) is None:
+                self.folder.link(at, one, self.folder.new("folder"))
+            at = self.folder.child(at, one)
+        return at, name
+
+    def inode(self, path: str):
+        return self.folder.child(*self.place(path))
+
+    def write(self, path: str, data: bytes) -> None:
+        if self.inode(path) is None:
+            self.folder.link(*self.place(path), self.folder.new("file"))
+        self.folder.change(self.inode(path), data)
+
+    def move(self, old: str, new: str | None) -> None:
+        inode, target = self.inode(old), new and self.place(new)
+        self.folder.link(*self.place(old), None)
+        if target:
+            self.folder.link(*target, inode)
+
+    def remove(self, path: str) -> None:
+        self.move(path, None)
+
+    def files(self) -> dict[str, bytes]:
+        return {
+            path.decode(): data for path, data in self.folder.tree().items() if data is not None
+        }
+
+
+class Drives:
+    """A site at which devices sync Ann's home."""
+
+    def __init__(self, site: Site, nursery: trio.Nursery, home: int) -> None:
+        self.site, self.nursery, self.home, self.clock = site, nursery, home, site.scene.clock
+        self.devices: list[Device] = []
+
+    async def device(self, flavour: str = "ext4", account=ANN, top: int = 0) -> Device:
+        number = len(self.devices) + 1
+        link = Link(self.site, await self.site.user(account, number % 2), self.nursery)
+        link.shared = [top] if top else []
+        self.devices.append(Device(self.site, f"pc{number}", link, top or self.home, flavour))
+        return self.devices[-1]
+
+    async def attributes(self, path: str):
+        return await Tree(self.site.mount, ROOT).find(f"/ann/{path}".encode())
+
+    async def entries(self, folder: int = 0, above: bytes = b"") -> list:
+        """Return path, directory and attributes of all that is in the cluster's folder."""
+        found, folder = [], folder or self.home
+        entries, ends = await self.site.mount.entries_after(folder, b"", 100_000, b"")
+        assert ends
+        for entry in (entry for entry in entries if not entry.name.startswith(b".dfs-s3")):
+            found.append((above + entry.name, folder, entry.attributes))
+            if entry.attributes.mode & 0o040000:
+                found += await self.entries(entry.attributes.inode, above + entry.name + b"/")
+        return found
+
+    async def read(self, inode: int) -> bytes:
+        file, data = await self.site.mount.open_file(inode, ROOT, write=False), b""
+        while piece := await file.read(len(data), 1 << 20):
+            data += piece
+        await file.close()
+        return data
+
+    async def tree(self) -> dict[bytes, bytes | None]:
+        return {
+            path: None if found.mode & 0o040000 else await self.read(found.inode)
+            for path, _, found in await self.entries()
+        }
+
+    async def files(self) -> dict[str, bytes]:
+        return {
+            path.decode(): data for path, data in (await self.tree()).items() if data is not None
+        }
+
+
+def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **how) -> None:
+    """Run a test on a new cluster."""
+
+    async def main(site: Site) -> None:
+        home = await site.mount.lookup(site.mount.root_inode, b"ann")
+        async with trio.open_nursery() as nursery:
+            drives = Drives(site, nursery, home.inode)
+            try:
+                await work(drives)
+            finally:
+                nursery.cancel_scope.cancel()
+                made.extend(drives.devices)
+
+    made = list[Device]()
+    try:
+        on_site(directory, main, masters=1, **how)
+    finally:
+        for device in made:
+            device.database.close()

@@ -1,0 +1,101 @@
+"""What the gateway's calls for sync clients refuse, and the login of a device."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+
+import msgspec
+
+from dfs.gateway.accounts.tokens import digest_of
+from dfs.sync import messages
+from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
+from tests.gateway.web.site import ANN, BOB, Site, User, on_site
+from tests.support.web_login import Browser, logged_in, with_passwords
+
+NUMBERS = itertools.count(1)
+
+
+def stamp() -> Stamp:
+    return Stamp("0" * 32, 0, next(NUMBERS))
+
+
+async def post(user: User, route: str, request):
+    return await user.ask("POST", f"sync/{route}", msgspec.msgpack.encode(request))
+
+
+async def errors(user: User, top: int, *changes) -> list[str]:
+    answer = await post(user, "batch", Batch(top, stamp(), list(changes)))
+    return [one.error for one in msgspec.msgpack.decode(answer.data, type=list[messages.Result])]
+
+
+def save(folder: int, name: bytes, replaces=None, sum=b"") -> Save:
+    return Save(folder, name, replaces, sum or hashlib.sha256(b"x").digest(), 0, False, None, b"x")
+
+
+def test_every_change_is_conditional_and_stays_below_the_top(tmp_path) -> None:
+    async def work(site: Site) -> None:
+        top, outside = [int(await site.folder(ANN, f"/ann/{name}")) for name in "ab"]
+        full = int(await site.folder(ANN, "/ann/a/full"))
+        id = int(await site.put(ANN, "/ann/a/full/f", b"old"))
+        assert await errors(
+            await site.user(ANN),
+            top,
+            save(full, b"f"),
+            save(full, b"f", (id, 99)),
+            save(top, b"g", sum=b"another"),
+            save(top, b"../g"),
+            save(outside, b"g"),
+            Remove(full, b"f", (id, 99)),
+            Remove(top, b"full", (full, 0)),
+            Move(full, b"f", id + 1, top, b"g"),
+            Move(full, b"f", id, top, b"full"),
+            Move(full, b"f", id, outside, b"f"),
+            MakeFolder(top, b".dfs-s3-x"),
+        ) == [
+            *("changed", "changed", "hash", "invalid", "not_found", "changed", "exists"),
+            *("changed", "exists", "not_found", "invalid"),
+        ]
+        assert (await (await site.user(ANN)).ask("GET", "content/ann/a/full/f")).data == b"old"
+
+    on_site(tmp_path, work)
+
+
+def test_sums_and_tables_need_the_right_to_read(tmp_path) -> None:
+    async def work(site: Site) -> None:
+        top = int(await site.folder(ANN, "/team", 0o777))
+        id = int(await site.put(ANN, "/team/secret", b"secret", 0o622))
+        file = File(top, b"secret", (id, (await site.mount.attributes(id)).data_version))
+        bob = await site.user(BOB)
+        for route, ranges in (("outline", []), ("read", [(0, 6)]), ("segments", [(0, 6)])):
+            assert (await post(bob, route, Ranges(top, file, ranges))).status == 403
+        assert (
+            await post(bob, "uploads", messages.BeginUpload(top, top, 6, file, [(0, 6)]))
+        ).status == 403
+        fetched = await post(bob, "fetch", messages.Fetch(top, stamp(), [file], False))
+        assert [one["error"] for one in msgspec.msgpack.decode(fetched.data)] == ["forbidden"]
+        assert (await bob.ask("POST", "sync/batch", b"{}")).status == 400
+
+    on_site(tmp_path, work)
+
+
+def test_a_device_is_confirmed_in_the_browser_and_makes_nothing_that_outlives_it(tmp_path) -> None:
+    async def work(site: Site) -> None:
+        await with_passwords(site)
+        digest, file = digest_of("dfs_secret"), await site.put(ANN, "/ann/f")
+        device = User(site.gateways[1], {"authorization": "Bearer dfs_secret"})
+        page = f"/account/devices/new?digest={digest}&name=%3Cpc%3E"
+        assert (await Browser(site).ask("GET", page)).headers["Location"].startswith("/login?next=")
+        ann = await logged_in(site, ANN)
+        shown = (await ann.ask("GET", page)).data.decode()
+        assert (messages.device_code(digest) in shown, "<pc>" in shown) == (True, False)
+        assert (await device.ask("GET", "me")).status == 401
+        await ann.post("/account/devices", digest=digest, name="<pc>")
+        assert (await device.good("GET", "me"))["name"] == "ann"
+        assert (await device.ask("POST", "tokens", {"name": "x"})).status == 403
+        assert (await device.ask("POST", f"files/{file}/share", {"link": True})).status == 403
+        assert b"Revoke &lt;pc&gt;" in (await ann.ask("GET", "/account")).data
+        await ann.post(f"/account/tokens/{digest[-16:]}/end")
+        assert (await device.ask("GET", "me")).status == 401
+
+    on_site(tmp_path, work)

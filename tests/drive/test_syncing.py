@@ -1,0 +1,338 @@
+"""What users of the sync client see, on a simulated cluster with real gateways."""
+
+from __future__ import annotations
+
+import re
+from random import Random
+
+import trio
+
+from dfs.drive import trash
+from dfs.gateway.accounts.tokens import digest_of
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
+from tests.drive.devices import Device, Drives, with_drives
+from tests.gateway.web.site import ANN, BOB
+from tests.support import sim_recovery
+
+LARGE = Random(1).randbytes(6 << 20)
+TEXT = b"one\ntwo\nthree\nfour\nfive\n"
+
+
+def on_drives(test):
+    """Run an async test with a `Drives` as its first argument."""
+
+    def run(tmp_path):
+        with_drives(tmp_path, test)
+
+    return run
+
+
+async def two_devices(drives: Drives, files: dict[str, bytes], flavour="ext4"):
+    one, two = await drives.device(), await drives.device(flavour)
+    for path, data in files.items():
+        one.write(path, data)
+    await in_turn(one, two)
+    assert two.files() == files == await drives.files()
+    return one, two
+
+
+async def in_turn(*devices: Device) -> None:
+    for device in devices:
+        await device.sync()
+
+
+def plain(files: dict[str, bytes]) -> dict[str, bytes]:
+    return {re.sub(r", \d{4}-\d\d-\d\d", "", path): data for path, data in files.items()}
+
+
+def reasons(status) -> dict[str, str]:
+    return {one.path.decode(): one.reason for one in status.unsynced}
+
+
+async def chmod(drives: Drives, path: str, mode: int) -> None:
+    await drives.site.mount.perform(
+        SetAttributes((await drives.attributes(path)).inode, ROOT, mode=mode)
+    )
+    await drives.site.mount.commit()
+
+
+@on_drives
+async def test_bytes_times_and_the_executable_bit_travel(drives):
+    one, two = await two_devices(drives, {"a/b/run": b"#!", "empty": b"", "large": LARGE})
+    one.inode("a/b/run").mode, one.inode("large").mtime_ns = 0o755, 10**18
+    one.folder.touched(one.inode("a/b/run"))
+    await in_turn(one, two)
+    assert (two.inode("a/b/run").mode, two.inode("large").mtime_ns) == (0o755, 10**18)
+    assert (await drives.attributes("a/b/run")).mode & 0o777 == 0o755
+
+
+@on_drives
+async def test_a_write_on_a_mount_arrives_soon_and_an_idle_client_only_waits(drives):
+    one = await drives.device()
+    drives.nursery.start_soon(lambda: one.run(once=False))
+    await drives.clock.sleep(2)
+    await drives.site.put(ANN, "/ann/f", b"new")
+    await drives.clock.sleep(1.5)
+    assert one.files() == {"f": b"new"}
+    await drives.clock.sleep(5)
+    one.link.routes.clear()
+    await drives.clock.sleep(55)
+    assert one.link.routes == ["/sync/wait"]
+
+
+@on_drives
+async def test_renames_move_no_bytes_and_keep_the_ids(drives):
+    one, two = await two_devices(drives, {"a/large": LARGE, "a/f": b"f", "g": LARGE[1:]})
+    ids = [(await drives.attributes(path)).inode for path in ("a", "g")]
+    inodes, before = [two.inode("a"), two.inode("g")], one.link.sent_bytes + two.link.received_bytes
+    one.move("a", "new/b")
+    one.move("g", "new/b/h")
+    await in_turn(one, two)
+    assert [(await drives.attributes(path)).inode for path in ("new/b", "new/b/h")] == ids
+    assert [two.inode("new/b"), two.inode("new/b/h")] == inodes
+    assert one.link.sent_bytes + two.link.received_bytes - before < 5000
+
+
+@on_drives
+async def test_a_new_folder_with_a_reused_inode_is_no_rename(drives):
+    one, _ = await two_devices(drives, {"shared/f": b"public"})
+    number, old = one.inode("shared").number, await drives.attributes("shared")
+    one.remove("shared")
+    await drives.clock.sleep(0.1)
+    one.write("private/f", b"secret")
+    assert one.inode("private").number == number
+    await one.sync()
+    assert (await drives.attributes("private")).inode != old.inode
+
+
+@on_drives
+async def test_an_insertion_sends_only_its_surroundings(drives):
+    one, two = await two_devices(drives, {"f": LARGE})
+    before = [(d.link.sent_bytes + d.link.received_bytes) for d in (one, two)]
+    one.write("f", edited := LARGE[:3_000_000] + b"inserted" + LARGE[3_000_000:])
+    await in_turn(one, two)
+    assert two.files() == {"f": edited}
+    for device, old in zip((one, two), before, strict=True):
+        assert device.link.sent_bytes + device.link.received_bytes - old < 150_000
+
+
+@on_drives
+async def test_edits_apart_are_merged_and_others_are_both_kept(drives):
+    one, two = await two_devices(drives, {"a.txt": TEXT, "b.txt": TEXT, "c.doc": TEXT})
+    await chmod(drives, "b.txt", 0o600)
+    for name, ours in (("a.txt", b"five"), ("b.txt", b"two"), ("c.doc", b"five")):
+        one.write(name, TEXT.replace(b"one", b"1"))
+        two.write(name, TEXT.replace(ours, b"X"))
+    await in_turn(one, two, one)
+    assert plain(one.files()) == plain(two.files()) == {
+        "a.txt": b"1\ntwo\nthree\nfour\nX\n",
+        "b.txt": TEXT.replace(b"one", b"1"),
+        "b (conflict, pc2).txt": TEXT.replace(b"two", b"X"),
+        "c.doc": TEXT.replace(b"one", b"1"),
+        "c (conflict, pc2).doc": TEXT.replace(b"five", b"X"),
+    }  # fmt: skip
+    copy = next(path for path in one.files() if path.startswith("b ("))
+    assert (await drives.attributes(copy)).mode & 0o777 == 0o600
+
+
+@on_drives
+async def test_an_edit_outlives_the_removal_of_its_folder_and_stays_private(drives):
+    one, two = await two_devices(drives, {"a/b/edited": b"old", "a/other": b"other"})
+    await chmod(drives, "a", 0o700)
+    await chmod(drives, "a/b/edited", 0o600)
+    await two.sync()
+    one.remove("a")
+    two.write("a/b/edited", b"new")
+    await in_turn(one, two, one)
+    assert one.files() == two.files() == {"a/b/edited": b"new"}
+    assert [(await drives.attributes(p)).mode & 0o777 for p in ("a", "a/b/edited")] == [
+        0o700,
+        0o600,
+    ]
+
+
+@on_drives
+async def test_a_write_through_an_old_descriptor_returns_from_the_trash(drives):
+    one, two = await two_devices(drives, {"f": b"old"})
+    held = two.inode("f")
+    one.write("f", b"new")
+    await in_turn(one, two)
+    two.folder.change(held, b"old and more")
+    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await two.sync()
+    assert plain(await drives.files()) == {"f": b"new", "f (conflict, pc2)": b"old and more"}
+
+
+@on_drives
+async def test_what_is_unknown_causes_nothing_and_is_named(drives):
+    one, two = await two_devices(drives, {"locked/f": b"f", "moved/g": b"g", "hidden/h": b"h"})
+    one.inode("locked").mode = 0
+    one.folder.link(*one.place("moved"), one.folder.new("link"))
+    await chmod(drives, "hidden", 0)
+    status = await one.sync("incomplete")
+    assert {path: why for path, why in reasons(status).items() if "/" not in path} == {
+        "locked": "it cannot be read: Permission denied",
+        "moved": "it is a symbolic link",
+        "hidden": "you may not read it",
+    }
+    assert all(one.is_problem for one in status.unsynced)
+    assert await drives.files() == two.files()
+    await drives.site.put(ANN, "/ann/hidden/new", b"new")
+    await one.sync("incomplete")
+    await chmod(drives, "hidden", 0o755)
+    await one.sync("incomplete")
+    assert one.files()["hidden/new"] == b"new"
+
+
+@on_drives
+async def test_names_that_do_not_fit_are_skipped(drives):
+    _, two = await two_devices(drives, {"a": b"small"}, "ntfs")
+    await drives.site.folder(ANN, "/ann/.DFS")
+    for name in ("A", "b:c", ".DFS/x"):
+        await drives.site.put(ANN, f"/ann/{name}", b"other")
+    await drives.site.mount.commit()
+    assert reasons(await two.sync("incomplete")).keys() == {"A", "b:c"}
+    assert two.files() == {"a": b"small"}
+    assert len(await drives.files()) == 4
+
+
+@on_drives
+async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
+    one, two = await two_devices(drives, {"a/f": b"f", "old.log": b"log"})
+    two.ignored = b"*.log\nbuild/\n"
+    for path in ("a/x.log", "build/y", "a/.f.swp", ".dfsignore"):
+        two.write(path, b"local")
+    two.remove("old.log")
+    one.remove("a")
+    await in_turn(one, two, one)
+    assert one.files() == {"old.log": b"log"}
+    assert sorted(two.files()) == [".dfsignore", "a/.f.swp", "a/x.log", "build/y"]
+
+
+@on_drives
+async def test_exclusion_removes_only_what_is_synced_and_follows_a_rename(drives):
+    one, two = await two_devices(drives, {"big/a/f": b"f", "big/g": b"g", "h": b"h"})
+    two.write("big/g", b"edited")
+    two.excluded = [b"big"]
+    assert reasons(await two.sync("incomplete")).keys() == {"big/g"}
+    assert two.folder.tree().keys() == {b"big", b"big/g", b"h"}
+    two.excluded = []
+    await in_turn(two, one)
+    assert one.files() == two.files() == {"big/a/f": b"f", "big/g": b"edited", "h": b"h"}
+    two.excluded = [b"big"]
+    await two.sync()
+    one.move("big", "huge")
+    await in_turn(one, two)
+    assert (two.folder.tree(), len(await drives.files())) == ({b"h": b"h"}, 3)
+
+
+async def decide(device: Device, decision) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: device.run(once=False))
+        await device.env.clock.sleep(2)
+        decision(device.engine)
+        await device.env.clock.sleep(2)
+        nursery.cancel_scope.cancel()
+
+
+@on_drives
+async def test_mass_removals_wait_in_both_directions_while_other_changes_go_on(drives):
+    files = {f"a/{n}": b"%d" % n for n in range(30)}
+    one, two = await two_devices(drives, files)
+    one.remove("a")
+    one.write("new", b"new")
+    for _ in range(2):
+        assert (await one.sync("incomplete")).held == [0, 30]
+    assert await drives.files() == files | {"new": b"new"}
+    await decide(one, lambda engine: engine.confirm([0, 30]))
+    assert await drives.tree() == {b"new": b"new"}
+    assert (await two.sync("incomplete")).held == [30, 0]
+    await decide(two, lambda engine: engine.undo())
+    await in_turn(two, one)
+    assert one.files() == two.files() == files | {"new": b"new"}
+
+
+@on_drives
+async def test_a_missing_disk_a_lost_top_and_a_revoked_token_delete_nothing(drives):
+    one, two = await two_devices(drives, {"a/f": b"f"})
+    one.folder.is_mounted = False
+    assert await one.run(once=True) is None
+    one.folder.is_mounted = True
+    secret = one.link.user.headers["authorization"].removeprefix("Bearer ")
+    await drives.site.gateways[0].parts.tokens.documents.remove(digest_of(secret))
+    one.write("b", b"b")
+    status = await one.sync("stopped")
+    assert ("token" in status.message, reasons(status).keys()) == (True, {"b"})
+    await drives.site.mount.perform(SetAttributes(drives.home, ROOT, uid=BOB.uid))
+    assert "may no longer read" in (await two.sync("stopped")).message
+    assert one.files().keys() - {"b"} == two.files().keys() == (await drives.files()).keys()
+
+
+@on_drives
+async def test_a_full_disk_keeps_the_old_file(drives):
+    one, two = await two_devices(drives, {"f": b"old", "large": LARGE})
+    one.write("f", b"new")
+    one.write("large", LARGE[5:])
+    await one.sync()
+    two.folder.is_full = True
+    assert set(reasons(await two.sync("incomplete")).values()) == {"no space left on device"}
+    assert two.files() == {"f": b"old", "large": LARGE}
+    two.folder.is_full = False
+    await two.sync()
+    assert two.files() == one.files()
+
+
+@on_drives
+async def test_edits_in_a_share_for_viewing_stay_local(drives):
+    folder = await drives.site.folder(ANN, "/ann/shown")
+    await drives.site.put(ANN, "/ann/shown/f", b"ann's")
+    await (await drives.site.user(ANN)).good("POST", f"files/{folder}/share", {"users": ["bob"]})
+    bob = await drives.device(account=BOB, top=int(folder))
+    await bob.sync()
+    bob.write("f", b"bob's")
+    assert reasons(await bob.sync("incomplete")) == {"f": "the folder is shared for viewing only"}
+    assert (await drives.files(), bob.files()) == ({"shown/f": b"ann's"}, {"f": b"bob's"})
+
+
+@on_drives
+async def test_a_restored_laptop_overwrites_and_deletes_nothing(drives):
+    one, two = await two_devices(drives, {"f": b"old", "g": b"g"})
+    backup = two.database.serialize()
+    one.write("f", b"new")
+    one.write("later", b"later")
+    await in_turn(one, two)
+    two.write("f", b"old")  # the files are older than the database
+    two.remove("later")
+    two.folder.new_own_directory(9)
+    await two.sync()
+    wanted = {"f": b"new", "f (conflict, pc2)": b"old", "g": b"g", "later": b"later"}
+    assert plain(await drives.files()) == wanted
+    two.folder.new_own_directory(3)  # the database is older, and in its old directory
+    two.database.deserialize(backup)
+    two.remove("g")
+    await two.sync()
+    assert plain(two.files()) == wanted
+
+
+async def restored_cluster(drives):
+    one, _ = await two_devices(drives, {"f": b"old", "g": b"g"})
+    cluster = drives.site.scene.cluster
+    dump = await sim_recovery.make_dump(cluster)
+    one.write("f", b"new")
+    one.write("a/later", b"later")
+    await one.sync()
+    await sim_recovery.lose_masters(cluster, 1, disks=True)
+    await sim_recovery.load(cluster, 1, dump)
+    async with cluster.client("heir") as heir:
+        await sim_recovery.until_reported(cluster, heir, 3)
+        await sim_recovery.recovery(heir, finish=True)
+    await drives.clock.sleep(10)
+    await one.sync()
+    wanted = {"f": b"old", "f (conflict, pc1)": b"new", "g": b"g", "a/later": b"later"}
+    assert plain(one.files()) == plain(await drives.files()) == wanted
+
+
+def test_a_restored_cluster_deletes_nothing(tmp_path, expected_logs):
+    expected_logs("")
+    with_drives(tmp_path, restored_cluster)
