@@ -124,7 +124,7 @@ class Leadership:
         self.deletions = Deletions(shared, self.chunkservers)
         self.trash = Trash(shared, self.leases, self.chunkservers)
         self._names = NameIndex(shared, self.leases)
-        self.feed = FeedReader(shared, self.leases)
+        self.feed = FeedReader(shared, self.leases, self._names.want)
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)

@@ -41,8 +41,25 @@ class Difference(NamedTuple):
     mode: int
 
 
+class Detail(NamedTuple):
+    """A `Difference` with its inodes at the start and at the end; 0 for none.
+
+    `origin` is a path that the inode at the end has lost, or b"".
+    """
+
+    difference: Difference
+    before: int
+    after: int
+    origin: bytes = b""
+
+
 async def between(ask: Ask, start: int, end: int = PRESENT) -> list[Difference]:
     """Return what differs from one snapshot to another, by path. Raises ENOENT if one is gone."""
+    return [one.difference for one in await details(ask, start, end)]
+
+
+async def details(ask: Ask, start: int, end: int = PRESENT) -> list[Detail]:
+    """Like `between`."""
     if start == end:
         return []
     is_forward = end == PRESENT or PRESENT < start < end
@@ -50,12 +67,18 @@ async def between(ask: Ask, start: int, end: int = PRESENT) -> list[Difference]:
     before, after = _Side(ask, start), _Side(ask, end)
     old = await before.trees(lost if is_forward else gained)
     new = await after.trees(gained if is_forward else lost)
-    found = {path: Difference(path, REMOVED, old[path].mode) for path in old if path not in new}
+    found, origins = dict[bytes, Detail](), dict[int, bytes]()
+    for path, entry in sorted(old.items(), key=lambda item: item[0], reverse=True):
+        if path not in new:
+            found[path] = Detail(Difference(path, REMOVED, entry.mode), entry.inode, 0)
+        if path not in new or new[path].inode != entry.inode:
+            origins[entry.inode] = path
     for path, entry in new.items():
-        if path not in old or old[path].inode != entry.inode:
-            found[path] = Difference(path, CHANGED if path in old else ADDED, entry.mode)
-    for path, mode in await after.paths_of(changed):
-        found.setdefault(path, Difference(path, CHANGED, mode))
+        if (had := old[path].inode if path in old else 0) != entry.inode:
+            difference = Difference(path, CHANGED if had else ADDED, entry.mode)
+            found[path] = Detail(difference, had, entry.inode, origins.get(entry.inode, b""))
+    for path, mode, inode in await after.paths_of(changed):
+        found.setdefault(path, Detail(Difference(path, CHANGED, mode), inode, inode))
     return sorted(found.values())
 
 
@@ -90,16 +113,16 @@ class _Side:
             found[path] = entry
         return found
 
-    async def paths_of(self, inodes: list[int]) -> list[tuple[bytes, int]]:
-        """Return every path of these inodes, with the mode."""
+    async def paths_of(self, inodes: list[int]) -> list[tuple[bytes, int, int]]:
+        """Return every path of these inodes, with mode and inode."""
         parents = await self._parents(dict.fromkeys(inodes))
         files = frozenset(inode for inode, parent in parents.items() if not parent)
         found = [e async for e in self._entries(0, files) if e.inode in files] if files else []
         directories = [inode for inode, parent in parents.items() if parent]
         await self._locate((*directories, *(entry.directory for entry in found)))
         found += filter(None, map(self._directories.get, directories))
-        root = [(b"/", stat.S_IFDIR)] if ROOT_INODE in parents else []
-        return root + [(path, entry.mode) for path, entry in self._with_paths(found)]
+        root = [(b"/", stat.S_IFDIR, ROOT_INODE)] if ROOT_INODE in parents else []
+        return root + [(path, one.mode, one.inode) for path, one in self._with_paths(found)]
 
     def _with_paths(self, entries: list[Entry]) -> list[tuple[bytes, Entry]]:
         return [(path, entry) for entry in entries if (path := self._path(entry))]

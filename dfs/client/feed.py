@@ -5,6 +5,9 @@ walk sees each directory at another time. So a `Follower` works in rounds. It re
 end, lists the directories of which it lacks names, and repeats both until it lacks none. Then it
 has the tree as it was at one moment, that of its cursor, and reports what has changed.
 
+A follower that begins at a cursor does not walk the tree. The leader sends it the names above each
+change, and it forgets them after the round. Only if the leader cannot does it learn all names.
+
 A directory that moves within the top is one name that is gone and one that is new. A directory that
 comes from outside is reported with all that is below it. A follower that begins at a cursor cannot
 know where a directory came from, and takes it to be from outside, unless the top is the cluster's
@@ -144,6 +147,7 @@ class Follower:
         self._known = _Known(self._top)
         self._route: list[Name] = []  # the names that lead to the top, as far as they exist
         self.cursor = Cursor(0, 0)  # all changes up to here are reported
+        self._knows_all = True
         # Of this round:
         self._names: dict[Name, int] = {}  # to be reported, with the inodes that they last led to
         self._inodes: dict[int, None] = {}  # to be reported under all their names
@@ -151,50 +155,82 @@ class Follower:
         self._counts: dict[int, int] = {}  # how many names directories have
 
     async def begin(self, cursor: Cursor | None = None) -> AsyncIterator[Change]:
-        """Learn all names. Yield all of them, or the changes after the cursor. `more` goes on.
+        """Yield all names, or the changes after the cursor. `more` goes on.
 
         Raises STALE_VERSION for a cursor that is too old.
         """
-        answer: Changed = await self._client.cluster_call(GetChanges(*cursor or ()))
-        start = cursor or Cursor(answer.feed, answer.number)
-        await self._find_top()
-        await self._complete([_TOP])
-        if cursor is not None:
-            self._names.clear()
-        end = await self._catch_up(start)
-        if cursor and (self._top, self._client.root_inode) != (b"/", ROOT_INODE):
-            self._note_all_below(self._within())
+        if cursor is None:
+            answer: Changed = await self._client.cluster_call(GetChanges())
+            await self._find_top()
+            await self._complete([_TOP])
+            end = await self._catch_up(Cursor(answer.feed, answer.number))
+        else:
+            end = await self._catch_up_anew(cursor)
         for change in self._end_round():
             if cursor or change.attributes:
                 yield change
         self.cursor = end
 
-    async def more(self) -> list[Change]:
-        """Return the changes since the last call, if there are any. Raises STALE_VERSION."""
-        self.cursor = await self._catch_up(self.cursor)
+    async def more(self, *, waits: bool = False) -> list[Change]:
+        """Return the changes since the last call, if there are any. Raises STALE_VERSION.
+
+        `waits`: for a moment, if there are none.
+        """
+        catch_up = self._catch_up if self._knows_all else self._catch_up_anew
+        self.cursor = await catch_up(self.cursor, waits)
         return self._end_round()
+
+    @property
+    def _is_root(self) -> bool:
+        """Whether no directory can come from outside."""
+        return (self._top, self._client.root_inode) == (b"/", ROOT_INODE)
 
     # -- the feed
 
-    async def _catch_up(self, cursor: Cursor) -> Cursor:
+    async def _catch_up_anew(self, cursor: Cursor, waits: bool = False) -> Cursor:
+        """Like `_catch_up`, without knowing where any directory was before."""
+        self._known, self._knows_all = _Known(self._top), False
+        await self._find_top()
+        self._names.clear()
+        cursor = await self._catch_up(cursor, waits)
+        if not self._is_root:
+            self._note_all_below(self._within())
+        return cursor
+
+    async def _catch_up(self, cursor: Cursor, waits: bool = False) -> Cursor:
         """Learn the tree as it is at one moment. Returns the cursor of that moment."""
         while True:
-            cursor, is_top_changed = await self._read(cursor)
+            cursor, is_top_changed, is_located = await self._read(cursor, waits)
+            waits = False
             if is_top_changed:
                 await self._find_top()
-            elif not await self._complete(self._within()):
-                return cursor
+            if not is_located:
+                noted, self._knows_all = dict(self._names), True
+                await self._complete([_TOP])
+                self._names = noted
+            elif not is_top_changed:
+                needs_none = self._is_root and not self._knows_all
+                if needs_none or not await self._complete(self._within()):
+                    return cursor
 
-    async def _read(self, cursor: Cursor) -> tuple[Cursor, bool]:
-        """Read the feed to its end. Returns that, and whether a name of the route has changed."""
-        is_top_changed, has_more = False, True
+    async def _read(self, cursor: Cursor, waits: bool) -> tuple[Cursor, bool, bool]:
+        """Read the feed to its end.
+
+        Returns that, whether a name of the route has changed, and whether all paths are known.
+        """
+        is_top_changed, is_located, has_more = False, True, True
         while has_more:
-            answer: Changed = await self._client.cluster_call(GetChanges(*cursor))
-            cursor, has_more = Cursor(answer.feed, answer.number), answer.has_more
+            message = GetChanges(*cursor, waits, not self._knows_all)
+            answer: Changed = await self._client.cluster_call(message)
+            cursor, has_more, waits = Cursor(answer.feed, answer.number), answer.has_more, False
+            is_located &= self._knows_all or answer.names is not None
             for one in answer.changes:
                 self._take(one)
                 is_top_changed |= (one.directory, one.name) in self._route
-        return cursor, is_top_changed
+            for one in answer.names or ():
+                if one.attributes:
+                    self._known.enter((one.directory, one.name), one.attributes)
+        return cursor, is_top_changed, is_located
 
     def _take(self, one: ChangedName) -> None:
         if one.name:

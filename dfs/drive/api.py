@@ -20,7 +20,7 @@ from dfs.sync.messages import Stamp
 
 T = TypeVar("T")
 
-STAMP = "stamp"
+STAMP, REPAIRS = "stamp", "repairs"
 _NOT_SYNCED = {"link": "it is a symbolic link", "special": "it is no ordinary file"}
 
 
@@ -54,7 +54,12 @@ class Api:
         return self._state.remote.top
 
     async def changes(self, cursor: str) -> messages.Changes:
-        return await self._stamped("changes", messages.GetChanges, messages.Changes, cursor)
+        known = self._state.setting(REPAIRS, int, -1)
+        fields = cursor, None if known < 0 else known
+        found = await self._stamped("changes", messages.GetChanges, messages.Changes, *fields)
+        if known < 0:
+            self._state.set_setting(REPAIRS, found.repairs)
+        return found
 
     async def wait(self, cursor: str) -> messages.Waited:
         return await self._call("wait", messages.Wait(self.top, cursor), messages.Waited)

@@ -18,7 +18,7 @@ from typing import NoReturn
 import trio
 
 from dfs.drive import follower, planner
-from dfs.drive.api import STAMP, Api
+from dfs.drive.api import REPAIRS, STAMP, Api
 from dfs.drive.executor import Executor, changes_cluster, size_of
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
@@ -289,6 +289,7 @@ class Engine:
         state.remote.reset(Remote(top, top))
         state.set_pair(TOP, Pair((TOP, top), (0, b"")))
         state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))
+        state.set_setting(REPAIRS, -1)
         state.set_setting(follower.CURSOR, "")
         state.set_setting(DOUBTED, True)
         self._sums.clear()

@@ -62,8 +62,11 @@ class Feed(Protocol):
 
     cursor: str
 
-    async def more(self) -> list[Change]:
-        """Return the changes after the cursor; without one, everything that exists."""
+    async def more(self, *, waits: bool = False) -> list[Change]:
+        """Return the changes after the cursor; without one, everything that exists.
+
+        `waits`: for about a second, if there are none.
+        """
         ...
 
 

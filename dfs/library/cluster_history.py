@@ -59,10 +59,10 @@ class ClusterFeed:
     def __init__(self, follower: feed.Follower, since: feed.Cursor | None) -> None:
         self._follower, self._since, self.cursor = follower, since, ""
 
-    async def more(self) -> list[Change]:
+    async def more(self, *, waits: bool = False) -> list[Change]:
         follower = self._follower
         if self.cursor:
-            found = await follower.more()
+            found = await follower.more(waits=waits)
         else:
             found = [one async for one in follower.begin(self._since)]
         self.cursor = str(follower.cursor)

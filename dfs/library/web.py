@@ -224,12 +224,13 @@ class WebFeed:
     def __init__(self, backend: WebBackend, top: bytes, cursor: str) -> None:
         self._backend, self._top, self.cursor = backend, top, cursor
 
-    async def more(self) -> list[Change]:
+    async def more(self, *, waits: bool = False) -> list[Change]:
         backend, about = self._backend, quoted(self._top)
         under, cursor = (await backend.stat(self._top)).inode, self.cursor
         names, has_more = dict[tuple[int, str], int](), True
         while has_more:
             query: dict[str, str | int] = {"under": under, "cursor": cursor}
+            query["wait"], waits = int(waits), False
             page = await backend.rest.call("GET", "/sync/delta", query, about=about)
             for one in page["changes"]:
                 names[int(one["parent_folder_id"]), one["file_name"]] = int(one["file_id"])

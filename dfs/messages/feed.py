@@ -8,6 +8,8 @@ from __future__ import annotations
 from dfs.messages.common import Attributes
 from dfs.rpc.codec import Message
 
+WAIT_S = 1.0  # the longest wait; half of the time after which a client gives up an attempt
+
 
 class GetChanges(Message, tag=270):
     """What has changed after `number`? Answers `Changed`. Only for root.
@@ -16,10 +18,15 @@ class GetChanges(Message, tag=270):
     where to begin; the feed is turned on if it is off. Raises STALE_VERSION if that feed is over,
     or if the record of a removal has been purged since. Then the reader has to look at everything
     anew.
+
+    `waits`: while `number` is the last one, the answer is delayed for up to `WAIT_S`. `locates`
+    asks for `Changed.names`, and has the index of names made. Leaders before 0.6.0 ignore both.
     """
 
     feed: int = 0
     number: int = 0
+    waits: bool = False
+    locates: bool = False
 
 
 class ChangedName(Message, tag=271):
@@ -42,12 +49,17 @@ class Changed(Message, tag=272):
     """Changes in order. `number` is the last one, from which the next request goes on.
 
     Without `has_more` the reader has all changes up to the moment of this answer.
+
+    `names` are all names of the changed inodes, and of all directories above the changes. None: the
+    leader cannot say. `repairs` counts the repairs of fsck that may have taken something away.
     """
 
     feed: int
     number: int
     changes: tuple[ChangedName, ...] = ()
     has_more: bool = False
+    names: tuple[ChangedName, ...] | None = None
+    repairs: int = 0
 
 
 class TurnFeedOff(Message, tag=273):

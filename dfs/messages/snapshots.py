@@ -15,13 +15,17 @@ TOO_EARLY = "snapshots begin when all masters and chunkservers run dfs 0.3.0; se
 
 
 class Snapshot(Message, tag=280):
-    """One snapshot. Numbers rise. `every_s` names the schedule that has made it; 0: a person."""
+    """One snapshot. Numbers rise. `every_s` names the schedule that has made it; 0: a person.
+
+    `cursor` is feed and number of its moment (`dfs.messages.feed`), if the feed was on.
+    """
 
     number: int
     name: bytes
     taken_ns: int
     every_s: int
     root: int  # its root directory (`dfs.namespace.snapshot_inodes`)
+    cursor: tuple[int, int] | None = None
 
 
 class CreateSnapshot(Message, tag=281):

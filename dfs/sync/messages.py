@@ -68,11 +68,15 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 
 
 class GetChanges(Struct):
-    """`changes`: what has changed after the cursor. Without one, the answer says where to begin."""
+    """`changes`: what has changed after the cursor. Without one, the answer says where to begin.
+
+    `repairs` is from the last answer. If fsck has changed files since, that is `other_history`.
+    """
 
     top: Number
     stamp: Stamp
     cursor: Text = ""
+    repairs: Number | None = None
 
 
 class Changes(Struct):
@@ -83,6 +87,7 @@ class Changes(Struct):
     has_more: bool
     may_change: bool  # whether the top is more than a share for viewing
     path: bytes  # of the top
+    repairs: Number
 
 
 class Wait(Struct):

@@ -53,8 +53,10 @@ LEVELS = (
     Level("0.3.0", 0),
     Level("0.4.0", 0),
     Level("0.5.0", 4),
+    Level("0.6.0", 4),
 )
 AT_REST = 4  # the level of overlays, storage classes and packs
+SYNC = 5  # the level of sync clients, and of snapshots with cursors
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -32,13 +32,17 @@ class NameIndex:
     def handlers(self) -> Handlers:
         return {GetNames: self._list}
 
+    def want(self) -> None:
+        """Have the index made."""
+        self._wanted.set()
+
     async def _list(self, request: Request) -> Names:
         message: GetNames = request.message
         if not level_at_least(self._tables, name_index.LEVEL):
             text = "there is no index of names until all nodes run dfs 0.3.0"
             raise Failure(Code.UNAVAILABLE, f"{text} (docs/operate/upgrading.md)")
         if not name_index.is_whole(self._tables):
-            self._wanted.set()
+            self.want()
             if not await self._env.clock.wait(self._whole, WAIT_S):
                 raise Failure(Code.OVERLOADED, "the index of names is being made")
         names_of = trash.lost_names if message.lost else name_index.names_of

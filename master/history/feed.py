@@ -7,17 +7,18 @@ Entries of deleted names and inodes stay for a week. The oldest go earlier if th
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
-from dfs.messages.feed import Changed, ChangedName, GetChanges, TurnFeedOff
+from dfs.messages.feed import WAIT_S, Changed, ChangedName, GetChanges, TurnFeedOff
 from dfs.namespace.records import Inode, decode_entry, key_number
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import feed
+from master.state import feed, name_index
 from master.state.commands import PruneFeed, SetFeed
 from master.state.feed import Change
 from master.state.level import level_at_least
@@ -27,7 +28,8 @@ from master.tables import SETTINGS
 log = logging.getLogger(__name__)
 
 LEVEL = 2
-PAGE = 1000
+PAGE = 1000  # changes in an answer, and about as many names
+NAMES_MAX = 3000
 PRUNED_AT_ONCE = 1000
 PRUNE_EVERY_S, PRUNE_OFF_EVERY_S = 5.0, 60.0  # while the feed is on, and while it is off
 KEPT_NS = 7 * 86_400 * 10**9
@@ -38,7 +40,10 @@ GONE_MAX = 1_000_000  # entries; a removed file has two, for its name and its in
 class FeedReader:
     """The handlers of the feed, and the task that keeps it short."""
 
-    def __init__(self, shared: Shared, leases: Leases) -> None:
+    def __init__(
+        self, shared: Shared, leases: Leases, want_index: Callable[[], None] = lambda: None
+    ) -> None:
+        self._want_index = want_index
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._leases, self._disk_space, self._retention_ns = (
             leases,
@@ -54,24 +59,59 @@ class FeedReader:
         if not level_at_least(self._tables, LEVEL):
             text = "there is no feed until all nodes run dfs 0.3.0 (docs/operate/upgrading.md)"
             raise Failure(Code.UNAVAILABLE, text)
+        if message.waits:
+            await self._raft.until(lambda: not self._is_last(message.number), WAIT_S)
+            self._leases.check_leading()
         now = feed.find(self._tables)
         if now is None and not message.feed:
             await self._leases.propose(SetFeed(True))
             now = feed.find(self._tables)
-        if now is None or (message.feed and message.feed != self._name(now)):
+        if now is None or (message.feed and message.feed != now.name(self._raft.lineage)):
             raise Failure(Code.STALE_VERSION, "the feed of this cursor is over: begin without one")
         if not message.feed:
-            return Changed(self._name(now), now.last)
+            return Changed(
+                now.name(self._raft.lineage), now.last, repairs=feed.repairs(self._tables)
+            )
         if message.number < now.floor or message.number > now.last:
             text = "the cursor is too old: begin without one"
             raise Failure(Code.STALE_VERSION, text)
         found = feed.since(self._tables, message.number, PAGE)
         last = found[-1].number if len(found) == PAGE else now.last
-        return Changed(message.feed, last, tuple(map(self._described, found)), last < now.last)
+        changes, names = tuple(map(self._described, found)), None
+        if message.locates:
+            count, names = self._located(changes)
+            changes, last = (
+                changes[:count],
+                last if count == len(found) else found[count - 1].number,
+            )
+        repairs = feed.repairs(self._tables)
+        return Changed(message.feed, last, changes, last < now.last, names, repairs)
 
-    def _name(self, now: feed.Feed) -> int:
-        """The feed's identity. A recovery changes it, since the state may lack changes."""
-        return now.begun_ns + self._raft.lineage
+    def _is_last(self, number: int) -> bool:
+        now = feed.find(self._tables) if self._raft.may_read() else None
+        return now is not None and now.last == number
+
+    def _located(
+        self, changes: tuple[ChangedName, ...]
+    ) -> tuple[int, tuple[ChangedName, ...] | None]:
+        """Return how many of the changes fit into an answer, and their `Changed.names`."""
+        if not name_index.is_whole(self._tables):
+            self._want_index()
+            return len(changes), None
+        names, seen = list[ChangedName](), set[int]()
+        for count, change in enumerate(changes):
+            if len(names) >= PAGE:
+                return count, tuple(names)
+            pending = [change.directory or change.inode]
+            while pending:
+                if (inode := pending.pop()) not in seen:
+                    seen.add(inode)
+                    found = name_index.names_of(self._tables, inode, NAMES_MAX)
+                    names += (self._inode(*name, inode) for name in found)
+                    pending += (directory for directory, _ in found)
+                if len(names) >= NAMES_MAX:
+                    return len(changes), None
+        return len(changes), tuple(names)
 
     def _described(self, change: Change) -> ChangedName:
         number = key_number(change.thing, 1)

@@ -381,12 +381,14 @@ class IndexNames(Message, tag=332):
 class TakeSnapshot(Message, tag=300):
     """Keep the rows as they are now, in a hidden snapshot. Answers `Snapshot`.
 
-    `every_s` names its schedule, and `token` the request for it; 0 for none.
+    `every_s` names its schedule, and `token` the request for it; 0 for none. `lineage` is that of
+    the masters, which is part of the feed's name.
     """
 
     name: bytes
     every_s: int
     token: int
+    lineage: int = 0
 
 
 class ShowSnapshot(Message, tag=301):

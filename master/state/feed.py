@@ -20,6 +20,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "feed n", # number, thing          # inode that the name led to when it was lost, else nothing
     "feed k", thing                    # number; if it is gone, # when it went
     "feed g", # when it went, # number, thing      nothing
+    "feed r"                           # how many repairs have changed files; from level 5 on
 """
 
 from __future__ import annotations
@@ -32,11 +33,14 @@ from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
+from dfs.upgrade.levels import SYNC
 from master.state.commands import PruneFeed, SetFeed
+from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
 ON, OFF, IN_ORDER, BY_THING, GONE = b"feed on", b"feed off", b"feed n", b"feed k", b"feed g"
+REPAIRS = b"feed r"
 INODE, NAME = b"i", b"n"
 _STATE, _NUMBER, _EMPTY = struct.Struct(">B4Q"), struct.Struct(">BQ"), bytes([FORMAT])
 
@@ -48,6 +52,10 @@ class Feed(NamedTuple):
     last: int = 0
     floor: int = 0
     gone: int = 0
+
+    def name(self, lineage: int) -> int:
+        """The feed's identity. A recovery changes it, since the state may lack changes."""
+        return self.begun_ns + lineage
 
 
 class Change(NamedTuple):
@@ -97,7 +105,19 @@ def leftovers(tables: Tables, floor: int, limit: int) -> list[bytes]:
     return [k[len(IN_ORDER) + 8 :] for k, _ in islice(found, limit)]
 
 
+def repairs(tables: Tables) -> int:
+    """Return how many repairs have changed files. To readers that looks like a user's change."""
+    stored = tables.get(SETTINGS, REPAIRS)
+    return 0 if stored is None else int(fields_of(_NUMBER, stored, "settings")[0])
+
+
 # -- changes
+
+
+def count_repair(tables: Tables) -> None:
+    """Note that a repair has changed files."""
+    if level_at_least(tables, SYNC):
+        tables.put(SETTINGS, REPAIRS, _NUMBER.pack(FORMAT, repairs(tables) + 1))
 
 
 def follow(transaction: Transaction, changes: Changes) -> None:

@@ -95,6 +95,8 @@ def repair_records(transaction: Transaction, command: MendRecords) -> Done:
     if len(frozenset(a.inode for a in command.adjust)) < len(adjusted):
         raise Failure(Code.BAD_MESSAGE, "an inode is adjusted twice")
     effects.keep_for_snapshots(transaction, _for_snapshots(command))
+    if any(change.table in ROW_TABLES for change in command.changes):
+        feed.count_repair(transaction.tables)
     if level_at_least(transaction.tables, LEVEL):
         _update_indexes(transaction, command)
     for change in command.changes:
@@ -179,6 +181,8 @@ def _adjust(transaction: Transaction, rows: Rows, inode: Inode, command: AdjustI
         setattr(inode, count, getattr(inode, count) + getattr(command, count))
     inode.parent = command.parent or inode.parent
     rows.changed(inode)
+    if command.size_bytes:
+        feed.count_repair(transaction.tables)
     if command.nlink > 0:
         _not_orphaned(transaction, inode.number)
 

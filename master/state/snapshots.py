@@ -15,6 +15,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "snap n", name                # number
     "snap l", # slot              # number
     "snap g", # number            nothing: it is being deleted
+    "snap f", # number            # feed, # number in it: its cursor; from level 5 on
     "snap e", # seconds           # how many are kept, # when the next one is due (ns)
 """
 
@@ -39,7 +40,8 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
-from master.state import evictions
+from dfs.upgrade.levels import SYNC
+from master.state import evictions, feed
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
 from master.state.level import level_at_least
 from master.state.records import decode_number, encode_number
@@ -53,9 +55,9 @@ DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9
 EVERY_MIN_S, EVERY_MAX_S = 60, 3660 * 86_400
 
 CATALOG, BY_NUMBER, BY_NAME, BY_SLOT = b"snap c", b"snap s", b"snap n", b"snap l"
-DELETING, SCHEDULES = b"snap g", b"snap e"
+DELETING, SCHEDULES, CURSORS = b"snap g", b"snap e", b"snap f"
 _CATALOG, _RECORD = struct.Struct(">B6Q?"), struct.Struct(">BQq4Q?")
-_SCHEDULE = struct.Struct(">BQq")
+_SCHEDULE, _CURSOR = struct.Struct(">BQq"), struct.Struct(">BQQ")
 
 
 class Catalog(NamedTuple):
@@ -89,10 +91,13 @@ class Record(NamedTuple):
     def slot(self) -> int:
         return slot_for(self.number)
 
-    def to_message(self) -> Snapshot:
-        """Return what operators see of it."""
+    def to_message(self, tables: Readable | None = None) -> Snapshot:
+        """Return what operators see of it; with `tables`, its cursor too."""
         root = snapshot_inodes.in_slot(self.slot, ROOT_INODE)
-        return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root)
+        stored = None if tables is None else tables.get(SETTINGS, CURSORS + key(self.number))
+        found = None if stored is None else fields_of(_CURSOR, stored, "settings")
+        cursor = None if found is None else (found[0], found[1])
+        return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root, cursor)
 
     def encode(self) -> bytes:
         return _RECORD.pack(FORMAT, *self[:-1]) + self.name
@@ -205,7 +210,10 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
     tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
-    return record.to_message()
+    if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
+        cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
+        tables.put(SETTINGS, CURSORS + key(number), cursor)
+    return record.to_message(tables)
 
 
 def with_newest(before: Catalog, record: Record | None) -> Catalog:
@@ -238,6 +246,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
     if record is not None:
         for at in (_at(record.number), BY_NAME + record.name, BY_SLOT + key(record.slot)):
             tables.delete(SETTINGS, at)
+        tables.delete(SETTINGS, CURSORS + key(record.number))
         tables.put(SETTINGS, DELETING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
         put_catalog(tables, with_newest(before._replace(kept=before.kept - 1), newest))

@@ -18,7 +18,7 @@ from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.feed import TurnFeedOff
+from dfs.messages.feed import WAIT_S, TurnFeedOff
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename
 from master.history import feed as service
 from master.state import feed
@@ -147,6 +147,46 @@ def test_only_a_directory_from_outside_is_told_with_what_is_below(tmp_path: Path
         assert await told(follower) == [b"/top", b"/top/inner", b"/top/inner/new"]
 
     with_client(tmp_path, work)
+
+
+@pytest.mark.parametrize("top", [b"/", b"/0"])
+def test_a_reader_with_a_cursor_lists_nothing_that_has_not_changed(
+    tmp_path: Path, top: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work(cluster: SimCluster, one: Client) -> None:
+        copy, deepest = Copy(top), ROOT_INODE
+        for depth in range(4):
+            await make_directory(one, deepest, b"other")
+            deepest = await make_directory(one, deepest, b"%d" % depth)
+        file = await one.create_file(Create(deepest, b"f", 0o644, True, ROOT))
+        await one.perform(MakeLink(file.inode, ROOT_INODE, b"second", ROOT))
+        for _ in range(2):  # the second time asks for the index of names
+            await must_be_true(copy, one)
+        await cluster.world.clock.sleep(1.0)
+        await file.write(0, b"text")
+        await file.close()
+        monkeypatch.setattr(Follower, "_list", lambda *_: pytest.fail("it lists a directory"))
+        await must_be_true(copy, one)
+
+    with_client(tmp_path, work)
+
+
+def test_a_reader_that_waits_is_answered_when_a_change_is_committed(tmp_path: Path) -> None:
+    async def work(cluster: SimCluster, one: Client) -> None:
+        follower, clock = await begun(one), cluster.world.clock
+
+        async def change_soon() -> None:
+            await clock.sleep(WAIT_S + 0.3)
+            await make_directory(one, ROOT_INODE, b"new")
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(change_soon)
+            began_s = clock.monotonic()
+            assert await follower.more(waits=True) == []
+            assert [one.path for one in await follower.more(waits=True)] == [b"/", b"/new"]
+            assert WAIT_S + 0.3 <= clock.monotonic() - began_s < WAIT_S + 0.35
+
+    with_client(tmp_path, work, knobs=SYNC)
 
 
 def test_sizes_are_told_for_every_name_of_a_file(tmp_path: Path) -> None:

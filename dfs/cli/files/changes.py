@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import json
+import os
+import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -12,15 +15,15 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import FileSession, Target, WebSession, cluster_options
-from dfs.errors import Code, Failure
-from dfs.library.backend import Feed
+from dfs.errors import Code, Failure, ignoring
+from dfs.library.backend import Backend, Feed
 from dfs.library.records import Change
 
 if TYPE_CHECKING:
     from dfs.client.feed import Cursor, Follower
     from dfs.runtime.clock import Clock
 
-LOOK_S = 0.5  # between two looks at the feed
+LOOK_S = 0.1  # at least, between two looks at the feed
 
 
 @click.command("changes")
@@ -50,14 +53,14 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
             if off:
                 raise Failure(Code.CONFIG, "--off needs the cluster's key: give --config FILE")
         elif session.caller.uid:
-            raise Failure(Code.CONFIG, "only root may read all changes")
+            raise Failure(Code.CONFIG, "only root may read all changes; others use a gateway")
         elif off:
             from dfs.messages.feed import TurnFeedOff
 
             await session.client.cluster_call(TurnFeedOff())
             return Exit.OK
         feed = session.fs.feed(await in_cluster(session, directory), since)
-        await print_feed(feed, output.line, session.env.clock if follow else None)
+        await print_feed(feed, output.line, session.env.clock if follow else None, session.fs)
         return Exit.OK
 
     return target.run_on_files(work)
@@ -72,12 +75,24 @@ async def print_changes(
     await print_feed(ClusterFeed(follower, since), emit, clock)
 
 
-async def print_feed(feed: Feed, emit: Callable[[str], None], clock: Clock | None) -> None:
-    """Emit the lines up to the present. With a clock, go on until cancelled."""
+async def print_feed(
+    feed: Feed, emit: Callable[[str], None], clock: Clock | None, links: Backend | None = None
+) -> None:
+    """Emit the lines up to the present. With a clock, go on until cancelled.
+
+    `links` reads the targets of symlinks.
+    """
     printed = None
     while True:
-        for change in await feed.more():
-            emit(json.dumps(_as_dict(change)))
+        for change in await feed.more(waits=printed is not None):
+            line = _as_dict(change)
+            if links is not None and change.stat is not None and change.stat.is_symlink:
+                with ignoring(
+                    errno.ENOENT, errno.ESTALE, errno.ENOTDIR, errno.EINVAL, errno.EACCES
+                ):
+                    target = await links.read_link(change.stat, os.fsencode(change.path))
+                    line["target"] = os.fsdecode(target)
+            emit(json.dumps(line))
         if feed.cursor != printed:
             printed = feed.cursor
             emit(json.dumps({"cursor": printed}))
@@ -96,4 +111,9 @@ def _as_dict(change: Change) -> dict[str, Any]:
         "kind": output.kind(found.mode),
         "size_bytes": found.size_bytes,
         "mtime_ns": found.mtime_ns,
+        "ctime_ns": found.ctime_ns,
+        "data_version": found.data_version,
+        "mode": stat.S_IMODE(found.mode),
+        "uid": found.uid,
+        "gid": found.gid,
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import posixpath
 import stat
 from typing import Any
 
@@ -13,11 +14,15 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
+from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.client import diff, snapshots
-from dfs.errors import Code, Failure
+from dfs.client.changed_ranges import Range, changed_ranges
+from dfs.client.feed import Cursor
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.snapshots import Schedule, Snapshot
+from dfs.namespace import snapshot_inodes
 
 EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
 SIGNS = {"added": "+", "removed": "-", "changed": "M"}
@@ -93,6 +98,7 @@ def _as_dict(one: Snapshot) -> dict[str, Any]:
         "number": one.number,
         "taken_ns": one.taken_ns,
         "every_s": one.every_s or None,
+        "cursor": None if one.cursor is None else str(Cursor(*one.cursor)),
     }
 
 
@@ -184,29 +190,67 @@ async def access_command(session: CommandSession, who: str | None, as_json: bool
 @in_session
 @click.argument("start", metavar="A")
 @click.argument("end", metavar="[B]", required=False)
+@click.option("--path", metavar="PATH", help="Only this path, and what is below it.")
+@click.option("--renames", is_flag=True, help="Say where a name has come from; JSON gets inodes.")
+@click.option("--ranges", is_flag=True, help="Say which bytes differ. That reads changed chunks.")
 @json_option
-async def diff_command(session: CommandSession, start: str, end: str | None, as_json: bool) -> None:
+async def diff_command(
+    session: CommandSession,
+    start: str,
+    end: str | None,
+    as_json: bool,
+    path: str | None = None,
+    renames: bool = False,
+    ranges: bool = False,
+) -> None:
     """List the paths that differ from snapshot A to snapshot B, or to the present.
 
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
     """
     _must_be_root(session, "compares snapshots")
     known = await snapshots.listed(session.client)
-    names = [os.fsencode(name) for name in (start, end) if name is not None]
-    numbers = [snapshots.named(known, name).number for name in names]
-    found = await diff.between(session.client.cluster_call, *numbers)
-    if as_json:
-        output.emit_json([_difference_as_dict(*one) for one in found])
-    else:
-        output.lines([_difference_as_line(*one) for one in found])
+    sides = [snapshots.named(known, os.fsencode(name)) for name in (start, end) if name is not None]
+    top = b"" if path is None else posixpath.normpath(await in_cluster(session, path))
+    top = posixpath.join(b"/", top.strip(b"/"), b"")
+    fields, lines = [], []
+    for one in await diff.details(session.client.cluster_call, *(side.number for side in sides)):
+        if (one.difference.path + b"/").startswith(top):
+            changed = await _ranges(session, sides, one) if ranges else None
+            fields.append(_detail_as_dict(one, changed, renames=renames))
+            lines.append(_detail_as_line(one, changed, renames=renames))
+    output.result(fields, lines, as_json)
 
 
-def _difference_as_dict(path: bytes, how: str, mode: int) -> dict[str, str]:
-    return {"path": os.fsdecode(path), "how": how, "kind": output.kind(mode)}
+async def _ranges(
+    session: CommandSession, sides: list[Snapshot], one: diff.Detail
+) -> list[Range] | None:
+    """Compare a file with what it was under its old name, or else with what had its name."""
+    before = one.after if one.origin else one.before
+    if not (before and one.after and stat.S_ISREG(one.difference.mode)):
+        return None
+    old, *new = (
+        snapshot_inodes.in_slot(snapshot_inodes.slot_of(side.root), inode)
+        for side, inode in zip(sides, (before, one.after), strict=False)
+    )
+    with ignoring(errno.ENOENT, errno.ESTALE):  # it is removed meanwhile
+        if stat.S_ISREG((await session.client.attributes(old)).mode):
+            return await changed_ranges(session.client, old, new[0] if new else one.after)
+    return None
 
 
-def _difference_as_line(path: bytes, how: str, mode: int) -> str:
-    return f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
+def _detail_as_dict(one: diff.Detail, ranges: list[Range] | None, *, renames: bool) -> object:
+    path, how, mode = one.difference
+    fields: dict[str, Any] = {"path": os.fsdecode(path), "how": how, "kind": output.kind(mode)}
+    if renames:
+        fields |= {"inode": one.after or one.before, "from": os.fsdecode(one.origin) or None}
+    return fields if ranges is None else fields | {"ranges": ranges}
+
+
+def _detail_as_line(one: diff.Detail, ranges: list[Range] | None, *, renames: bool) -> str:
+    path, how, mode = one.difference
+    line = f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
+    line += f"  (from {output.shown(one.origin)})" if renames and one.origin else ""
+    return line + "".join(f"  [{at}, {at + length})" for at, length in ranges or ())
 
 
 def _must_be_root(session: CommandSession, does: str) -> None:

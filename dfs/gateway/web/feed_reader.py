@@ -1,9 +1,9 @@
 """Reads the feed of changes for all requests of one gateway. It checks no permissions.
 
-Requests that wait share the same pages. So however many they are, the masters are asked for one
-page in `POLL_S` (more only if pages are full), and not at all while none waits. Locations come from
-the masters' index and need no lease. So changes outside of the folder that a principal watches do
-not disturb the mount that makes them.
+Requests that wait share one request that waits at the leader, and the same pages. So however many
+they are, the masters are asked for at most one page in `POLL_S` (more only if pages are full), and
+not at all while none waits. Locations come from the masters' index and need no lease. So changes
+outside of the folder that a principal watches do not disturb the mount that makes them.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from dfs.gateway.common.ancestors import DEPTH_MAX
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
 from dfs.runtime import Env
+from dfs.runtime.broadcast import Broadcast
 
-POLL_S = 0.3
+POLL_S = 0.1
 PAGES_KEPT = 16
 
 Name = tuple[int, bytes]  # a directory and a name in it
@@ -45,14 +46,18 @@ class Feed:
     def __init__(self, env: Env, client: Client) -> None:
         self._clock, self._client = env.clock, client
         self._pages: OrderedDict[Cursor, Page] = OrderedDict()
-        self._polling, self._reading = trio.Lock(), trio.Lock()
+        self._reading, self._polled, self._is_polling = trio.Lock(), Broadcast(), False
         self._end, self._polled_s = Cursor(0, 0), -math.inf
 
     async def end(self) -> Cursor:
         """Return the present cursor. The first call turns the feed on."""
-        reply: Changed = await self._client.cluster_call(GetChanges())
+        return (await self.present())[0]
+
+    async def present(self, *, waits: bool = False) -> tuple[Cursor, int]:
+        """Return the present cursor, and how many repairs have changed files."""
+        reply: Changed = await self._client.cluster_call(GetChanges(0, self._end.number, waits))
         self._end = Cursor(reply.feed, reply.number)
-        return self._end
+        return self._end, reply.repairs
 
     async def wait_past(self, cursor: Cursor) -> Cursor:
         """Wait until there may be changes after the cursor. Returns from where to read them.
@@ -60,15 +65,26 @@ class Feed:
         That is an earlier cursor if a cached page has them.
         """
         while self._start_around(cursor) is None:
-            await self._clock.sleep(POLL_S)
-            async with self._polling:
-                if self._clock.monotonic() - self._polled_s >= POLL_S:
-                    await self.end()
-                    self._polled_s = self._clock.monotonic()
-            if self._end.feed != cursor.feed or self._end.number > cursor.number:
+            if self._end.feed == cursor.feed and self._end.number > cursor.number:
+                break
+            await self._poll()
+            if self._end.feed != cursor.feed:
                 break
         async with self._reading:
             return self._start_around(cursor) or cursor
+
+    async def _poll(self) -> None:
+        if self._is_polling:
+            await self._polled.next().wait()
+            return
+        self._is_polling = True
+        try:
+            await self._clock.sleep(max(0.0, self._polled_s + POLL_S - self._clock.monotonic()))
+            self._polled_s = self._clock.monotonic()
+            await self.present(waits=True)
+        finally:
+            self._is_polling = False
+            self._polled.notify_all()
 
     def _start_around(self, cursor: Cursor) -> Cursor | None:
         pages = reversed(self._pages.items())

@@ -110,7 +110,7 @@ class SnapshotService:
         if job is None:
             for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
                 if record.shown and record.token == message.token:  # by an earlier leader
-                    return Creating("done", record.to_message())
+                    return Creating("done", record.to_message(self._tables))
             job = self._begin(message)
         await self._env.clock.wait(job.done, ANSWER_S)
         if isinstance(job.outcome, Failure):
@@ -138,7 +138,9 @@ class SnapshotService:
     def _list(self, request: Request) -> Snapshots:
         message: ListSnapshots = request.message
         newest = message.before - 1 if 0 < message.before < NUMBER_END else NUMBER_END - 1
-        found = [record.to_message() for record in islice(self._shown(newest), PAGE + 1)]
+        found = [
+            record.to_message(self._tables) for record in islice(self._shown(newest), PAGE + 1)
+        ]
         about = self._timetable.schedules(), snapshots.catalog(self._tables).root_only
         deleting = sum(1 for _ in snapshots.deleting(self._tables))
         return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, deleting)
@@ -171,7 +173,7 @@ class SnapshotService:
             await self._drop_hidden()
             name = command.name or self._name_for_now()
             self._check_name(name)
-            command = TakeSnapshot(name, command.every_s, command.token)
+            command = TakeSnapshot(name, command.every_s, command.token, self._raft.lineage)
             snapshot = await taking.run(command, patience_s)
             await self._change_list(ShowSnapshot(snapshot.number))
         log.info("%s: snapshot %r is taken", self._env.name, name.decode(errors="replace"))

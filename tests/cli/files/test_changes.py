@@ -14,6 +14,8 @@ import pytest
 
 from dfs.cli.target import CommandSession
 from dfs.client.tree import join
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeSymlink, SetAttributes
 from tests.cli.conftest import Dfs
 from tests.simulation.workloads.feed import Copy, Found
 from tests.waiting import until
@@ -74,6 +76,22 @@ def test_a_reader_goes_on_from_its_cursor_until_the_feed_is_off(dfs: Dfs, copy: 
     read(dfs, copy)
     dfs.ok("rm", ":/top/a")
     assert "a" in read(dfs, copy, "--since", copy.cursor)
+
+
+def test_a_line_has_mode_owner_version_and_target(dfs: Dfs, copy: Copy) -> None:
+    async def change(session: CommandSession) -> int:
+        top = await session.tree.find(os.fsencode(dfs.path(":/top")))
+        file = await session.client.lookup(top.inode, b"a")
+        await session.client.perform(SetAttributes(file.inode, ROOT, mode=0o600, uid=7))
+        await session.client.perform(MakeSymlink(top.inode, b"link", b"a", ROOT))
+        return 0
+
+    before = json.loads(dfs.ok("changes", ":/top/a")[0])
+    read(dfs, copy)
+    dfs.inside(change)
+    _, file, link, _ = map(json.loads, dfs.ok("changes", ":/top", "--since", copy.cursor))
+    assert (file["mode"], file["uid"], link["target"]) == (0o600, 7, "a")
+    assert file["data_version"] == before["data_version"]
 
 
 def test_changes_are_followed_as_they_happen(dfs: Dfs, copy: Copy) -> None:

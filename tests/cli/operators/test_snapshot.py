@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import json
 import os
 from collections.abc import Iterator
 
@@ -45,6 +46,26 @@ def overwrite(dfs: Dfs, path: str, data: bytes) -> None:
         return 0
 
     dfs.inside(work)
+
+
+def test_a_diff_has_renames_ranges_and_a_path(dfs: Dfs) -> None:
+    dfs.ok("mkdir", ":/a")
+    dfs.write(":/a/large", bytes(range(256)) * 1024)
+    dfs.write(":/ab", b"small")
+    dfs.ok("changes", ":/a")
+    cursor = dfs.json("snapshot", "create", "base")["cursor"]
+    overwrite(dfs, ":/a/large", b"x" * 70_000)
+    overwrite(dfs, ":/ab", b"S")
+    dfs.ok("mv", ":/a/large", ":/a/moved")
+    options = "snapshot", "diff", "base", "--renames", "--ranges", "--path"
+    gone, moved = dfs.json(*options, ":/a")
+    assert (moved["from"], moved["inode"]) == (gone["path"], gone["inode"])
+    assert moved["ranges"] == [[0, 131_072]]
+    assert dfs.ok(*options, ":/ab") == [f"M {dfs.here}/ab  [0, 5)"]
+    *lines, _ = map(json.loads, dfs.ok("changes", ":/a", "--since", cursor))
+    assert [line["path"] for line in lines] == [gone["path"], f"{dfs.here}/a", moved["path"]]
+    dfs.ok("snapshot", "remove", "base")
+    dfs.ok("changes", "--off")
 
 
 def test_snapshots_are_taken_listed_compared_and_removed(dfs: Dfs) -> None:

@@ -26,6 +26,7 @@ from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, redirect, render
 from dfs.gateway.web.pages.login import new_password
+from dfs.gateway.web.sync.scope import require_level
 from dfs.http.connection import Response
 from dfs.sync.messages import device_code
 
@@ -169,6 +170,7 @@ async def offer_device(call: Call) -> Response:
 
 
 async def add_device(call: Call, form: Form) -> Response:
+    require_level(call)
     await credentials.add_device(call, *_device(form))
     return redirect("/account?done=device")
 

@@ -19,6 +19,7 @@ from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.feed_reader import Page
 from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
+from dfs.gateway.web.sync.stamps import other_history
 from dfs.http.connection import Response
 from dfs.sync import messages
 from dfs.sync.messages import Entry, Listing
@@ -51,7 +52,7 @@ async def changes(call: Call) -> Response:
     scope = await Scope.of(call, wanted.top)
     async with scope.stamped(wanted.stamp):
         await scope.root.commit()  # what this gateway has changed is in the feed now
-        end = await call.parts.feed.end()
+        end, repairs = await call.parts.feed.present()
         cursor = _parsed(wanted.cursor) if wanted.cursor else end
         for _ in range(PAGES_MAX):
             if cursor == end or len(entries) >= ENTRIES_MAX:
@@ -59,8 +60,12 @@ async def changes(call: Call) -> Response:
             page = await page_after(call, cursor)
             entries += await _entries(scope, page)
             cursor, end = page.end, max(end, page.end)
+        if entries:  # they say what is there now
+            _, repairs = await call.parts.feed.present()
+        if wanted.repairs not in (None, repairs):
+            raise other_history()
     top = scope.may_change, scope.top.path
-    return answer(messages.Changes(entries, str(cursor), cursor != end, *top))
+    return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs))
 
 
 async def wait(call: Call) -> Response:

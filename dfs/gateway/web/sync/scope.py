@@ -26,6 +26,7 @@ from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.sync import messages
+from dfs.upgrade.levels import SYNC
 
 T = TypeVar("T")
 
@@ -44,6 +45,13 @@ async def body_of(call: Call, kind: type[T]) -> T:
 def answer(value: object) -> Response:
     """Return the response with that value."""
     return Response(200, {"Content-Type": "application/msgpack"}, msgspec.msgpack.encode(value))
+
+
+def require_level(call: Call) -> None:
+    """Raise 409 until the cluster knows sync clients."""
+    if call.parts.client.shared.sessions.level < SYNC:
+        text = "Syncing begins when all servers of the cluster run dfs 0.6.0."
+        raise WebError(409, "too_early", text, "Ask its operator.")
 
 
 def described(node: Node) -> messages.Node:
@@ -81,6 +89,7 @@ class Scope:
     @classmethod
     async def of(cls, call: Call, top: int) -> Scope:
         """Raises 404 `top_gone` unless the principal may list that folder."""
+        require_level(call)
         node = await reached(call.finder.by_id(top))
         if node is None or not node.is_folder or not node.right_to(LIST):
             text = "The synced folder is removed, or you may no longer read it."

@@ -38,7 +38,7 @@ async def stamped(root: Files, uid: int, stamp: Stamp) -> AsyncIterator[None]:
     stored = await attribute_of(root.client, inode, NUMBER, ROOT) or b""
     last = int(stored or 0)
     if not stamp.seen <= last < stamp.number or any(a < last < b for a, b in stamp.gaps):
-        raise _other_history()
+        raise other_history()
     yield
     with ignoring(errno.ESTALE, errno.ENOENT):
         await root.perform(SetXattr(inode, NUMBER, b"%d" % stamp.number, 0, ROOT, stored))
@@ -61,10 +61,11 @@ async def _find(root: Files, uid: int, stamp: Stamp) -> int:
         await root.touch(folder, name)
         found = await root.child(folder, name)
     if found is None:
-        raise _other_history()
+        raise other_history()
     return found.inode
 
 
-def _other_history() -> WebError:
-    text = "The cluster or this device was restored from a backup."
+def other_history() -> WebError:
+    """Return the answer with which a client begins anew."""
+    text = "The cluster was repaired, or it or this device was restored from a backup."
     return WebError(409, "other_history", text, "Compare all files anew.")
