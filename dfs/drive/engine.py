@@ -223,11 +223,12 @@ class Engine:
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()
+            self._state.tidy_notes()
         if self._clock.monotonic() - self._tidied_s > TIDY_S:
             self._tidied_s = self._clock.monotonic()
             self._local.trash.limit_soon()
             if not self._planned:
-                self._state.tidy()
+                self._state.tidy_bases()
 
     async def _listen(self) -> NoReturn:
         """Wake the rounds when the cluster has news, or cannot be reached."""

@@ -194,11 +194,21 @@ class FolderPlans:
         """Return the steps for a folder of that side which is not synced."""
         other = 1 - side
         there = self._trees[other].get(at.on(other))
-        if there is not None and there.key and there.key not in self._state.paired[other]:
-            keys = _keys(side, new, there.key)
-            permissions = self._trees[REMOTE].folders[keys[REMOTE]].permissions
-            return [SetPair(at, 0, Pair(keys, at.spot, permissions))]
-        return self.obstacles(other, at) or [MakeFolder(at, other, new)]
+        model = self._model(side, at)
+        is_new = there is not None and there.key and there.key not in self._state.paired[other]
+        if there is not None and is_new and not self._model(other, at):
+            model = model or there.key
+        if not model:
+            return [Wait(at)] if is_new else self.obstacles(other, at) or [MakeFolder(at, other, new)]
+        keys = _keys(side, new, model)
+        remote = self._trees[REMOTE].folders.get(keys[REMOTE])
+        return [SetPair(at, 0, Pair(keys, at.spot, remote and remote.permissions))]
+
+    def _model(self, side: int, at: At) -> int:
+        """Return the folder of which the client itself has made a copy there, or 0 (D4)."""
+        made = self._state.note(at.local).made
+        is_own = made is not None and made[0] == side and made[1] not in self._state.paired[1 - side]
+        return made[1] if made and is_own else 0
 
     # -- making way
 
@@ -235,10 +245,10 @@ class FolderPlans:
             other = self._trees[1 - side].get(at.on(1 - side))
             has_gone = other is None or other.key
             is_removed = has_gone and is_unchanged(node, self._state.synced(at.spot))
-            return [] if is_waiting or is_removed else None
+            return [] if is_waiting or is_removed or self._may_be_own(node, at) else None
         key = self._state.paired[side].get(node.key)
         if key is None or node.problem:
-            return None
+            return [] if not node.problem and self._model(side, at) else None
         presence = self.presence(key, 1 - side)
         if self._has_arrived(key) or self.presence(key, side) is not HERE:
             return []
@@ -255,6 +265,13 @@ class FolderPlans:
                 return None
             stuck += inner
         return stuck
+
+    def _may_be_own(self, file: Local | Remote, at: At) -> bool:
+        """Whether the client may have put that file there, and has not recorded it yet (D4)."""
+        note = self._state.note(at.local)
+        if isinstance(file, Local):
+            return any(sum == file.sum for sum, _ in note.fetched)
+        return not file.problem and any(one.size_bytes == file.size_bytes for one in note.sent)
 
     def _can_move(self, key: int, side: int) -> bool:
         target = self._spot(key, 1 - side)

@@ -96,6 +96,7 @@ class LocalSteps:
             state.forget_pair(step.key)
         elif isinstance(step, steps.SetPair) and step.pair is not None:
             state.set_pair(step.key or state.new_key(), step.pair)
+            state.set_made(step.at.local, None)
         elif isinstance(step, steps.Inherit):
             note = replace(state.note(step.at.local), permissions=step.permissions)
             state.set_note(step.at.local, note)
@@ -232,6 +233,7 @@ class LocalSteps:
             case steps.RemoveFolder():
                 return partial(self._remove_folder, step)
         assert isinstance(step, steps.MakeFolder), step
+        state.set_made(at.local, (LOCAL, step.other))
         return partial(self._make_folder, at)
 
     def _remove(self, step: steps.RemoveFile, trashed: Name) -> None:
@@ -282,7 +284,11 @@ class LocalSteps:
 
     def _make_folder(self, at: At) -> None:
         self._scanner.doubt(at.local)
-        self._folder.make_directory(self._state.name(at.local))
+        try:
+            self._folder.make_directory(self._state.name(at.local))
+        except OSError:
+            self._state.set_made(at.local, None)
+            raise
 
     def _remove_folder(self, step: steps.RemoveFolder) -> None:
         key = self._state.pairs[step.key].keys[LOCAL]

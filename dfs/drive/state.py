@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
@@ -142,6 +143,10 @@ class State:
         else:
             self.run("REPLACE INTO notes VALUES (?, ?, ?)", (*place, encode(note)))
 
+    def set_made(self, place: Place, made: tuple[int, int] | None) -> None:
+        """See `Note.made`."""
+        self.set_note(place, replace(self.note(place), made=made))
+
     def permissions(self, place: Place) -> Permissions | None:
         """Return those of the original of a local name that is new to the cluster."""
         return self.note(place).permissions or self.note((0, self.local.path(place))).permissions
@@ -153,9 +158,12 @@ class State:
             self.set_note(place)
         self.local.reset(Local(TOP, 0))
 
-    def tidy(self) -> None:
-        """Remove the notes and bases of work that has come to nothing."""
+    def tidy_bases(self) -> None:
+        """Remove the bases of uploads that have come to nothing."""
         self.run("DELETE FROM bases WHERE sum NOT IN (SELECT base FROM synced WHERE base > '')")
+
+    def tidy_notes(self) -> None:
+        """Remove the notes of work that has come to nothing."""
         for place in self.run("SELECT folder, name FROM notes").fetchall():
             if self.local.get(place) is None:
                 self.set_note(place)

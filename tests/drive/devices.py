@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -14,6 +15,8 @@ from dfs.drive.engine import Engine, Setup
 from dfs.drive.names import Rules
 from dfs.drive.status import Status
 from dfs.errors import Code, Failure
+from dfs.gateway.web.gateway import Gateway
+from dfs.http.connection import Response
 from dfs.messages.common import ROOT
 from dfs.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
@@ -22,6 +25,41 @@ from tests.gateway.web.site import ANN, Site, User, on_site
 
 class Killed(BaseException):
     """The client's process has ended in a system call."""
+
+
+class MortalGateway:
+    """A gateway on a node of its own, which can be killed."""
+
+    def __init__(self, site: Site, name: str) -> None:
+        self._site, self._name = site, name
+        self._requests: trio.MemorySendChannel | None = None
+        self._waiting: list[trio.Event] = []
+        site.scene.world.spawn(name, self._run)
+
+    async def _run(self, env) -> None:
+        async def serve(gateway: Gateway, request, answers, done) -> None:
+            answers.append(await gateway.answer(request))
+            done.set()
+
+        async with self._site.scene.mount(self._name) as client, trio.open_nursery() as nursery:
+            gateway = Gateway(env, client)
+            self._requests, received = trio.open_memory_channel(math.inf)
+            async for one in received:
+                nursery.start_soon(serve, gateway, *one)
+
+    def restart(self) -> None:
+        self._requests = None
+        self._site.scene.world.restart(self._name)
+        while self._waiting:
+            self._waiting.pop().set()
+
+    async def answer(self, request) -> Response:
+        answers, done = [], trio.Event()
+        if self._requests is not None:
+            self._waiting.append(done)
+            self._requests.send_nowait((request, answers, done))
+            await done.wait()
+        return answers[0] if answers else Response(502, {}, b"")
 
 
 class Link:
@@ -33,6 +71,7 @@ class Link:
     def __init__(self, site: Site, user: User, nursery: trio.Nursery) -> None:
         self._clock, self.user, self._nursery = site.scene.clock, user, nursery
         self.fate: Callable[[str], tuple[float, str]] = lambda route: (0.001, "")
+        self.on_request: Callable[[str, bytes], None] = lambda route, body: None
         self.routes: list[str] = []
         self.shared: list[int] = []  # the ids of received shares
         self.sent_bytes = self.received_bytes = 0
@@ -46,6 +85,7 @@ class Link:
             done.set()
 
         self.routes.append(route)
+        self.on_request(route, body)
         if lost != "request":
             self._nursery.start_soon(deliver)
         if lost:
@@ -64,6 +104,8 @@ class Link:
         if not path.startswith(b"/"):
             return self.shared
         answer = await self.user.ask("GET", f"files?path={quote(path)}")
+        if answer.status >= 500:
+            raise errors.of_answer(answer.status, answer.data, "the gateway", "")
         return [int(answer.json["file_id"])] if answer.status == 200 else []
 
 
@@ -112,6 +154,7 @@ class Device:
     async def run(self, *, once: bool) -> Status | None:
         """Run one process. Returns None if it was killed, or has found no usable folder."""
         self._scope, self._is_killed, status = trio.CancelScope(), False, None
+        self.folder.was_missed = False
         self.database.rollback()
         self.database.execute("PRAGMA query_only=0")
         rules = Rules(self.ignored, self.excluded, self.folder.refusal)
@@ -133,11 +176,7 @@ class Device:
                     status = engine.status()
                     nursery.cancel_scope.cancel()
         except* (Killed, OSError, sqlite3.OperationalError):
-            if (
-                not self._is_killed
-                and self.folder.is_mounted
-                and b".dfs" in self.folder.top.entries
-            ):
+            if not self._is_killed and not self.folder.was_missed:
                 raise
         self.engine = None
         return status

@@ -7,6 +7,7 @@ system calls: that is where users write and processes die.
 
 from __future__ import annotations
 
+import copy
 import errno
 import os
 import unicodedata
@@ -45,7 +46,6 @@ class Inode:
     data: bytes = b""
     durable: bytes = b""
     entries: dict[bytes, Inode] = field(default_factory=dict)
-    users: int = 0  # open descriptors
     is_locked: bool = False
 
     def stat(self) -> Stat:
@@ -62,8 +62,11 @@ class FakeFolder:
     def __init__(self, now_ns: Callable[[], int], flavour: Flavour = FLAVOURS["ext4"]) -> None:
         self._now_ns, self.flavour = now_ns, flavour
         self.before_call: Callable[[], None] = lambda: None
+        self.at_risk: Callable[[Inode], None] = lambda _: None  # the worst moment for a write
         self.on_event: Callable[[bytes], None] = lambda _: None
         self.is_mounted, self.is_full = True, False
+        self.unreadable: Inode | None = None
+        self.was_missed = False  # by a call, while it was unmounted
         self._opened: list[Inode] = []
         self._journal: dict[Inode, tuple[dict[bytes, Inode], int, int, int]] = {}
         self.top = Inode(2, "folder", 0, 0)
@@ -123,6 +126,9 @@ class FakeFolder:
     def hold(self, inode: Inode) -> None:
         self._opened.append(inode)
 
+    def is_held(self, inode: Inode) -> bool:
+        return inode in self._opened
+
     def release(self, inode: Inode) -> None:
         if inode in self._opened:
             self._opened.remove(inode)
@@ -143,6 +149,20 @@ class FakeFolder:
         for inode in self._journal:
             inode.durable = inode.data
 
+    def image(self) -> tuple[Inode, dict]:
+        """Return a copy of the disk, for `restore`."""
+        return copy.deepcopy((self.top, self._journal))
+
+    def restore(self, image: tuple[Inode, dict], *, keeps_inodes: bool) -> None:
+        """Go back to an image, as a snapshot of the disk does or as a copy of all files."""
+        self.top, self._journal = copy.deepcopy(image)
+        self._opened.clear()
+        for _, _, inode in self.top.walk():
+            inode.is_locked = False
+            if not keeps_inodes:
+                inode.number, inode.ctime_ns = inode.number + 1000, self.now()
+        self.flush()
+
     def cut_power(self) -> None:
         self._opened.clear()
         for inode, (entries, *facts) in self._journal.items():
@@ -153,11 +173,12 @@ class FakeFolder:
 
     def _directory(self, directory: Directory) -> Inode:
         at = self.top if self.is_mounted else None
+        self.was_missed |= at is None
         for name in filter(None, directory.path.split(b"/")):
             at = at and self.child(at, name)
         if at is None or at.kind != "folder" or directory.inode not in (0, at.number):
             raise error(errno.ESTALE)
-        if not at.mode & 0o400:
+        if not at.mode & 0o400 or at is self.unreadable:
             raise error(errno.EACCES)
         return at
 
@@ -179,6 +200,7 @@ class FakeFolder:
     def identity(self) -> int:
         self.before_call()
         if not self.is_mounted or OWN not in self.top.entries:
+            self.was_missed = True
             raise error(errno.ENOENT)
         return self.top.entries[OWN].number
 
@@ -212,6 +234,7 @@ class FakeFolder:
     def rename(self, old: Name, new: Name) -> None:
         self.before_call()
         source, inode = self._existing(old)
+        self.at_risk(inode)
         target = self._free(new, but=inode)
         if target is inode or any(target is one for _, _, one in inode.walk()):
             raise error(errno.EINVAL)
@@ -223,6 +246,7 @@ class FakeFolder:
         if not self.flavour.exchanges:
             raise error(errno.ENOTSUP)
         (here, first), (there, second) = self._existing(one), self._existing(other)
+        self.at_risk(second)
         self.link(here, self.spelled(here, one.name), second)
         self.link(there, self.spelled(there, other.name), first)
 
@@ -265,6 +289,7 @@ class FakeFile:
         self._folder.before_call()
         middle = offset + length_bytes // 2
         first = self._inode.data[offset:middle]
+        self._folder.at_risk(self._inode)
         self._folder.before_call()
         return first + self._inode.data[middle : offset + length_bytes]
 

@@ -1,309 +1,303 @@
-"""Three devices and a mount change one folder, while processes die and links and disks fail.
+"""Three devices, a mount and S3 change one folder, while processes die and links and disks fail.
 
-    python -m tests.drive.simulate [--seed S] [--seeds N] [--story]
+    python -m tests.drive.simulate [--seed S] [--seeds N] [--jobs N] [--story]
 
-Every write adds a line that no other has. A line has to survive outside of the trashes, unless a
-user who had it before their eyes has replaced or removed it. In the end all devices have what the
-cluster has. In one seed of three only one user writes, and then the result is exactly their tree.
+Each wanted line (`tests.drive.users`) has to survive outside of the trashes, and no file is ever
+torn. In the end all devices have what the cluster has. In one seed of three only one user writes.
+Then the result is exactly their tree.
 """
 
 from __future__ import annotations
 
 import argparse
-import itertools
 import logging
-import re
+import os
 import sys
 import tempfile
 import traceback
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from random import Random
-from unittest.mock import patch
 
+import msgspec
 import trio
 
-from dfs.drive import mass_removals, trash
+from dfs.drive import local_steps, mass_removals, merging, trash
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from dfs.messages.operations import (
-    Create,
-    MakeDirectory,
-    RemoveDirectory,
-    Rename,
-    RenameFlags,
-    SetAttributes,
-    Unlink,
-)
-from tests.drive.devices import Device, Drives, with_drives
+from dfs.messages.operations import Rename
+from dfs.sync import messages
+from tests.drive.devices import Device, Drives, MortalGateway, with_drives
 from tests.drive.fake_folder import FLAVOURS, Inode
-from tests.gateway.web.site import ANN
+from tests.drive.users import HELD_S, DeviceUser, Edits, MountUser, S3User, lines_of
+from tests.simulation.taps import Taps
+from tests.support import sim_recovery
 
 NAMES = b"a", b"b", b"c.txt", b"d.txt"
-SECONDS, HELD_S = 6.0, 1.0
-PADDING = Random(0).randbytes(1 << 20).hex().encode()[: 1 << 20] + b"\n"
-LINE = re.compile(rb"<\d+>")
+SECONDS = 5.0
+DEVICES = 3
+# Each seed has one of these, besides lost messages, killed clients, power cuts and full disks.
+KINDS = ("", "", "large", "case", "hidden", "gateway", "laptop", "masters")
 
 
 class Run:
     """One seed."""
 
-    def __init__(self, drives: Drives, seed: int, story: bool) -> None:
+    def __init__(self, drives: Drives, seed: int, story: bool, taps: Taps) -> None:
         self.drives, self.clock, self.random = drives, drives.clock, Random(seed)
-        self.numbers, self.is_told = itertools.count(1), story
-        self.wanted: dict[bytes, None] = {}
-        self.unsynced: dict[str, list[bytes]] = {}  # lines that a power cut may take, by device
-        self.lone = self.random.choice((None, None, self.random.randrange(4)))
+        self.kind, self.is_told = KINDS[seed % len(KINDS)], story
+        self.lone = self.random.choice((None, None, self.random.randrange(DEVICES + 2)))
+        self.lone = None if self.kind in ("laptop", "masters") else self.lone
         self.rate = self.random.choice((0.002, 0.01, 0.03))  # of events, for each system call
-        self.is_large = self.random.random() < 0.1
-        self.is_on = True
+        names = (*NAMES, b"A") if self.kind == "case" else NAMES
+        self.edits = Edits(self.random, self.tell, names, self.kind == "large")
+        self.users: list[DeviceUser] = []
+        self.devices = drives.devices
+        self.is_stopped = False  # no client may start
+        taps.replace(local_steps, "merged", self.merged)
 
     def tell(self, *words: object) -> None:
         if self.is_told:
             print(f"{self.clock.monotonic():8.3f}", *words)
 
-    def edited(self, old: bytes) -> bytes:
-        """Return new contents for a file whose old ones the user has seen."""
-        line, what = b"<%d>" % next(self.numbers), self.random.random()
-        self.wanted[line] = None
-        if what < 0.3 or not old:
-            self.replaced(old)
-            is_large = self.is_large and self.random.random() < 0.4
-            return line + b"\n-\n-\n" + PADDING * is_large
-        return line + b"\n" + old if what < 0.65 else old + line + b"\n"
+    def merged(self, *texts: bytes) -> bytes | None:
+        text = merging.merged(*texts)
+        return text and self.edits.written(text)
 
-    def replaced(self, data: bytes) -> None:
-        for line in LINE.findall(data):
-            self.wanted.pop(line, None)
-
-    # -- a user at a device
-
-    def use(self, device: Device) -> None:
-        random, folder = self.random, device.folder
-        found, what = folder.visible(), random.random()
-        above, directory = random.choice(
-            [(b"", folder.top), *((p, one) for p, _, one in found if one.kind == "folder")]
-        )
-        name, before = random.choice(NAMES), dict(self.wanted)
-        there = folder.child(directory, name)
-        if what < 0.12 and there is None:
-            self.tell(device.name, "mkdir", above, name)
-            folder.link(directory, name, folder.new("folder"))
-        elif what < 0.35 and (there is None or there.kind == "file"):
-            new = folder.new("file")
-            new.data = self.edited(there.data if there else b"")
-            self.tell(device.name, "saves", above, name, LINE.findall(new.data))
-            folder.link(directory, name, new)
-        elif found:
-            self.change(device, random.choice(found), (above, directory, name))
-        if self.lone is not None or random.random() < 0.7:
-            folder.flush()
-        else:
-            self.unsynced[device.name] += [line for line in self.wanted if line not in before]
-
-    def change(self, device: Device, found, target) -> None:
-        (path, parent, inode), (above, directory, name) = found, target
-        folder, what, old = device.folder, self.random.random(), path.rpartition(b"/")[2]
-        there = folder.child(directory, name)
-        if what < 0.35 and inode.kind == "file":
-            folder.change(inode, self.edited(inode.data))
-            self.tell(device.name, "writes", path, LINE.findall(inode.data))
-        elif what < 0.45 and inode.kind == "file":
-            self.drives.nursery.start_soon(self.keep_open, device, inode)
-        elif what < 0.5 and inode.kind == "file":
-            inode.mode ^= 0o111
-            folder.touched(inode)
-        elif what < 0.7:
-            self.tell(device.name, "removes", path)
-            for one in (inode, *(one for _, _, one in inode.walk())):
-                self.replaced(one.data)
-            folder.link(parent, old, None)
-        elif directory is inode or any(directory is one for _, _, one in inode.walk()):
-            return
-        elif there is None or (there is not inode and there.kind == inode.kind == "file"):
-            self.tell(device.name, "moves", path, "to", above, name)
-            self.replaced(there.data if there else b"")
-            folder.link(parent, old, None)
-            folder.link(directory, name, inode)
-
-    async def keep_open(self, device: Device, inode: Inode) -> None:
-        """Append through a descriptor, wherever the file is by then."""
-        folder = device.folder
-        folder.hold(inode)
-        inode.is_locked = not folder.flavour.exchanges
-        await self.clock.sleep(self.random.random() * HELD_S)
-        inode.is_locked = False
-        paths = [path for path, _, one in folder.top.walk() if one is inode]
-        if self.is_on and paths:
-            self.wanted[line := b"<%d>" % next(self.numbers)] = None
-            self.tell(device.name, "appends", line, "to", paths)
-            folder.change(inode, inode.data + line + b"\n")
-            folder.flush()
-        folder.release(inode)
-
-    # -- a user on a mount
-
-    async def use_mount(self) -> None:
-        random, mount, drives = self.random, self.drives.site.mount, self.drives
-        found, what, caller = await drives.entries(), random.random(), ANN.credentials
-        folders = [drives.home, *(one.inode for _, _, one in found if one.mode & 0o040000)]
-        directory, name = random.choice(folders), random.choice(NAMES)
-        path, parent, old = random.choice(found) if found else (b"", 0, None)
-        own = path.rpartition(b"/")[2]
-        self.tell("mount", round(what, 2), path, directory, name)
-        if what < 0.1:
-            await mount.perform(MakeDirectory(directory, name, 0o755, caller))
-        elif what < 0.3 or old is None:
-            file = await mount.create_file(Create(directory, name, 0o644, True, caller))
-            await self.rewrite(file, b"")
-        elif what < 0.55:
-            flags = int(RenameFlags.NOREPLACE)
-            await mount.perform(Rename(parent, own, directory, name, flags, caller))
-        elif old.mode & 0o040000:
-            await mount.perform(RemoveDirectory(parent, own, caller))
-        elif what < 0.7:
-            data = await drives.read(old.inode)
-            await mount.perform(Unlink(parent, own, caller, (old.inode, old.data_version)))
-            self.replaced(data)
-        else:
-            data = await drives.read(old.inode)
-            await self.rewrite(await mount.open_file(old.inode, caller, write=True), data)
-
-    async def rewrite(self, file, old: bytes) -> None:
-        """Write in place. What goes into a file that was replaced meanwhile is in its version."""
-        mount, before = self.drives.site.mount, dict(self.wanted)
-        data = self.edited(old)
-        added = [line for line in self.wanted if line not in before]
-        self.tell("mount writes", file.inode, LINE.findall(data))
-        await file.write(0, data)
-        await mount.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=len(data)))
-        await file.flush()
-        if not (await mount.attributes(file.inode)).nlink:
-            self.replaced(b"".join(added))
-        await file.close()
+    def on_request(self, route: str, body: bytes) -> None:
+        if route == "/sync/batch":
+            for change in msgspec.msgpack.decode(body, type=messages.Batch).changes:
+                self.tell("  sends", repr(change)[:60], lines_of(getattr(change, "data", b"")))
+                self.edits.must_be_whole(getattr(change, "data", b""))
 
     # -- faults
 
-    def meanwhile(self, number: int, device: Device) -> None:
-        if not self.is_on or self.random.random() > self.rate:
+    def may_write(self, user: DeviceUser) -> bool:
+        return self.edits.is_on and self.lone in (None, self.users.index(user))
+
+    def meanwhile(self, user: DeviceUser) -> None:
+        if not self.edits.is_on or self.random.random() > self.rate:
             return
-        what = self.random.random()
-        if what < 0.6 and self.lone in (None, number):
-            self.use(device)
+        device, what = user.device, self.random.random()
+        if what < 0.6 and self.may_write(user):
+            user.act_now()
         elif 0.6 < what < 0.7:
             device.folder.commit_names()
         elif 0.7 < what < 0.9:
             self.tell(device.name, "is killed", "with its power" * (what < 0.8))
             device.kill(power=what < 0.8)
             if what < 0.8:
-                self.replaced(b"".join(self.unsynced[device.name]))
+                self.edits.replaced(b"".join(user.unsynced))
         elif what > 0.95:
             device.folder.is_full = not device.folder.is_full
 
+    def at_risk(self, user: DeviceUser, inode: Inode) -> None:
+        if self.may_write(user) and self.random.random() < 3 * self.rate:
+            user.write_to(inode)
+
     def fate(self, route: str) -> tuple[float, str]:
-        what = self.random.random() / self.rate if self.is_on else 100
+        what = self.random.random() / self.rate if self.edits.is_on else 100
         delay_s = self.random.random() * (0.5 if what < 8 else 0.004)
         lost = "request" if what < 2 else "answer" if what < 6 else ""
         if lost:
             self.tell("lost:", lost, route)
         return delay_s, lost
 
-    async def keep_running(self, device: Device) -> None:
-        while True:
-            await device.run(once=False)
-            await self.clock.sleep(self.random.random() * 0.3)
+    async def pass_part(self, part: float) -> None:
+        await self.clock.sleep(self.random.random() * part * SECONDS)
+
+    async def hide(self) -> None:
+        """A disk is unmounted for a while, or a directory unreadable."""
+        for _ in range(4):
+            await self.pass_part(0.1)
+            device = self.random.choice(self.devices)
+            folder, found = device.folder, device.folder.visible()
+            inode = self.random.choice([None, *(i for _, _, i in found if i.kind == "folder")])
+            for is_hidden in (True, False):
+                self.tell(device.name, "hides" if is_hidden else "shows", inode and inode.number)
+                folder.is_mounted = inode is not None or not is_hidden
+                folder.unreadable = inode if is_hidden else None
+                if inode is not None:
+                    folder.touched(inode)
+                await self.pass_part(0.25 * is_hidden)
+
+    async def kill_gateway(self, gateway: MortalGateway) -> None:
+        await self.pass_part(0.7)
+        before = sum(device.link.routes.count("/sync/batch") for device in self.devices)
+        with self.clock.move_on_after(1.0):
+            while sum(d.link.routes.count("/sync/batch") for d in self.devices) == before:
+                await self.clock.sleep(0.004)
+            await self.clock.sleep(self.random.random() * 0.008)
+        self.tell("the gateway is killed")
+        gateway.restart()
+
+    async def restore_laptop(self) -> None:
+        device = self.random.choice(self.devices)
+        await self.pass_part(0.5)
+        device.kill()
+        image, database = device.folder.image(), device.database.serialize()
+        await self.pass_part(0.5)
+        device.kill()
+        self.tell(device.name, "is restored")
+        self.edits.replaced(b"".join(one.data for _, _, one in device.folder.top.walk()))
+        device.folder.restore(image, keeps_inodes=self.random.random() < 0.5)
+        device.database.deserialize(database)
+
+    async def restore_masters(self, dump: bytes) -> None:
+        """What no device has is lost."""
+        cluster, self.is_stopped = self.drives.site.scene.cluster, True
+        for device in self.devices:
+            device.kill()
+        await sim_recovery.lose_masters(cluster, 1, disks=True)
+        kept = {n for d in self.devices for data in d.folder.tree().values() for n in lines_of(data)}
+        self.tell("the masters are restored")
+        self.edits.replaced(b"".join(line for line in self.edits.wanted if line not in kept))
+        await sim_recovery.load(cluster, 1, dump)
+        async with cluster.client("heir") as heir:
+            await sim_recovery.until_reported(cluster, heir, len(cluster.storing))
+            await sim_recovery.recovery(heir, finish=True)
+        self.is_stopped = False
 
     # -- the whole
 
-    async def play(self) -> None:
-        random, devices = self.random, []
-        for number in range(3):
-            devices.append(device := await self.drives.device(random.choice(list(FLAVOURS))))
-            self.unsynced[device.name], device.link.fate = [], self.fate
-            device.meanwhile = lambda n=number, d=device: self.meanwhile(n, d)
-            device.loses_event = lambda: self.is_on and random.random() < self.rate
-        async with trio.open_nursery() as nursery:
-            for device in devices:
-                nursery.start_soon(self.keep_running, device)
-            until_s = self.clock.monotonic() + SECONDS
-            while self.clock.monotonic() < until_s:
-                await self.clock.sleep(random.choice((0.0, 0.05, 0.5)) * random.random())
-                who = random.randrange(4) if self.lone is None else self.lone
-                if who < len(devices):
-                    self.use(devices[who])
-                else:
-                    with suppress(Failure):
-                        await self.use_mount()
-            self.is_on, written = False, None
-            if self.lone is not None:
-                written = (
-                    await self.drives.tree() if self.lone == 3 else devices[self.lone].folder.tree()
-                )
-            await self.settle(devices)
-            nursery.cancel_scope.cancel()
-        await self.judge(devices, written)
+    async def keep_running(self, device: Device) -> None:
+        while True:
+            if not self.is_stopped:
+                await device.run(once=False)
+            await self.clock.sleep(self.random.random() * 0.3)
 
-    async def settle(self, devices: list[Device]) -> None:
-        for device in devices:
+    async def add_device(self, gateway: MortalGateway | None) -> None:
+        random = self.random
+        device = await self.drives.device(random.choice(list(FLAVOURS)))
+        self.users.append(user := DeviceUser(self.edits, self.drives, device, self.lone is not None))
+        device.link.fate, device.link.on_request = self.fate, self.on_request
+        device.link.user.gateway = gateway or device.link.user.gateway
+        device.meanwhile = partial(self.meanwhile, user)
+        device.folder.at_risk = partial(self.at_risk, user)
+        device.loses_event = lambda: self.edits.is_on and random.random() < self.rate
+
+    async def use(self, users, seconds: float) -> None:
+        until_s = self.clock.monotonic() + seconds
+        while self.clock.monotonic() < until_s:
+            await self.clock.sleep(self.random.choice((0.0, 0.05, 0.5)) * self.random.random())
+            with suppress(Failure):
+                await (self.random.choice(users) if self.lone is None else users[self.lone]).act()
+
+    async def play(self) -> None:
+        gateway = MortalGateway(self.drives.site, "web-3") if self.kind == "gateway" else None
+        for _ in range(DEVICES):
+            await self.add_device(gateway)
+        users = [*self.users, MountUser(self.edits, self.drives), S3User(self.edits, self.drives)]
+        await users[-1].begin()
+        self.tell(self.kind, self.lone, self.rate, [one.folder.flavour for one in self.devices])
+        faults = {
+            "hidden": self.hide,
+            "gateway": partial(self.kill_gateway, gateway),
+            "laptop": self.restore_laptop,
+        }
+        async with trio.open_nursery() as clients:
+            for device in self.devices:
+                clients.start_soon(self.keep_running, device)
+            async with trio.open_nursery() as nursery:
+                if self.kind in faults:
+                    nursery.start_soon(faults[self.kind])
+                await self.use(users, SECONDS * (0.3 if self.kind == "masters" else 1))
+            if self.kind == "masters":
+                dump = await sim_recovery.make_dump(self.drives.site.scene.cluster)
+                await self.use(users, SECONDS * 0.5 * self.random.random())
+                await self.restore_masters(dump)
+                await self.use(self.users, SECONDS * 0.4)
+            self.edits.is_on, written = False, None
+            if self.lone is not None and self.lone < DEVICES:
+                written = self.devices[self.lone].folder.tree()
+            elif self.lone is not None:
+                written = await self.drives.tree()
+            await self.settle(written)
+            clients.cancel_scope.cancel()
+
+    async def settle(self, written) -> None:
+        for device in self.devices:
             device.folder.is_full = False
-        await self.clock.sleep(HELD_S + trash.AGAIN_NS / 1e9)
-        for device in devices:
+        await self.clock.sleep(trash.AGAIN_NS / 1e9)
+        await self.until_calm(("synced", "incomplete") if self.kind == "case" else ("synced",))
+        if written is not None:
+            tree = await self.drives.tree()
+            files = [{p: d for p, d in one.items() if d is not None} for one in (tree, written)]
+            assert not any(b"conflict" in path for path in tree), f"conflict: {_short(tree)}"
+            assert files[0] == files[1], f"not the lone writer's: {[*map(_short, files)]}"
+        while self.kind == "case" and await self.rename_capitals():
+            await self.until_calm(("synced", "incomplete"))
+        tree = await self.drives.tree()
+        for device in self.devices:
+            own = device.folder.tree()
+            assert own == tree, f"unequal: {device.name} {_short(own)} {_short(tree)}"
+        for data in filter(None, tree.values()):
+            self.edits.must_be_whole(data)
+        kept = {line for data in tree.values() for line in lines_of(data)}
+        assert not (lost := [n for n in self.edits.wanted if n not in kept]), f"lost: {lost}"
+
+    async def rename_capitals(self) -> bool:
+        """Remove the collisions of names, as `dfs drive status` asks a user to."""
+        mount, entries = self.drives.site.mount, await self.drives.entries()
+        found = [(p.rpartition(b"/")[2], folder, one.inode) for p, folder, one in entries]
+        found = [one for one in found if one[0].startswith(b"A")]
+        for name, folder, inode in found:
+            self.tell("renamed:", folder, name)
+            await mount.perform(Rename(folder, name, folder, b"%d" % inode, 0, ROOT))
+        await mount.commit()
+        return bool(found)
+
+    async def until_calm(self, phases: tuple[str, ...]) -> None:
+        for device in self.devices:
             while device.engine is None:
                 await self.clock.sleep(0.1)
             device.engine.check_all()  # as every ten minutes
         calm, until_s = 0, self.clock.monotonic() + 60
-        while calm < 8 and self.clock.monotonic() < until_s:
+        while calm < 7 and self.clock.monotonic() < until_s:
             await self.clock.sleep(0.1)
-            calm = calm + 1 if all(one.engine.phase == "synced" for one in devices) else 0
-        assert calm, [one.engine.status() for one in devices]
-
-    async def judge(self, devices: list[Device], written) -> None:
-        tree = await self.drives.tree()
-        for device in devices:
-            assert device.folder.tree() == tree, (
-                device.name,
-                _short(device.folder.tree()),
-                _short(tree),
-            )
-        kept = set(LINE.findall(b"".join(filter(None, tree.values()))))
-        assert not (lost := [line for line in self.wanted if line not in kept]), f"lost: {lost}"
-        if written is not None:
-            assert not any(b"conflict" in path for path in tree), _short(tree)
-            files = [{p: d for p, d in one.items() if d is not None} for one in (tree, written)]
-            assert files[0] == files[1], ("not the lone writer's", *map(_short, files))
+            is_calm = all(one.engine and one.engine.phase in phases for one in self.devices)
+            calm = calm + 1 if is_calm else 0
+        assert calm, f"no end: {[one.engine and one.engine.status() for one in self.devices]}"
 
 
 def _short(tree):
-    return {path: data and LINE.findall(data) for path, data in sorted(tree.items())}
+    return {path: data and lines_of(data) for path, data in sorted(tree.items())}
 
 
-def run(directory: Path, seed: int, *, story: bool = False) -> None:
-    """Raises AssertionError, perhaps in a group."""
-    with patch.object(trash, "AGAIN_NS", 15 * 10**8), patch.object(mass_removals, "FILES_MIN", 999):
-        with_drives(directory, lambda drives: Run(drives, seed, story).play(), seed=seed)
+def run(seed: int, story: bool = False) -> str:
+    """Return what was wrong, or ""."""
+    with Taps() as taps, tempfile.TemporaryDirectory() as directory:
+        taps.replace(trash, "AGAIN_NS", int(1.2e9 * HELD_S))
+        taps.replace(mass_removals, "FILES_MIN", 999)
+        try:
+            with_drives(Path(directory), lambda d: Run(d, seed, story, taps).play(), seed=seed)
+        except Exception as error:  # noqa: BLE001 -- whatever it is, it belongs to this seed
+            while isinstance(error, ExceptionGroup):
+                error = error.exceptions[0]
+            if isinstance(error, AssertionError) and error.args:
+                return str(error)
+            return "".join(traceback.format_exception(error, limit=-4))
+    return ""
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--seeds", type=int, default=1)
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes")
     parser.add_argument("--story", action="store_true", help="tell what users and faults do")
     arguments, failed = parser.parse_args(), 0
-    logging.basicConfig(level=logging.ERROR)
-    for seed in range(arguments.seed, arguments.seed + arguments.seeds):
-        with tempfile.TemporaryDirectory() as directory:
-            try:
-                run(Path(directory), seed, story=arguments.story)
-            except (AssertionError, ExceptionGroup) as error:
-                while isinstance(error, ExceptionGroup):
-                    error = error.exceptions[0]
-                failed += 1
-                print(
-                    f"seed {seed} FAILED:",
-                    *traceback.format_exception(error, limit=-1)[1:],
-                    flush=True,
-                )
-    print(f"{arguments.seeds - failed} of {arguments.seeds} seeds passed")
+    logging.basicConfig(level=logging.ERROR if arguments.story else logging.CRITICAL)
+    seeds = range(arguments.seed, arguments.seed + arguments.seeds)
+    with ProcessPoolExecutor(min(arguments.jobs, len(seeds))) as pool:
+        results = pool.map(partial(run, story=arguments.story), seeds)
+        for seed, wrong in zip(seeds, results, strict=True):
+            failed += bool(wrong)
+            if wrong or seed % 100 == 99:
+                print(f"seed {seed}", f"FAILED: {wrong}" if wrong else "ok", flush=True)
+    print(f"{len(seeds) - failed} of {len(seeds)} seeds passed")
     return bool(failed)
 
 
