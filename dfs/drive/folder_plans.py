@@ -199,7 +199,9 @@ class FolderPlans:
         if there is not None and is_new and not self._model(other, at):
             model = model or there.key
         if not model:
-            return [Wait(at)] if is_new else self.obstacles(other, at) or [MakeFolder(at, other, new)]
+            return (
+                [Wait(at)] if is_new else self.obstacles(other, at) or [MakeFolder(at, other, new)]
+            )
         keys = _keys(side, new, model)
         remote = self._trees[REMOTE].folders.get(keys[REMOTE])
         return [SetPair(at, 0, Pair(keys, at.spot, remote and remote.permissions))]
@@ -207,7 +209,9 @@ class FolderPlans:
     def _model(self, side: int, at: At) -> int:
         """Return the folder of which the client itself has made a copy there, or 0 (D4)."""
         made = self._state.note(at.local).made
-        is_own = made is not None and made[0] == side and made[1] not in self._state.paired[1 - side]
+        is_own = (
+            made is not None and made[0] == side and made[1] not in self._state.paired[1 - side]
+        )
         return made[1] if made and is_own else 0
 
     # -- making way

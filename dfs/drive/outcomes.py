@@ -20,7 +20,7 @@ STALE_CODES = "changed", "exists", "not_found", "not_yet", "replaced", "not_fold
 _STALE_ERRNOS = errno.ESTALE, errno.ENOENT, errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR
 _REASONS = {
     "changed": "it keeps changing at the cluster",
-    "exists": "the cluster has something with that name that you cannot see",
+    "exists": "something that you cannot see is in the way at the cluster, such as an upload",
     "forbidden": "you may not do that at the cluster",
     "special": "S3 has encrypted it",
     "internal": "the cluster cannot read or write it; the log of the gateway says why",

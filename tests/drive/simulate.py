@@ -10,6 +10,7 @@ Then the result is exactly their tree.
 from __future__ import annotations
 
 import argparse
+import gc
 import logging
 import os
 import sys
@@ -151,7 +152,9 @@ class Run:
         for device in self.devices:
             device.kill()
         await sim_recovery.lose_masters(cluster, 1, disks=True)
-        kept = {n for d in self.devices for data in d.folder.tree().values() for n in lines_of(data)}
+        kept = {
+            n for d in self.devices for data in d.folder.tree().values() for n in lines_of(data)
+        }
         self.tell("the masters are restored")
         self.edits.replaced(b"".join(line for line in self.edits.wanted if line not in kept))
         await sim_recovery.load(cluster, 1, dump)
@@ -171,7 +174,9 @@ class Run:
     async def add_device(self, gateway: MortalGateway | None) -> None:
         random = self.random
         device = await self.drives.device(random.choice(list(FLAVOURS)))
-        self.users.append(user := DeviceUser(self.edits, self.drives, device, self.lone is not None))
+        self.users.append(
+            user := DeviceUser(self.edits, self.drives, device, self.lone is not None)
+        )
         device.link.fate, device.link.on_request = self.fate, self.on_request
         device.link.user.gateway = gateway or device.link.user.gateway
         device.meanwhile = partial(self.meanwhile, user)
@@ -291,7 +296,10 @@ def main() -> int:
     arguments, failed = parser.parse_args(), 0
     logging.basicConfig(level=logging.ERROR if arguments.story else logging.CRITICAL)
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
-    with ProcessPoolExecutor(min(arguments.jobs, len(seeds))) as pool:
+    young = (50_000,)  # runs make few reference cycles
+    with ProcessPoolExecutor(
+        min(arguments.jobs, len(seeds)), None, gc.set_threshold, young
+    ) as pool:
         results = pool.map(partial(run, story=arguments.story), seeds)
         for seed, wrong in zip(seeds, results, strict=True):
             failed += bool(wrong)

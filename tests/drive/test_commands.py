@@ -6,14 +6,11 @@ import json
 import os
 import re
 import shutil
-import subprocess
-import sys
-from contextlib import contextmanager
-from pathlib import Path
 from random import Random
 
 import pytest
 
+from tests.drive.laptops import Laptop
 from tests.local.driver import Local
 from tests.waiting import until
 
@@ -28,43 +25,6 @@ def gateway(tmp_path_factory):
         yield re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
     finally:
         local("down", "--force", "--purge", "--yes")
-
-
-class Laptop:
-    def __init__(self, home: Path, gateway) -> None:
-        self.folder, (self.url, self.token) = home / "Drive", gateway
-        self.variables = os.environ | {"XDG_CONFIG_HOME": str(home / "config")}
-
-    def command(self, *words):
-        return [sys.executable, "-m", "dfs.cli.main", "drive", *map(str, words)]
-
-    def attempt(self, *words):
-        return subprocess.run(
-            self.command(*words), env=self.variables, capture_output=True, text=True
-        )
-
-    def ok(self, *words) -> str:
-        done = self.attempt(*words)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    def begin(self, name: str) -> Laptop:
-        self.ok("login", self.url, "--token", self.token, "--device", name)
-        self.ok("add", self.folder)
-        return self
-
-    @contextmanager
-    def running(self):
-        with subprocess.Popen(self.command("run", "-q"), env=self.variables) as process:
-            try:
-                yield process
-            finally:
-                process.terminate()
-        assert process.returncode == 0
-
-    def files(self) -> dict[bytes, bytes]:
-        found = (path for path in self.folder.rglob("*") if ".dfs" not in path.parts)
-        return {bytes(p.relative_to(self.folder)): p.read_bytes() for p in found if p.is_file()}
 
 
 def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:

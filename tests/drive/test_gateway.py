@@ -7,9 +7,13 @@ import itertools
 
 import msgspec
 
+from dfs.client import snapshots
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.messages.feed import GetChanges
 from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
+from dfs.upgrade.levels import SYNC
+from master import upgrade
 from tests.gateway.web.site import ANN, BOB, Site, User, on_site
 from tests.support.web_login import Browser, logged_in, with_passwords
 
@@ -75,6 +79,19 @@ def test_sums_and_tables_need_the_right_to_read(tmp_path) -> None:
         fetched = await post(bob, "fetch", messages.Fetch(top, stamp(), [file], False))
         assert [one["error"] for one in msgspec.msgpack.decode(fetched.data)] == ["forbidden"]
         assert (await bob.ask("POST", "sync/batch", b"{}")).status == 400
+
+    on_site(tmp_path, work)
+
+
+def test_nothing_is_synced_below_the_level(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(upgrade, "HIGHEST", SYNC - 1)
+
+    async def work(site: Site) -> None:
+        top = int(await site.folder(ANN, "/ann/a"))
+        answer = await post(await site.user(ANN), "changes", messages.GetChanges(top, stamp()))
+        assert (answer.status, b"0.6.0" in answer.data) == (409, True)
+        await site.mount.cluster_call(GetChanges())
+        assert (await snapshots.create(site.mount, b"s", print)).snapshot.cursor is None
 
     on_site(tmp_path, work)
 

@@ -5,12 +5,16 @@ from __future__ import annotations
 import re
 from random import Random
 
+import pytest
 import trio
 
 from dfs.drive import trash
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes
+from dfs.messages.operations import SetAttributes, Unlink
+from dfs.namespace.records import key
+from dfs.namespace.tables import DENTRIES
+from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import Device, Drives, with_drives
 from tests.gateway.web.site import ANN, BOB
 from tests.support import sim_recovery
@@ -104,6 +108,19 @@ async def test_a_new_folder_with_a_reused_inode_is_no_rename(drives):
     assert one.inode("private").number == number
     await one.sync()
     assert (await drives.attributes("private")).inode != old.inode
+
+
+@on_drives
+async def test_a_second_write_within_one_tick_of_the_clock_is_seen(drives):
+    one = await drives.device("ntfs")
+    await drives.clock.sleep(1.001 - one.env.clock.wall_ns() % 10**9 / 1e9)
+    one.write("f", b"1")
+    before = one.inode("f").stat()
+    await one.sync()
+    one.write("f", b"2")
+    assert one.inode("f").stat() == before
+    await one.sync()
+    assert await drives.files() == {"f": b"2"}
 
 
 @on_drives
@@ -237,7 +254,7 @@ async def decide(device: Device, decision) -> None:
 
 
 @on_drives
-async def test_mass_removals_wait_in_both_directions_while_other_changes_go_on(drives):
+async def test_mass_removals_wait_in_both_directions_while_others_go_on(drives):
     files = {f"a/{n}": b"%d" % n for n in range(30)}
     one, two = await two_devices(drives, files)
     one.remove("a")
@@ -313,6 +330,47 @@ async def test_a_restored_laptop_overwrites_and_deletes_nothing(drives):
     two.remove("g")
     await two.sync()
     assert plain(two.files()) == wanted
+
+
+@on_drives
+async def test_an_upload_whose_id_was_lost_does_not_keep_its_folder(drives):
+    (one, _), lost = await two_devices(drives, {"a/f": b"f"}), ["answer"]
+    one.link.fate = lambda route: (0.001, "" if route != "/sync/uploads" else lost and lost.pop())
+    one.write("a/large", LARGE)
+    await one.sync()
+    one.remove("a")
+    await one.sync()
+    assert await drives.tree() == {}
+
+
+@pytest.mark.parametrize("inner", [(), ("a/f",)])
+def test_a_lost_answer_makes_no_conflict_with_oneself(tmp_path, inner):
+    async def work(drives):
+        one = await drives.device()
+        one.place("a/f")
+        for path in inner:
+            await one.sync()
+            one.write(path, b"f")
+        one.link.fate = lambda route: (0.001, "answer" * (route == "/sync/batch"))
+        await one.sync("offline")
+        one.link.fate = lambda route: (0.001, "")
+        one.remove("a")
+        one.write("a", b"now a file")
+        await one.sync()
+        assert await drives.tree() == one.folder.tree() == {b"a": b"now a file"}
+
+    with_drives(tmp_path, work)
+
+
+@on_drives
+async def test_what_a_repair_takes_away_returns_from_a_device(drives):
+    one, _ = await two_devices(drives, {"f": b"the last copy"})
+    await drives.site.mount.perform(Unlink(drives.home, b"f", ROOT))  # in place of the damage
+    await drives.site.mount.commit()
+    repair = MendRecords((RecordChange(DENTRIES, key(drives.home) + b"f", b"", b""),))
+    await drives.site.scene.cluster.leadership().leases.propose(repair)
+    await one.sync()
+    assert one.files() == await drives.files() == {"f": b"the last copy"}
 
 
 async def restored_cluster(drives):

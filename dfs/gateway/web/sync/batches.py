@@ -16,7 +16,7 @@ import trio
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.inheritance import for_another_group
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
-from dfs.files.user_files import CHANGE, stamp_of
+from dfs.files.user_files import CHANGE, HIDDEN, stamp_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web.api import uploads
@@ -193,11 +193,27 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
     if node.is_folder:
-        await scope.call.parts.uploads.leftovers.sweep(node.inode)
+        await _clear_hidden(scope, node.inode)
         expects = node.inode, (await scope.root.attributes(node.inode)).ctime_ns
         await scope.root.perform(RemoveDirectory(*where, expects, keep))
     else:
         await scope.root.perform(Unlink(*where, remove.version, keep))
+
+
+async def _clear_hidden(scope: Scope, folder: int) -> None:
+    """Remove leftovers, and the person's own uploads if nothing else is in the folder.
+
+    A device may never have heard the id of its upload. One that still wants it begins again.
+    """
+    store, is_hidden = scope.call.parts.uploads, False
+    await store.leftovers.sweep(folder)
+    async for entry in scope.root.listed(folder):
+        if not (is_hidden := entry.name.startswith(HIDDEN)):
+            break
+    if is_hidden:
+        async for id, upload in store.open.each(f"{scope.call.principal.account.uid}-"):
+            if upload.folder == folder:
+                await store.purge(id)
 
 
 ROUTES = (Route("POST", f"{API}/sync/batch", batch, "Sync: many changes", bytes, bytes),)

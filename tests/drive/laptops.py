@@ -1,0 +1,94 @@
+"""Devices that run the real `dfs drive`, and a link to their gateway that can be cut."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+
+def files_below(top: Path) -> dict[bytes, bytes]:
+    found = (path for path in top.rglob("*") if not any(p.startswith(".dfs") for p in path.parts))
+    return {bytes(path.relative_to(top)): path.read_bytes() for path in found if path.is_file()}
+
+
+class Laptop:
+    def __init__(self, home: Path, gateway) -> None:
+        self.folder, (self.url, self.token) = home / "Drive", gateway
+        self.variables = os.environ | {"XDG_CONFIG_HOME": str(home / "config")}
+        self._process: subprocess.Popen | None = None
+
+    def command(self, *words):
+        return [sys.executable, "-m", "dfs.cli.main", "drive", *map(str, words)]
+
+    def attempt(self, *words):
+        how = {"env": self.variables, "capture_output": True, "text": True, "timeout": 200}
+        return subprocess.run(self.command(*words), check=False, **how)
+
+    def ok(self, *words) -> str:
+        done = self.attempt(*words)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def begin(self, name: str, *path: str) -> Laptop:
+        self.ok("login", self.url, "--token", self.token, "--device", name)
+        self.ok("add", self.folder, *path)
+        return self
+
+    def synced(self) -> dict:
+        """Sync, and return the status."""
+        (status,) = json.loads(self.attempt("status", "--wait", "--json").stdout)
+        return status
+
+    @contextmanager
+    def running(self):
+        self.restart()
+        try:
+            yield self
+        finally:
+            self._process.terminate()
+            code = self._process.wait(60)
+        assert code == 0
+
+    def restart(self) -> None:
+        """Kill the client, and start another."""
+        if self._process is not None:
+            assert self._process.poll() in (None, 0), "the client has crashed"
+            self._process.kill()
+            self._process.wait()
+        self._process = subprocess.Popen(self.command("run", "-q"), env=self.variables)
+
+    def files(self) -> dict[bytes, bytes]:
+        return files_below(self.folder)
+
+
+class Link(socketserver.ThreadingTCPServer):
+    """Passes connections on to a port on loopback, unless it `is_cut`."""
+
+    daemon_threads = True
+
+    def __init__(self, port: int) -> None:
+        super().__init__(("127.0.0.1", 0), None)
+        self._port, self.is_cut = port, False
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def finish_request(self, near, _) -> None:
+        with suppress(OSError), socket.create_connection(("127.0.0.1", self._port)) as far:
+            while not self.is_cut:
+                for source in select.select([near, far], [], [], 0.1)[0]:
+                    if not (data := source.recv(1 << 18)):
+                        return
+                    (far if source is near else near).sendall(data)
+
+    def __exit__(self, *_) -> None:
+        self.is_cut = True
+        self.shutdown()
+        self.server_close()
