@@ -70,7 +70,8 @@ def run(*words, cwd: Path | None = None) -> str:
 
 
 def edit_with_vim(path: Path, line: str) -> None:
-    run("vim", "-u", "NONE", "-N", "-i", "NONE", "-es", "+set writebackup", f"+$put ='{line}'", "+wq", path)  # fmt: skip
+    options = "-u", "NONE", "-N", "-i", "NONE", "-es", "+set writebackup"
+    run("vim", *options, f"+$put ='{line}'", "+wq", path)
 
 
 def save_with_libreoffice(folder: Path, text: str, scratch: Path) -> None:
