@@ -130,16 +130,17 @@ def is_listening(port: int) -> bool:
 
 
 def cluster(stack: ExitStack, work: Path) -> tuple[int, str]:
-    """Start one, with the directory /bench. Returns its gateway's port and a token."""
+    """Start one. Returns its gateway's port and a token."""
     stack.callback(local, work / "root", "down", "--force", "--purge", "--yes")
     printed = local(work / "root", "up", "--web", "--mount", str(work / "mount"))
-    (work / "mount" / "bench").mkdir()
     url, token = re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
     return int(url.rpartition(":")[2]), token
 
 
 def device(folder: Path, port: int, token: str, path: str = "/bench") -> dict[str, str]:
     """Log in, and return the device's environment."""
+    (shared := folder.parent / f"mount{path}").mkdir(exist_ok=True)
+    shared.chmod(0o777)
     variables = os.environ | {"XDG_CONFIG_HOME": f"{folder}.config"}
     call(*DFS, "login", f"http://127.0.0.1:{port}", "--token", token, env=variables)
     call(*DFS, "add", folder, path, env=variables)
@@ -299,7 +300,6 @@ def scale(work: Path, files: int) -> bool:
         port, token = cluster(stack, work)
         for count in (files, 10 * files):
             print(f"measuring {count} files …", file=sys.stderr)
-            (work / "mount" / str(count)).mkdir()
             make_files(work / f"a{count}", count)
             a, b = (device(work / f"{name}{count}", port, token, f"/{count}") for name in "ab")
             columns.append(found := {})

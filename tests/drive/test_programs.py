@@ -59,6 +59,7 @@ def cluster(tmp_path):
     try:
         made.up()
         made.work.mkdir()
+        made.work.chmod(0o777)
         yield made
     finally:
         made("down", "--force", "--purge", "--yes")
@@ -175,6 +176,8 @@ def fill(cluster: Cluster) -> None:
     (cluster.work / "a").mkdir()
     for name, data in FILES.items():
         (cluster.work / name.decode()).write_bytes(data)
+    for path in cluster.work.rglob("*"):
+        path.chmod(0o777 if path.is_dir() else 0o666)
     assert cluster.rest("GET", "/files?path=/work/g")["size"] == 1
 
 
