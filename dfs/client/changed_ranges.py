@@ -6,7 +6,7 @@ Chunks that both share are not read. The others are read on both sides, and comp
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.common import ROOT
@@ -19,8 +19,15 @@ READ_BYTES = 4 << 20
 Range = tuple[int, int]  # offset and length
 
 
-async def changed_ranges(client: Client, old: int, new: int) -> list[Range]:
-    """Return what to copy from the new inode to a copy of the old one that has got its size."""
+class Delta(NamedTuple):
+    """A copy of the old file becomes the new one if it gets this size, and these ranges of it."""
+
+    size_bytes: int
+    ranges: list[Range]
+
+
+async def changed_ranges(client: Client, old: int, new: int) -> Delta:
+    """Compare two inodes."""
     found = list[Range]()
     async with AsyncExitStack() as stack:
         files = []
@@ -36,7 +43,7 @@ async def changed_ranges(client: Client, old: int, new: int) -> list[Range]:
                 for at in range(0, length, BLOCK_BYTES):
                     if before[at : at + BLOCK_BYTES] != after[at : at + BLOCK_BYTES]:
                         _add(found, start + at, min(BLOCK_BYTES, length - at))
-    return found
+    return Delta(size_bytes, found)
 
 
 async def _other_chunks(client: Client, old: int, new: int, size_bytes: int) -> list[int]:

@@ -5,8 +5,8 @@ walk sees each directory at another time. So a `Follower` works in rounds. It re
 end, lists the directories of which it lacks names, and repeats both until it lacks none. Then it
 has the tree as it was at one moment, that of its cursor, and reports what has changed.
 
-A follower that begins at a cursor does not walk the tree. The leader sends it the names above each
-change, and it forgets them after the round. Only if the leader cannot does it learn all names.
+A follower that begins at a cursor does not walk the tree in its first round, if the leader can send
+it the names above each change.
 
 A directory that moves within the top is one name that is gone and one that is new. A directory that
 comes from outside is reported with all that is below it. A follower that begins at a cursor cannot
@@ -165,7 +165,7 @@ class Follower:
             await self._complete([_TOP])
             end = await self._catch_up(Cursor(answer.feed, answer.number))
         else:
-            end = await self._catch_up_anew(cursor)
+            end = await self._catch_up_anew(cursor, walks=False)
         for change in self._end_round():
             if cursor or change.attributes:
                 yield change
@@ -176,8 +176,10 @@ class Follower:
 
         `waits`: for a moment, if there are none.
         """
-        catch_up = self._catch_up if self._knows_all else self._catch_up_anew
-        self.cursor = await catch_up(self.cursor, waits)
+        if self._knows_all:
+            self.cursor = await self._catch_up(self.cursor, waits)
+        else:
+            self.cursor = await self._catch_up_anew(self.cursor, walks=True)
         return self._end_round()
 
     @property
@@ -187,12 +189,14 @@ class Follower:
 
     # -- the feed
 
-    async def _catch_up_anew(self, cursor: Cursor, waits: bool = False) -> Cursor:
+    async def _catch_up_anew(self, cursor: Cursor, *, walks: bool) -> Cursor:
         """Like `_catch_up`, without knowing where any directory was before."""
-        self._known, self._knows_all = _Known(self._top), False
+        self._known, self._knows_all = _Known(self._top), walks
         await self._find_top()
+        if walks:
+            await self._complete([_TOP])
         self._names.clear()
-        cursor = await self._catch_up(cursor, waits)
+        cursor = await self._catch_up(cursor)
         if not self._is_root:
             self._note_all_below(self._within())
         return cursor

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from dfs.drive.nodes import Remote
 from dfs.drive.seams import Random, Transport
-from dfs.drive.state import State
+from dfs.drive.state import MADE, State
 from dfs.errors import Code, Failure
 from dfs.sync import messages
 from dfs.sync.messages import Stamp
@@ -57,6 +57,8 @@ class Api:
         known = self._state.setting(REPAIRS, int, -1)
         fields = cursor, None if known < 0 else known
         found = await self._stamped("changes", messages.GetChanges, messages.Changes, *fields)
+        if found.made:
+            self._state.set_setting(MADE, found.made)
         if known < 0:
             self._state.set_setting(REPAIRS, found.repairs)
         return found

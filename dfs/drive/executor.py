@@ -87,6 +87,8 @@ class Executor:
     def _is_current(self, step: Step) -> bool:
         pairs, places = self._state.pairs, (step.at, getattr(step, "to", step.at))
         is_paired = not getattr(step, "key", 0) or getattr(step, "key", 0) in pairs
+        if isinstance(step, steps.MakeFolder):
+            is_paired = self._state.paired[1 - step.side].get(step.other, 0) == step.key
         return is_paired and all(
             not at.pair or (at.pair in pairs and pairs[at.pair].keys == at.keys) for at in places
         )
@@ -207,7 +209,7 @@ def _urgency(step: Step) -> int:
         return 3
     if isinstance(step, Upload | Download):
         return 2 if step.replaces is None else 1
-    return 0
+    return -1 if isinstance(step, steps.MakeFolder) else 0
 
 
 def _batches(small: Iterable[S]) -> Iterator[list[S]]:

@@ -25,7 +25,7 @@ from dfs.drive.nodes import (
     Spot,
     Synced,
 )
-from dfs.drive.state import State
+from dfs.drive.state import MADE, State
 from dfs.drive.steps import At, KeepBoth, MakeFolder, MoveFolder, RemoveFolder, SetPair, Step, Wait
 
 ASIDE = b".dfs-moving-%d-%d"  # the name of a folder that had to make way before it could move
@@ -193,26 +193,40 @@ class FolderPlans:
     def for_new(self, side: int, at: At, new: int) -> list[Step]:
         """Return the steps for a folder of that side which is not synced."""
         other = 1 - side
+        if model := self._model(side, at):
+            return [self._pairing(at, side, new, model)]
+        if steps := self._for_copy(side, at, new):
+            return steps
         there = self._trees[other].get(at.on(other))
-        model = self._model(side, at)
-        is_new = there is not None and there.key and there.key not in self._state.paired[other]
-        if there is not None and is_new and not self._model(other, at):
-            model = model or there.key
-        if not model:
-            return (
-                [Wait(at)] if is_new else self.obstacles(other, at) or [MakeFolder(at, other, new)]
-            )
-        keys = _keys(side, new, model)
+        if there is not None and there.key and there.key not in self._state.paired[other]:
+            is_taken = self._model(other, at) or self._for_copy(other, at, there.key)
+            return [Wait(at) if is_taken else self._pairing(at, side, new, there.key)]
+        return self.obstacles(other, at) or [MakeFolder(at, other, new)]
+
+    def _pairing(self, at: At, side: int, own: int, other: int) -> SetPair:
+        keys = _keys(side, own, other)
         remote = self._trees[REMOTE].folders.get(keys[REMOTE])
-        return [SetPair(at, 0, Pair(keys, at.spot, remote and remote.permissions))]
+        return SetPair(at, 0, Pair(keys, at.spot, None if remote is None else remote.permissions))
 
     def _model(self, side: int, at: At) -> int:
-        """Return the folder of which the client itself has made a copy there, or 0 (D4)."""
-        made = self._state.note(at.local).made
-        is_own = (
-            made is not None and made[0] == side and made[1] not in self._state.paired[1 - side]
-        )
-        return made[1] if made and is_own else 0
+        """If the client has made the new folder there, return the one that it has copied (D4)."""
+        model = self._state.model_at(side, at.spot)
+        node = self._trees[side].get(at.on(side)) if model else None
+        if node is None or not node.key or node.problem or node.key in self._state.paired[side]:
+            return 0
+        is_own = side == LOCAL or node.key in self._state.setting(MADE, list[int], [])
+        return model if is_own and model not in self._state.paired[1 - side] else 0
+
+    def _for_copy(self, side: int, at: At, model: int) -> list[Step]:
+        """Return the steps if the client has already made a copy of that new folder (D4)."""
+        spot, tree = self._state.made_for(1 - side, model), self._trees[1 - side]
+        if spot is None or spot[0] not in self._pairs:
+            return []
+        place = self.at(spot).on(1 - side)
+        if place in tree.unsure:
+            return [Wait(at)]
+        copy = tree.get(place) if self._model(1 - side, self.at(spot)) else None
+        return [] if copy is None else [self._pairing(self.at(spot), side, model, copy.key)]
 
     # -- making way
 

@@ -19,7 +19,7 @@ from dfs.drive import reading, steps
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
 from dfs.drive.names import conflict_name
-from dfs.drive.nodes import LOCAL, REMOTE, Local, Note, Place, Remote, Synced
+from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Synced
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Name, Stat
@@ -95,8 +95,9 @@ class LocalSteps:
         if isinstance(step, steps.SetPair) and step.pair is None:
             state.forget_pair(step.key)
         elif isinstance(step, steps.SetPair) and step.pair is not None:
-            state.set_pair(step.key or state.new_key(), step.pair)
-            state.set_made(step.at.local, None)
+            owners = {state.paired[side].get(step.pair.keys[side], step.key) for side in SIDES}
+            if owners == {step.key}:  # else an earlier step has paired one of the folders
+                state.set_pair(step.key or state.new_key(), step.pair)
         elif isinstance(step, steps.Inherit):
             note = replace(state.note(step.at.local), permissions=step.permissions)
             state.set_note(step.at.local, note)
@@ -233,8 +234,8 @@ class LocalSteps:
             case steps.RemoveFolder():
                 return partial(self._remove_folder, step)
         assert isinstance(step, steps.MakeFolder), step
-        state.set_made(at.local, (LOCAL, step.other))
-        return partial(self._make_folder, at)
+        state.set_made(LOCAL, step.other, at.spot)
+        return partial(self._make_folder, step)
 
     def _remove(self, step: steps.RemoveFile, trashed: Name) -> None:
         at = step.at
@@ -282,12 +283,12 @@ class LocalSteps:
         local = local if bit is None else replace(local, is_executable=now.is_executable)
         self._state.set_synced(step.at.spot, replace(step.synced, local=local, remote=step.remote))
 
-    def _make_folder(self, at: At) -> None:
-        self._scanner.doubt(at.local)
+    def _make_folder(self, step: steps.MakeFolder) -> None:
+        self._scanner.doubt(step.at.local)
         try:
-            self._folder.make_directory(self._state.name(at.local))
+            self._folder.make_directory(self._state.name(step.at.local))
         except OSError:
-            self._state.set_made(at.local, None)
+            self._state.set_made(LOCAL, step.other, None)
             raise
 
     def _remove_folder(self, step: steps.RemoveFolder) -> None:

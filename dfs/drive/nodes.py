@@ -106,11 +106,9 @@ class Note(Record, frozen=True):
     """What the client has begun for a local name, so that it recognizes its own work (D4).
 
     `sent`: versions that the cluster may have got. `fetched`: the sums of files that may have got
-    the name here, each with what is synced then. `permissions`: those of its original. `made`: the
-    side on which a folder may have been made, and the key of its model on the other side.
+    the name here, each with what is synced then. `permissions`: those of its original.
     """
 
     sent: tuple[Local, ...] = ()
     fetched: tuple[tuple[bytes, Synced], ...] = ()
     permissions: Permissions | None = None
-    made: tuple[int, int] | None = None

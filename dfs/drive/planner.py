@@ -73,7 +73,7 @@ class _Planner:
                 self._find_move(seen, seen.synced)
         found, spots, pairs = dict[Step, None](), [], []
         for seen in self._seen:
-            some = self._decided.get(seen.at.spot) or self._for_spot(seen)
+            some = self._for_moved(seen) if seen.at.spot in self._decided else self._for_spot(seen)
             found |= dict.fromkeys(some)
             if not some:
                 spots.append(seen.at.spot)
@@ -111,11 +111,19 @@ class _Planner:
             if any(node and node.problem not in (IGNORED, EXCLUDED) for node in (local, remote)):
                 return [Wait(at, problem)]
             return [] if synced is None else [Agree(at, None)]  # or its removal would count later
-        found = self._for_files(at, _file(local), _file(remote), synced)
+        return self._for_files(at, _file(local), _file(remote), synced) + self._for_folders(seen)
+
+    def _for_moved(self, seen: _Seen) -> list[Step]:
+        """A move may wait for a new folder that has the very name that the file gets."""
+        is_known = all(self._is_known(seen.at, side) for side in SIDES)
+        return self._decided[seen.at.spot] + (self._for_folders(seen) if is_known else [])
+
+    def _for_folders(self, seen: _Seen) -> list[Step]:
+        found = list[Step]()
         for side in SIDES:
             node = seen.on(side)
-            if node is not None and node.key and node.key not in self._state.paired[side]:
-                found += self._folders.for_new(side, at, node.key)
+            if node and node.key and not node.problem and node.key not in self._state.paired[side]:
+                found += self._folders.for_new(side, seen.at, node.key)
         return found
 
     def _for_excluded(self, seen: _Seen) -> list[Step]:

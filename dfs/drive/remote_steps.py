@@ -72,7 +72,7 @@ class RemoteSteps:
                 return messages.Remove(*at.remote, (id, 0), with_folder)
         assert isinstance(step, steps.MakeFolder), step
         known = state.pairs[step.key].permissions if step.key else state.permissions(at.local)
-        state.set_made(at.local, (REMOTE, step.other))
+        state.set_made(REMOTE, step.other, at.spot)
         return messages.MakeFolder(*at.remote, known)
 
     def _note_sent(self, place: Place, local: Local) -> None:
@@ -124,8 +124,6 @@ class RemoteSteps:
     def _refused(self, step: Step, change: messages.Change, result: messages.Result) -> None:
         if isinstance(step, steps.RemoveFile):
             self._state.set_synced(step.at.spot, step.synced)
-        if isinstance(step, steps.MakeFolder):
-            self._state.set_made(step.at.local, None)
         if isinstance(change, messages.Move) and result.error in ("other_quota", "other_share"):
             self.unmovable.add(change.id)
         else:

@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 from msgspec.msgpack import encode
-from msgspec.structs import replace
 
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
@@ -42,6 +41,7 @@ CREATE TABLE synced (pair, name, synced, base, PRIMARY KEY (pair, name)) WITHOUT
 CREATE INDEX by_base ON synced (base) WHERE base IS NOT NULL;
 CREATE TABLE bases (sum BLOB PRIMARY KEY, data);
 CREATE TABLE notes (folder, name, note, PRIMARY KEY (folder, name)) WITHOUT ROWID;
+CREATE TABLE made (side, model, pair, name, UNIQUE (side, model), UNIQUE (side, pair, name));
 CREATE TABLE dirty (pair, name, PRIMARY KEY (pair, name)) WITHOUT ROWID;
 -- See `dfs.drive.trash`.
 CREATE TABLE trash (name BLOB PRIMARY KEY, due_ns, size_bytes, record);
@@ -50,6 +50,7 @@ PRAGMA application_id = {MAGIC};
 PRAGMA user_version = {VERSION};
 COMMIT;
 """
+MADE = "made"  # a setting: the ids of the folders that the last unanswered batch has made
 _SYNCED, _NOTE = msgspec.msgpack.Decoder(Synced), msgspec.msgpack.Decoder(Note)
 _NO_NOTE = Note()
 
@@ -143,9 +144,21 @@ class State:
         else:
             self.run("REPLACE INTO notes VALUES (?, ?, ?)", (*place, encode(note)))
 
-    def set_made(self, place: Place, made: tuple[int, int] | None) -> None:
-        """See `Note.made`."""
-        self.set_note(place, replace(self.note(place), made=made))
+    def set_made(self, side: int, model: int, spot: Spot | None) -> None:
+        """Note where the client may have made a copy of a folder of the other side (D4)."""
+        self.run("DELETE FROM made WHERE side=? AND model=?", (side, model))
+        if spot is not None:
+            self.run("REPLACE INTO made VALUES (?, ?, ?, ?)", (side, model, *spot))
+
+    def made_for(self, side: int, model: int) -> Spot | None:
+        query = "SELECT pair, name FROM made WHERE side=? AND model=?"
+        spot: Spot | None = self.run(query, (side, model)).fetchone()
+        return spot
+
+    def model_at(self, side: int, spot: Spot) -> int:
+        query = "SELECT model FROM made WHERE side=? AND pair=? AND name=?"
+        row = self.run(query, (side, *spot)).fetchone()
+        return 0 if row is None else int(row[0])
 
     def permissions(self, place: Place) -> Permissions | None:
         """Return those of the original of a local name that is new to the cluster."""
@@ -164,6 +177,8 @@ class State:
 
     def tidy_notes(self) -> None:
         """Remove the notes of work that has come to nothing."""
+        if self.run("SELECT 1 FROM made").fetchone():
+            self.run("DELETE FROM made")
         for place in self.run("SELECT folder, name FROM notes").fetchall():
             if self.local.get(place) is None:
                 self.set_note(place)
@@ -180,6 +195,7 @@ class State:
                 if old is not None and old.keys[side] != pair.keys[side]:
                     self._unpair(side, old)
                 paired[pair.keys[side]] = key
+                self.set_made(1 - side, pair.keys[side], None)
             self._set_all_dirty(key)
 
     def forget_pair(self, key: int) -> None:

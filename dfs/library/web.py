@@ -227,13 +227,14 @@ class WebFeed:
     async def more(self, *, waits: bool = False) -> list[Change]:
         backend, about = self._backend, quoted(self._top)
         under, cursor = (await backend.stat(self._top)).inode, self.cursor
-        names, has_more = dict[tuple[int, str], int](), True
+        names, has_more = dict[tuple[int, bytes], int](), True
         while has_more:
             query: dict[str, str | int] = {"under": under, "cursor": cursor}
             query["wait"], waits = int(waits), False
             page = await backend.rest.call("GET", "/sync/delta", query, about=about)
             for one in page["changes"]:
-                names[int(one["parent_folder_id"]), one["file_name"]] = int(one["file_id"])
+                name = b64decode(one.get("name_bytes", "")) or one["file_name"].encode()
+                names[int(one["parent_folder_id"]), name] = int(one["file_id"])
             cursor, has_more = page["next_cursor"], page["has_more"]
         found = await (self._described(names) if self.cursor else self._everything())
         self.cursor = cursor
@@ -245,16 +246,16 @@ class WebFeed:
             async for one in walk(self._backend, self._top, _UnlessGone())
         ]
 
-    async def _described(self, names: dict[tuple[int, str], int]) -> list[Change]:
+    async def _described(self, names: dict[tuple[int, bytes], int]) -> list[Change]:
         found, directories = list[Change](), dict[int, bytes | None]()
         for (parent, name), inode in names.items():
             if parent not in directories:
                 directories[parent] = await self._path_of(parent)
             if (directory := directories[parent]) is not None:
-                path = join(directory, name.encode())
+                path = join(directory, name)
                 now = await find_or_none(self._backend, path)
                 found.append(Change(os.fsdecode(path), parent, now.inode if now else inode, now))
-        return found
+        return sorted(found, key=lambda one: one.stat is not None)
 
     async def _path_of(self, directory: int) -> bytes | None:
         """None if the directory has gone meanwhile, which the next changes report."""

@@ -88,6 +88,7 @@ class Changes(Struct):
     may_change: bool  # whether the top is more than a share for viewing
     path: bytes  # of the top
     repairs: Number
+    made: list[Number]  # the folders that a batch after the stamp's `seen` has made
 
 
 class Wait(Struct):

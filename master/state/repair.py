@@ -72,6 +72,7 @@ _OF_SNAPSHOTS = (
 LEVEL = 3  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
 _OF_PACKS = (packs.PACKS, packs.USES, packs.HOOKS, packs.OBJECTS)
+_OF_FILES = (names.DENTRIES, names.EXTENTS, names.CONTENTS)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
     "nlink",
@@ -95,7 +96,7 @@ def repair_records(transaction: Transaction, command: MendRecords) -> Done:
     if len(frozenset(a.inode for a in command.adjust)) < len(adjusted):
         raise Failure(Code.BAD_MESSAGE, "an inode is adjusted twice")
     effects.keep_for_snapshots(transaction, _for_snapshots(command))
-    if any(change.table in ROW_TABLES for change in command.changes):
+    if any(change.table in _OF_FILES and change.before for change in command.changes):
         feed.count_repair(transaction.tables)
     if level_at_least(transaction.tables, LEVEL):
         _update_indexes(transaction, command)

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from random import Random
 
 import pytest
 import trio
 
-from dfs.drive import trash
+from dfs.drive import mass_removals, scanner, state, trash
+from dfs.drive.local_steps import LocalSteps
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes, Unlink
+from dfs.messages.operations import Rename, SetAttributes, Unlink
 from dfs.namespace.records import key
 from dfs.namespace.tables import DENTRIES
+from master.state import feed
 from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import Device, Drives, with_drives
+from tests.drive.fake_folder import FakeFolder
 from tests.gateway.web.site import ANN, BOB
+from tests.simulation.taps import Taps
 from tests.support import sim_recovery
 
 LARGE = Random(1).randbytes(6 << 20)
@@ -362,12 +368,47 @@ def test_a_lost_answer_makes_no_conflict_with_oneself(tmp_path, inner):
     with_drives(tmp_path, work)
 
 
+@pytest.mark.parametrize("lost", ["request", "answer"])
+def test_only_ones_own_new_folder_follows_a_rename(tmp_path, lost):
+    async def work(drives):
+        one = await drives.device()
+        one.write("new/f", b"private")
+        one.link.fate = lambda route: (0.001, lost * (route == "/sync/batch"))
+        await one.sync("offline")
+        one.link.fate = lambda route: (0.001, "")
+        one.move("new", "private")
+        if lost == "request":
+            await drives.site.folder(ANN, "/ann/new")
+            await drives.site.mount.commit()
+        await one.sync()
+        others = {b"new": None} if lost == "request" else {}
+        assert await drives.tree() == {b"private": None, b"private/f": b"private", **others}
+
+    with_drives(tmp_path, work)
+
+
+@on_drives
+async def test_a_folder_that_is_renamed_as_it_arrives_is_not_doubled(drives):
+    one, folder = await drives.device(), int(await drives.site.folder(ANN, "/ann/new"))
+    await drives.site.mount.commit()
+    one.folder.on_event = lambda path: path == b"new" and one._scope.cancel()
+    assert await one.run(once=True) is None
+    one.folder.on_event = lambda path: None
+    await drives.site.mount.perform(Rename(drives.home, b"new", drives.home, b"named", 0, ROOT))
+    await drives.site.mount.commit()
+    await one.sync()
+    assert await drives.tree() == one.folder.tree() == {b"named": None}
+    assert (await drives.attributes("named")).inode == folder
+
+
 @on_drives
 async def test_what_a_repair_takes_away_returns_from_a_device(drives):
     one, _ = await two_devices(drives, {"f": b"the last copy"})
     await drives.site.mount.perform(Unlink(drives.home, b"f", ROOT))  # in place of the damage
     await drives.site.mount.commit()
-    repair = MendRecords((RecordChange(DENTRIES, key(drives.home) + b"f", b"", b""),))
+    at = key(ROOT_INODE) + b"bob"
+    row = drives.site.scene.cluster.leading().tables.get(DENTRIES, at)
+    repair = MendRecords((RecordChange(DENTRIES, at, row, row),))
     await drives.site.scene.cluster.leadership().leases.propose(repair)
     await one.sync()
     assert one.files() == await drives.files() == {"f": b"the last copy"}
@@ -394,3 +435,69 @@ async def restored_cluster(drives):
 def test_a_restored_cluster_deletes_nothing(tmp_path, expected_logs):
     expected_logs("")
     with_drives(tmp_path, restored_cluster)
+
+
+# -- mutants of the rules
+
+
+def note_no_new_folder(taps: Taps) -> None:
+    """D4"""
+    taps.replace(state.State, "set_made", lambda *_: None)
+
+
+def take_unreadable_for_empty(taps: Taps) -> None:
+    """D5"""
+
+    def names(original, self, directory):
+        try:
+            return original(self, directory)
+        except PermissionError:
+            return []
+
+    taps.around(FakeFolder, "names", names)
+
+
+def hold_no_removal(taps: Taps) -> None:
+    """D6"""
+    taps.replace(mass_removals.MassRemovals, "_is_mass", lambda *_: False)
+
+
+def count_no_repair(taps: Taps) -> None:
+    """D7"""
+    taps.replace(feed, "count_repair", lambda tables: None)
+
+
+def go_by_inodes_alone(taps: Taps) -> None:
+    """D8"""
+    taps.replace(scanner.Scanner, "_has_same_file", lambda *_: True)
+
+
+def trust_the_times(taps: Taps) -> None:
+    """D9"""
+    taps.edit(scanner.Scanner._take_file, "not (old.is_racy or is_hinted)", "True")
+
+
+def replace_a_taken_name(taps: Taps) -> None:
+    """D10"""
+    taps.edit(FakeFolder._free, "raise error(errno.EEXIST)", "pass")
+    taps.replace(LocalSteps, "present", lambda *_: None)
+
+
+# These lose no line, or only in an order of events that seeds rarely reach.
+BY_SCENARIO = {
+    note_no_new_folder: partial(test_a_lost_answer_makes_no_conflict_with_oneself, inner=()),
+    take_unreadable_for_empty: test_what_is_unknown_causes_nothing_and_is_named,
+    hold_no_removal: test_mass_removals_wait_in_both_directions_while_others_go_on,
+    count_no_repair: test_what_a_repair_takes_away_returns_from_a_device,
+    go_by_inodes_alone: test_a_new_folder_with_a_reused_inode_is_no_rename,
+    trust_the_times: test_a_second_write_within_one_tick_of_the_clock_is_seen,
+    replace_a_taken_name: test_names_that_do_not_fit_are_skipped,
+}
+
+
+@pytest.mark.parametrize("plant", BY_SCENARIO, ids=lambda plant: plant.__name__)
+def test_a_scenario_finds_a_mutant(plant, tmp_path) -> None:
+    with Taps() as taps:
+        plant(taps)
+        with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
+            BY_SCENARIO[plant](tmp_path)

@@ -17,7 +17,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.client import diff, snapshots
-from dfs.client.changed_ranges import Range, changed_ranges
+from dfs.client.changed_ranges import Delta, changed_ranges
 from dfs.client.feed import Cursor
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
@@ -210,21 +210,20 @@ async def diff_command(
     _must_be_root(session, "compares snapshots")
     known = await snapshots.listed(session.client)
     sides = [snapshots.named(known, os.fsencode(name)) for name in (start, end) if name is not None]
-    top = b"" if path is None else posixpath.normpath(await in_cluster(session, path))
-    top = posixpath.join(b"/", top.strip(b"/"), b"")
+    given = b"" if path is None else await in_cluster(session, path)
+    top = posixpath.join(posixpath.normpath(b"/" + given.lstrip(b"/")), b"")
     fields, lines = [], []
     for one in await diff.details(session.client.cluster_call, *(side.number for side in sides)):
         if (one.difference.path + b"/").startswith(top):
-            changed = await _ranges(session, sides, one) if ranges else None
-            fields.append(_detail_as_dict(one, changed, renames=renames))
-            lines.append(_detail_as_line(one, changed, renames=renames))
+            shown = one if renames else one._replace(origin=b"")
+            changed = await _ranges(session, sides, shown) if ranges else None
+            fields.append(_detail_as_dict(shown, changed, renames=renames))
+            lines.append(_detail_as_line(shown, changed))
     output.result(fields, lines, as_json)
 
 
-async def _ranges(
-    session: CommandSession, sides: list[Snapshot], one: diff.Detail
-) -> list[Range] | None:
-    """Compare a file with what it was under its old name, or else with what had its name."""
+async def _ranges(session: CommandSession, sides: list[Snapshot], one: diff.Detail) -> Delta | None:
+    """Compare a file with what it was at its origin, or else with what had its name."""
     before = one.after if one.origin else one.before
     if not (before and one.after and stat.S_ISREG(one.difference.mode)):
         return None
@@ -238,19 +237,23 @@ async def _ranges(
     return None
 
 
-def _detail_as_dict(one: diff.Detail, ranges: list[Range] | None, *, renames: bool) -> object:
+def _detail_as_dict(one: diff.Detail, delta: Delta | None, *, renames: bool) -> object:
     path, how, mode = one.difference
     fields: dict[str, Any] = {"path": os.fsdecode(path), "how": how, "kind": output.kind(mode)}
     if renames:
         fields |= {"inode": one.after or one.before, "from": os.fsdecode(one.origin) or None}
-    return fields if ranges is None else fields | {"ranges": ranges}
+    return fields if delta is None else fields | delta._asdict()
 
 
-def _detail_as_line(one: diff.Detail, ranges: list[Range] | None, *, renames: bool) -> str:
+def _detail_as_line(one: diff.Detail, delta: Delta | None) -> str:
     path, how, mode = one.difference
-    line = f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"
-    line += f"  (from {output.shown(one.origin)})" if renames and one.origin else ""
-    return line + "".join(f"  [{at}, {at + length})" for at, length in ranges or ())
+    parts = [f"{SIGNS[how]} {output.shown(path.rstrip(b'/'))}{'/' * stat.S_ISDIR(mode)}"]
+    if one.origin:
+        parts.append(f"(from {output.shown(one.origin)})")
+    if delta is not None:
+        parts += [f"[{at}, {at + length})" for at, length in delta.ranges]
+        parts.append(f"size {delta.size_bytes}")
+    return "  ".join(parts)
 
 
 def _must_be_root(session: CommandSession, does: str) -> None:

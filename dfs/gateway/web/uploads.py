@@ -55,6 +55,7 @@ class Upload(msgspec.Struct, frozen=True, omit_defaults=True):
     wish: SaveOptions  # the name is part of the stored format
     hashes: dict[int, str] = {}
     state: Literal["open", "closed", "sealed"] = "open"
+    is_of_device: bool = False  # a sync client has begun it, and can begin it again
 
     @property
     def chunk_bytes(self) -> int:

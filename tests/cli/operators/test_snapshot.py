@@ -61,7 +61,7 @@ def test_a_diff_has_renames_ranges_and_a_path(dfs: Dfs) -> None:
     gone, moved = dfs.json(*options, ":/a")
     assert (moved["from"], moved["inode"]) == (gone["path"], gone["inode"])
     assert moved["ranges"] == [[0, 131_072]]
-    assert dfs.ok(*options, ":/ab") == [f"M {dfs.here}/ab  [0, 5)"]
+    assert dfs.ok(*options, ":/ab") == [f"M {dfs.here}/ab  [0, 5)  size 5"]
     *lines, _ = map(json.loads, dfs.ok("changes", ":/a", "--since", cursor))
     assert [line["path"] for line in lines] == [gone["path"], f"{dfs.here}/a", moved["path"]]
     dfs.ok("snapshot", "remove", "base")

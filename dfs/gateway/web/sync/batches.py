@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import stat
+from itertools import groupby
 
 import trio
 
@@ -38,16 +39,24 @@ from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
 
 async def batch(call: Call) -> Response:
     wanted = await body_of(call, messages.Batch)
-    scope, results = await Scope.of(call, wanted.top), []
-    async with scope.stamped(wanted.stamp):
-        for change in wanted.changes:
-            try:
-                results.append(Result(await _carry_out(scope, change)))
-            except (Failure, WebError) as error:
-                refusal = refusal_of(error)
-                results.append(Result(None, refusal.code, f"{refusal.message} {refusal.help}"))
-            await trio.lowlevel.checkpoint()
+    scope, results, made = await Scope.of(call, wanted.top), [], list[int]()
+    async with scope.stamped(wanted.stamp) as stamp:
+        for kind, changes in groupby(wanted.changes, type):
+            some = [await _result(scope, change) for change in changes]
+            results += some
+            if kind is MakeFolder:
+                made += [one.node.id for one in some if one.node]
+                await stamp.note_made(made)
     return answer(results)
+
+
+async def _result(scope: Scope, change: messages.Change) -> Result:
+    await trio.lowlevel.checkpoint()
+    try:
+        return Result(await _carry_out(scope, change))
+    except (Failure, WebError) as error:
+        refusal = refusal_of(error)
+        return Result(None, refusal.code, f"{refusal.message} {refusal.help}")
 
 
 async def _carry_out(scope: Scope, change: messages.Change) -> messages.Node | None:
@@ -201,7 +210,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
 
 
 async def _clear_hidden(scope: Scope, folder: int) -> None:
-    """Remove leftovers, and the person's own uploads if nothing else is in the folder.
+    """Remove leftovers, and the uploads of the person's devices if nothing else is in the folder.
 
     A device may never have heard the id of its upload. One that still wants it begins again.
     """
@@ -212,7 +221,7 @@ async def _clear_hidden(scope: Scope, folder: int) -> None:
             break
     if is_hidden:
         async for id, upload in store.open.each(f"{scope.call.principal.account.uid}-"):
-            if upload.folder == folder:
+            if upload.folder == folder and upload.is_of_device:
                 await store.purge(id)
 
 

@@ -104,7 +104,7 @@ async def begin_upload(call: Call) -> Response:
     options = SaveOptions(UNNAMED)
     to = Destination.of(call, await scope.folder(wanted.folder), options)
     id = call.parts.uploads.new_id(call.principal.account.uid)
-    upload = Upload(id, wanted.folder, b"", 0, wanted.size_bytes, options)
+    upload = Upload(id, wanted.folder, b"", 0, wanted.size_bytes, options, is_of_device=True)
     await uploads.require_space(call, upload)
     upload = await uploads.begin(
         call, upload, await to.begin_replacing(base.attributes if base else None, mode=PRIVATE)

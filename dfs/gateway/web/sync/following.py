@@ -50,7 +50,7 @@ async def changes(call: Call) -> Response:
     wanted = await body_of(call, messages.GetChanges)
     entries = list[Entry]()
     scope = await Scope.of(call, wanted.top)
-    async with scope.stamped(wanted.stamp):
+    async with scope.stamped(wanted.stamp) as stamp:
         await scope.root.commit()  # what this gateway has changed is in the feed now
         end, repairs = await call.parts.feed.present()
         cursor = _parsed(wanted.cursor) if wanted.cursor else end
@@ -64,8 +64,9 @@ async def changes(call: Call) -> Response:
             _, repairs = await call.parts.feed.present()
         if wanted.repairs not in (None, repairs):
             raise other_history()
+        made = await stamp.made()
     top = scope.may_change, scope.top.path
-    return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs))
+    return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs, made))
 
 
 async def wait(call: Call) -> Response:

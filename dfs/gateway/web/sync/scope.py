@@ -21,7 +21,7 @@ from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import must_be_folder
 from dfs.gateway.web.share_rights import reached
-from dfs.gateway.web.sync.stamps import stamped
+from dfs.gateway.web.sync.stamps import Stamped, stamped
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.permissions import EXECUTE, READ
@@ -101,7 +101,7 @@ class Scope:
         """Whether any right on the top allows changes, there or further down."""
         return any(right.may_change for right in self.top.rights)
 
-    def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[None]:
+    def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[Stamped]:
         """See `dfs.gateway.web.sync.stamps`."""
         return stamped(self.root, self.call.principal.account.uid, stamp)
 

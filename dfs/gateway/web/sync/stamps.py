@@ -11,6 +11,9 @@ cluster that has a number also has everything that the client learnt up to that 
 
 Both get `other_history`. The client then begins anew, and deletes nothing. So it is always safe to
 remove a stamp.
+
+The attribute `MADE` has the number of the last batch that made folders, and their ids, in decimal
+digits with spaces between. So a client that has lost the answer can tell them from a colleague's.
 """
 
 from __future__ import annotations
@@ -27,25 +30,45 @@ from dfs.messages.operations import SetXattr
 from dfs.sync.messages import Stamp
 
 FOLDER = HIDDEN, b"drives"
-NUMBER = b"user.dfs.stamp"
+NUMBER, MADE = b"user.dfs.stamp", b"user.dfs.made"
 STAMPS_MAX = 500  # of one person; the least recently used ones go
 
 
+class Stamped:
+    """The stamp's file, during one request."""
+
+    def __init__(self, root: Files, inode: int, stamp: Stamp) -> None:
+        self._root, self._inode, self._stamp = root, inode, stamp
+
+    async def note_made(self, folders: list[int]) -> None:
+        value = b" ".join(b"%d" % one for one in (self._stamp.number, *folders))
+        await self._root.perform(SetXattr(self._inode, MADE, value, 0, ROOT))
+
+    async def made(self) -> list[int]:
+        """Return the folders of a batch whose answer the client has not seen."""
+        stored = await attribute_of(self._root.client, self._inode, MADE, ROOT) or b"0"
+        number, *folders = map(int, stored.split())
+        return folders if number > self._stamp.seen else []
+
+
 @asynccontextmanager
-async def stamped(root: Files, uid: int, stamp: Stamp) -> AsyncIterator[None]:
+async def stamped(root: Files, uid: int, stamp: Stamp) -> AsyncIterator[Stamped]:
     """A context for a request's work. All is committed at its end. Raises 409 `other_history`."""
     inode = await _find(root, uid, stamp)
     stored = await attribute_of(root.client, inode, NUMBER, ROOT) or b""
-    last = int(stored or 0)
-    if not stamp.seen <= last < stamp.number or any(a < last < b for a, b in stamp.gaps):
+    if not _is_known(stamp, int(stored or 0)):
         raise other_history()
-    yield
+    yield Stamped(root, inode, stamp)
     with ignoring(errno.ESTALE, errno.ENOENT):
         await root.perform(SetXattr(inode, NUMBER, b"%d" % stamp.number, 0, ROOT, stored))
         await root.commit()
         return
     text = "A later request of this device has overtaken this one."
     raise WebError(503, "unavailable", text, "Try again.")
+
+
+def _is_known(stamp: Stamp, last: int) -> bool:
+    return stamp.seen <= last < stamp.number and not any(a < last < b for a, b in stamp.gaps)
 
 
 async def _find(root: Files, uid: int, stamp: Stamp) -> int:
