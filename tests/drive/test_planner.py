@@ -225,7 +225,7 @@ def check_lone_writer(random: Random) -> None:
 
 
 @pytest.mark.parametrize("check", [check_two_edits, check_lone_writer])
-@settings(max_examples=60, deadline=None, derandomize=True)
+@settings(max_examples=300, deadline=None, derandomize=True)
 @given(st.integers(0, 2**32).map(Random))
 def test_planning_ends_with_equal_trees_and_every_edit(check, random) -> None:
     check(random)

@@ -100,13 +100,15 @@ def settle(laptops: list[Laptop], cluster: Cluster) -> dict[bytes, bytes]:
         files = files_below(cluster.work)
         return all(one.files() == files for one in laptops)
 
-    until(is_equal, 200)
+    until(is_equal, 100)
     return files_below(cluster.work)
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("vim", "soffice"))), reason="needs both editors")
 def test_programs_work_while_processes_die_and_the_link_is_cut(cluster, tmp_path) -> None:
     keys = cluster.told["AWS_ACCESS_KEY_ID"], cluster.told["AWS_SECRET_ACCESS_KEY"]
+    added = cluster.dfs("--config", cluster.root / "client.toml", "s3", "bucket", "add", "/work")
+    assert added.returncode == 0, added.stderr
     session = boto3.Session(*keys, region_name="us-east-1")
     s3 = session.client("s3", endpoint_url=cluster.told["AWS_ENDPOINT_URL"])
     pieces, is_over = [Random(n).randbytes(1 << 20) for n in range(ROUNDS)], threading.Event()

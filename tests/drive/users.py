@@ -221,6 +221,7 @@ class S3User:
     async def begin(self) -> None:
         key = Key(SECRET, ANN.uid, ANN.gid)
         await self._s3.parts.keys.create(key, User("alice"), access_key("alice"))
+        await self._s3.parts.buckets.adopt("ann", self._drives.home, ANN.uid)
 
     async def act(self) -> None:
         random, edits = self._edits.random, self._edits
@@ -243,5 +244,6 @@ class S3User:
         added = [line for line in edits.wanted if line not in before]
         answer = await self._s3.ask("PUT", target, data, condition)
         edits.tell("S3 puts", target, lines_of(data), answer.status)
+        assert not re.search(b"NoSuchBucket|AccessDenied", answer.body), answer.body
         if answer.status != 200:
             edits.replaced(b"".join(added))
