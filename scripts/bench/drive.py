@@ -39,7 +39,7 @@ from table import markdown, shown
 
 from dfs.drive.scanner import EVERYTHING_S
 
-LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 9, 600.0, 30.0
+LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 5, 300.0, 30.0
 CHANGE, FROM_MOUNT = "a small change, s", "… from a mount, s"
 UP, DOWN = "an insertion into 200 MB: the writer's link, KB", "… the reader's link, KB"
 SMALL = "small files, s"
