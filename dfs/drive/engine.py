@@ -195,7 +195,8 @@ class Engine:
         self._removals.count(tried)
         if tried or self._follower.is_due:
             return "syncing", 0.0
-        await clock.sleep(2 * planning_s)  # a large backlog of jobs must not keep it planning
+        if due or self._scanner.is_busy:
+            await clock.sleep(2 * planning_s)  # a large backlog of jobs must not keep it planning
         due_s = min(self._scanner.next_due(), self._outcomes.next_due()) - clock.monotonic()
         sleep_s = max(SLEEP_MIN_S, min(due_s, self._local.trash.seconds_until_due()))
         is_trying = any(
@@ -208,6 +209,7 @@ class Engine:
 
     def _plan(self) -> list[Step]:
         """Returns the steps that are due."""
+        self._planned = []  # or two large plans are in memory
         plan = planner.plan(self._state, self._sums, self._remote.unmovable)
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
         self._planned, outcomes = plan.steps, self._outcomes
@@ -220,6 +222,7 @@ class Engine:
     def _rest(self) -> None:
         """Forget what was needed only while there was work."""
         self._done_bytes = 0
+        self._state.tidy_made()
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()

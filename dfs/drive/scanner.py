@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from dfs.drive import reading
 from dfs.drive.jobs import Jobs
 from dfs.drive.names import Rules
-from dfs.drive.nodes import EXCLUDED, LOCAL, TOP, Local, Place
+from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place
 from dfs.drive.seams import Directory, Env, Folder, Name, Stat
 from dfs.drive.state import State
 from dfs.drive.tree import NOT_LOOKED
@@ -31,6 +31,7 @@ CONFIRM_S = 0.5
 RACY_S = 2.0
 RETRY_S = 0.1
 EVERYTHING_S = 600.0
+SCAN_SHARE = 0.005  # of the time; full scans that take longer come less often, at least hourly
 EVENTS_MAX = 1000  # after so many, some may have been dropped
 NAMES_AT_ONCE = 500
 ATTEMPTS = 3  # to sum a file, after which it is reported
@@ -55,6 +56,7 @@ class Scanner:
         self._summing: dict[Place, tuple[Local, bool]] = {}  # with whether the sum will be racy
         self._expected: dict[Place, int] = {}
         self._attempts: dict[Place, int] = {}  # to sum a file, in vain
+        self._unsure: dict[int, list[bytes]] = {}  # by folder, when this scan began
         self._retry_s = math.inf
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
 
@@ -62,6 +64,10 @@ class Scanner:
         """Take the paths of events. The path b"" means that any name may have changed."""
         now = self._env.clock.monotonic()
         for path in paths:
+            node = self._tree.get(place := self._nearest(path))
+            if node is not None and node.problem == IGNORED:  # a build must not keep it busy
+                self._due.setdefault(place, now + QUIET_MAX_S)
+                continue
             self._counted += 1
             for one in (path, b"") if self._counted >= EVENTS_MAX else (path,):
                 self._events[one] = self._events.get(one, (now,))[0], now
@@ -96,7 +102,9 @@ class Scanner:
         """Look at everything that is due."""
         tree, now = self._tree, self._env.clock.monotonic()
         self._retry_s, wanted = math.inf, self._take_due(now)
-        failed = set[int]()
+        failed, self._unsure = set[int](), {}
+        for key, name in tree.unsure:
+            self._unsure.setdefault(key, []).append(name)
         while keys := [
             key
             for key in (*wanted, *filter(tree.is_attached, tree.incomplete))
@@ -115,6 +123,11 @@ class Scanner:
                 tree.drop(key)
         tree.unsure = {at: since for at, since in tree.unsure.items() if at[0] in tree.folders}
         self._collect_sums()
+        took_s = self._env.clock.monotonic() - now
+        if self._everything_s == now + EVERYTHING_S:
+            self._everything_s += max(
+                0.0, min(took_s / SCAN_SHARE, 6 * EVERYTHING_S) - EVERYTHING_S
+            )
 
     def _take_due(self, now: float) -> dict[int, dict[bytes, None]]:
         wanted = dict[int, dict[bytes, None]]()
@@ -152,7 +165,8 @@ class Scanner:
             return True  # it is scanned whole if it turns up again
         if tree.problem(key):
             tree.set_incomplete(key, False)
-            tree.unsure = {at: since for at, since in tree.unsure.items() if at[0] != key}
+            for name in self._unsure.pop(key, ()):
+                tree.unsure.pop((key, name), None)
             return True
         try:
             await self._list(key, hinted)
@@ -184,7 +198,7 @@ class Scanner:
                 elif prefix + name not in self._events or name not in known:
                     self._take_file((key, name), Name(directory, name), found, name in hinted)
             await trio.lowlevel.checkpoint()
-        unsure = [name for folder, name in tree.unsure if folder == key] if is_whole else []
+        unsure = self._unsure.get(key, ()) if is_whole else ()
         for name in (*sorted(known), *hinted, *unsure):
             if name not in present:
                 self._take_absence((key, name), began)

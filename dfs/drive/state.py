@@ -175,10 +175,13 @@ class State:
         """Remove the bases of uploads that have come to nothing."""
         self.run("DELETE FROM bases WHERE sum NOT IN (SELECT base FROM synced WHERE base > '')")
 
-    def tidy_notes(self) -> None:
-        """Remove the notes of work that has come to nothing."""
+    def tidy_made(self) -> None:
+        """Forget the new folders that have not turned up."""
         if self.run("SELECT 1 FROM made").fetchone():
             self.run("DELETE FROM made")
+
+    def tidy_notes(self) -> None:
+        """Remove the notes of work that has come to nothing."""
         for place in self.run("SELECT folder, name FROM notes").fetchall():
             if self.local.get(place) is None:
                 self.set_note(place)

@@ -39,9 +39,7 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
     connection = Connection(machine.url, machine.tokens[machine.url], Limit(), Limit())
     with closing(connection.rest):
         top, found = trio.run(_source, connection, path, share)
-    excluded = [
-        os.fsencode(os.path.normpath(one).replace(os.sep, "/").strip("/")) for one in exclude
-    ]
+    excluded = [_below(own.folder, one) for one in exclude]
     wanted = FolderSettings(machine.url, top, found, excluded=excluded)
     with settings.changing_machine() as machine:
         if _is_new(own, machine, wanted):
@@ -49,8 +47,19 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
             own.path.mkdir(0o700, exist_ok=True)
             _forget(own)
             own.write(wanted)
+        elif excluded:
+            known = own.read()
+            known.excluded = list(dict.fromkeys((*known.excluded, *excluded)))
+            own.write(known)
         machine.folders = list(dict.fromkeys((*machine.folders, os.fsencode(own.folder))))
     output.line(f"{own.folder} is synced with {wanted.source} while `dfs drive run` runs")
+
+
+def _below(folder: str, path: str) -> bytes:
+    """Return a path from the folder's top. It may have been given with the folder's own."""
+    if os.path.isabs(path) and folders.is_within(os.path.realpath(path), folder):
+        path = os.path.relpath(os.path.realpath(path), folder)
+    return os.fsencode(os.path.normpath(path).replace(os.sep, "/").strip("/"))
 
 
 async def _source(connection: Connection, path: str | None, share: str | None) -> tuple[int, bytes]:

@@ -39,9 +39,7 @@ class RealFolder:
     def __init__(self, path: str) -> None:
         self._root = os.fsencode(path)
         self._own = os.lstat(os.path.join(self._root, OWN))
-        for directory in (TRASH, STAGING):
-            with suppress(FileExistsError):
-                os.mkdir(os.path.join(self._root, directory.path), 0o700)
+        self.identity()
         self._mode_mask, self._decomposes = 0o7777, False
         self._probe()
 
@@ -62,6 +60,9 @@ class RealFolder:
     def identity(self) -> int:
         if not os.path.samestat(self._own, os.lstat(os.path.join(self._root, OWN))):
             raise OSError(errno.ESTALE, "another directory has taken the folder's path")
+        for directory in (TRASH, STAGING):  # users empty the trash by removing it
+            with suppress(FileExistsError):
+                os.mkdir(os.path.join(self._root, directory.path), 0o700)
         return self._own.st_ino & _NUMBER_MASK
 
     def refusal(self, name: bytes) -> str:

@@ -46,6 +46,7 @@ class Syncer:
         self._describe: Callable[[], Status] | None = None
         self._is_due = trio.Event()
         self._published: Report | None = None
+        self._login: tuple[object, object] = None, None
         self.failure: Failure | None = None
 
     async def run(self) -> NoReturn:
@@ -125,7 +126,10 @@ class Syncer:
     def _marks(self) -> object:
         """Return what changes when the engine has to begin again."""
         ignored = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
-        return [_mark(one) for one in (self._own.settings_path, ignored, settings.machine_path())]
+        if self._login[0] != (mark := _mark(settings.machine_path())):
+            machine = settings.read_machine()
+            self._login = mark, (machine.tokens, machine.device)  # limits change without that
+        return _mark(self._own.settings_path), _mark(ignored), self._login[1]
 
     async def _obey(self, engine: Engine, marks: object, scope: trio.CancelScope) -> None:
         while True:

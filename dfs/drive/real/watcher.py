@@ -30,7 +30,7 @@ async def watch(
 ) -> NoReturn:
     """Watch until cancelled. It has started once no later event can be missed."""
     stop, ready = threading.Event(), trio.Event()
-    prefix, pause_s = os.path.join(os.fsencode(path), b""), PAUSE_S
+    prefix, pause_s = os.path.join(os.fsencode(os.path.realpath(path)), b""), PAUSE_S
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
 
@@ -48,7 +48,11 @@ async def watch(
             ignore_permission_denied=skips,
         )
         for number, changes in enumerate(events):
-            paths = [os.fsencode(changed).removeprefix(prefix) for _, changed in changes]
+            found = [os.path.split(os.fsencode(changed)) for _, changed in changes]
+            # The library follows symlinks, and may name a directory by one that leads to it.
+            real = {above: os.path.join(os.path.realpath(above), b"") for above in dict(found)}
+            inside = (one for one in found if real[one[0]].startswith(prefix))
+            paths = [real[above].removeprefix(prefix) + name for above, name in inside]
             paths = [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]
             if not number:
                 token.run_sync_soon(ready.set)

@@ -136,7 +136,7 @@ def _with_bit(mode: int, is_executable: bool | None) -> int | None:
     """Return the mode with which those who may read may also execute, or nobody. None: it stays."""
     if is_executable is None or is_executable == bool(mode & stat.S_IXUSR):
         return None
-    mode = stat.S_IMODE(mode)
+    mode = stat.S_IMODE(mode) & ~(stat.S_ISUID | stat.S_ISGID)
     return mode | stat.S_IXUSR | (mode & 0o444) >> 2 if is_executable else mode & ~0o111
 
 

@@ -101,6 +101,8 @@ async def begin_upload(call: Call) -> Response:
     wanted = await body_of(call, messages.BeginUpload)
     scope = await Scope.of(call, wanted.top)
     base = None if wanted.base is None else await scope.file(wanted.base)
+    if wanted.base is not None and wanted.base.folder != wanted.folder:
+        raise invalid("The base is in another folder.", "Name the file that is replaced.")
     options = SaveOptions(UNNAMED)
     to = Destination.of(call, await scope.folder(wanted.folder), options)
     id = call.parts.uploads.new_id(call.principal.account.uid)
