@@ -28,9 +28,9 @@ async def watch(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> NoReturn:
-    """Watch until cancelled. It has started once no later event can be missed."""
+    """Watch a real path until cancelled. It has started once no later event can be missed."""
     stop, ready = threading.Event(), trio.Event()
-    prefix, pause_s = os.path.join(os.fsencode(os.path.realpath(path)), b""), PAUSE_S
+    prefix, pause_s = os.path.join(os.fsencode(path), b""), PAUSE_S
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
 
