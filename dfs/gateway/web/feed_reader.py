@@ -36,8 +36,8 @@ class Page:
     end: Cursor
     is_full: bool
     changed: dict[Name, int] = field(default_factory=dict)
-    renamed: frozenset[Name] = frozenset()  # those of them that have changed themselves
     above: dict[int, int] = field(default_factory=dict)  # the parents of directories; 0: none
+    renamed: frozenset[Name] = frozenset()  # those of `changed` that have changed themselves
 
 
 class Feed:
@@ -122,7 +122,7 @@ class Feed:
             if not (one.name or one.gone or is_named):
                 changed |= dict.fromkeys(await self._names(one.inode), one.inode)
         shown = {name: inode for name, inode in changed.items() if not name[1].startswith(HIDDEN)}
-        return Page(Cursor(reply.feed, reply.number), reply.has_more, shown, renamed)
+        return Page(Cursor(reply.feed, reply.number), reply.has_more, shown, renamed=renamed)
 
     async def _names(self, inode: int) -> tuple[Name, ...]:
         reply: Names = await self._client.cluster_call(GetNames(inode))
