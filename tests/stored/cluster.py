@@ -3,6 +3,8 @@
     master-1/state.mdb, chunkserver-1/     the data directories, after an orderly stop
     state.dump                             `dfs meta dump` of the same state
     facts.json                             what `facts` said of the mount
+    web-login.json                         a token of the web gateway
+    answers.json                           what `changes` and `snapshot diff` printed
 
 Run as a program this makes such a file with any version of dfs, from a checkout that has a virtual
 environment of its own:
@@ -10,6 +12,7 @@ environment of its own:
     python -m tests.stored.cluster CHECKOUT/.venv/bin/dfs tests/stored/NAME.tar.xz [MASTERS]
 
 A version that has snapshots also stores two of them, and files that share a chunk.
+One that has storage classes also stores a pack, an account and a feed, and has the last two files.
 With several masters the last one is ended before there are any files, so it lacks all changes.
 """
 
@@ -35,7 +38,8 @@ from tests.local.ports import base_port
 HERE = Path(__file__).parent
 SERVERS = ("--masters", "1", "--chunkservers", "1")
 SNAPSHOTS = ("first", "second")
-DUMP, FACTS = "state.dump", "facts.json"
+DUMP, FACTS, LOGIN, ANSWERS = "state.dump", "facts.json", "web-login.json", "answers.json"
+HOME = "home/admin"  # of the account that `dfs local up --web` makes
 
 
 def unpack(name: str, root: Path) -> None:
@@ -98,7 +102,7 @@ def fill(root: Path) -> None:
     os.chown(root / "small", 7, 8)
 
 
-def share(mount: Path, run: Callable[..., None]) -> None:
+def share(mount: Path, run: Callable[..., str]) -> None:
     """Snapshots and clones, with chunks that are still shared and chunks that were changed."""
     for name in ("clone", "changed clone"):
         run("cp", "/d/e/large", f"/{name}")
@@ -107,6 +111,25 @@ def share(mount: Path, run: Callable[..., None]) -> None:
         with (mount / changed).open("r+b") as file:
             file.write(b"after a snapshot")
     (mount / "holes").rename(mount / "d" / "holes")
+
+
+def pack_and_follow(mount: Path, run: Callable[..., str]) -> str:
+    """A packed file in the account's home, and a feed. Returns a cursor of that."""
+    file, owner = mount / HOME / "packed", (mount / HOME).stat()
+    file.write_bytes(b"what was packed stays\n" * 10_000)
+    os.chown(file, owner.st_uid, owner.st_gid)
+    run("class", "apply", f"/{HOME}")
+    return str(json.loads(run("changes", "/").splitlines()[-1])["cursor"])
+
+
+def answers(run: Callable[..., str], cursor: str) -> dict[str, Any]:
+    """What the commands say about the time since that cursor, in which `share` has run."""
+    return {
+        "cursor": cursor,
+        "changes": list(map(json.loads, run("changes", "/", "--since", cursor).splitlines())),
+        "diff": json.loads(run("snapshot", "diff", *SNAPSHOTS, "--json")),
+        "snapshots": json.loads(run("snapshot", "list", "--json")),
+    }
 
 
 def all_facts(mount: Path) -> dict[str, Any]:
@@ -131,25 +154,32 @@ def make(dfs: str, target: Path, masters: int = 1) -> None:
     with tempfile.TemporaryDirectory() as directory:
         root, mount = Path(directory, "root"), Path(directory, "mnt")
 
-        def run(*words: str | Path) -> None:
-            subprocess.run([dfs, *words], check=True)
+        def run(*words: str | Path) -> str:
+            return subprocess.check_output([dfs, *words], text=True)
 
+        def has(command: str) -> bool:
+            return subprocess.run([dfs, command, "--help"], capture_output=True).returncode == 0
+
+        ask, more = partial(run, "--config", root / "client.toml"), has("class")
         ports = ("--base-port", str(base_port()))
-        servers = ("--masters", str(masters), "--chunkservers", "1")
+        servers = ("--masters", str(masters), "--chunkservers", "1", *["--web"] * more)
         run("local", "up", "--root", root, "--mount", mount, *servers, *ports)
         try:
             if masters > 1:
                 end_last(root, masters)
             fill(mount)
-            if subprocess.run([dfs, "snapshot", "--help"], capture_output=True).returncode == 0:
-                share(mount, partial(run, "--config", root / "client.toml"))
+            cursor = pack_and_follow(mount, ask) if more else ""
+            if has("snapshot"):
+                share(mount, ask)
             (root / FACTS).write_text(json.dumps(all_facts(mount), indent=1))
             run("sync", mount)
-            run("--config", root / "client.toml", "meta", "dump", root / DUMP)
+            if more:
+                (root / ANSWERS).write_text(json.dumps(answers(ask, cursor), indent=1))
+            ask("meta", "dump", root / DUMP)
         finally:
             run("local", "down", "--root", root)
         with tarfile.open(target, "w:xz", preset=9) as archive:
-            for name in (*states, "chunkserver-1", DUMP, FACTS):
+            for name in (*states, "chunkserver-1", DUMP, FACTS, *[LOGIN, ANSWERS] * more):
                 archive.add(root / name, name)
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
@@ -16,18 +18,31 @@ import trio
 from chunkserver.disk.store import Store
 from dfs.config import Master
 from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
 from dfs.runtime.real import RealEnv
+from dfs.upgrade.levels import SYNC
 from master.backup import actions, refounding
 from master.backup import format as dump
 from master.backup.dumps import reading
 from master.backup.opening import open_store
 from tests.chunkserver.cluster import chunkserver_config
+from tests.drive.laptops import Laptop, files_below
 from tests.local.driver import Local
-from tests.stored.cluster import DUMP, FACTS, SERVERS, all_facts, unpack
+from tests.stored.cluster import (
+    ANSWERS,
+    DUMP,
+    FACTS,
+    HOME,
+    LOGIN,
+    SERVERS,
+    SNAPSHOTS,
+    all_facts,
+    unpack,
+)
 from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
-KNOWN = ("a64cc6b", "d035de81")
+KNOWN = ("a64cc6b", "d035de81", "af3eaa97")
 
 
 @pytest.fixture
@@ -123,3 +138,55 @@ def test_what_an_earlier_release_wrote_is_read_as_it_was(local: Local, version: 
     checked = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout + checked.stderr
     assert not list((local.root / "chunkserver-1" / "quarantine").iterdir())
+
+
+def told(local: Local, *words: str) -> Any:
+    """What a command prints as JSON."""
+    done = local.dfs("--config", local.root / "client.toml", *words)
+    assert done.returncode == 0, done.stderr
+    is_lines = words[0] == "changes"
+    return list(map(json.loads, done.stdout.splitlines())) if is_lines else json.loads(done.stdout)
+
+
+def without_new_fields(now: list[dict[str, Any]], then: list[dict[str, Any]]) -> object:
+    return [{key: new[key] for key in old} for new, old in zip(now, then, strict=True)]
+
+
+@pytest.mark.mount
+def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
+    local: Local, tmp_path: Path
+) -> None:
+    unpack("af3eaa97", local.root)
+    then, login = (json.loads((local.root / name).read_text()) for name in (ANSWERS, LOGIN))
+    (url,) = re.findall(
+        r"DFS_WEB_URL=(\S+)", local.ok("up", *SERVERS, "--web", "--mount", local.mount)
+    )
+    local.until(lambda: told(local, "status", "--json")["leader"]["level"] >= SYNC)
+
+    old = told(local, "snapshot", "list", "--json")
+    assert old == [one | {"cursor": None} for one in then["snapshots"]]
+    assert told(local, "snapshot", "diff", *SNAPSHOTS, "--json") == then["diff"]
+    for _ in range(2):  # the first one has the index of names made
+        changes = told(local, "changes", "/", "--since", then["cursor"])
+        assert without_new_fields(changes, then["changes"]) == then["changes"]
+
+    laptop, home = (
+        Laptop(tmp_path / "laptop", (url, login["token"])).begin("one"),
+        local.mount / HOME,
+    )
+    laptop.ok("run", "--once")
+    assert laptop.files() == files_below(home) != {}
+    with (laptop.folder / "packed").open("r+b") as file:
+        file.write(b"changed")
+    (home / "new").write_bytes(b"new")
+    assert local.dfs("sync", local.mount).returncode == 0
+    laptop.ok("run", "--once")
+    assert laptop.files() == files_below(home)
+    assert [data[:7] for _, data in sorted(laptop.files().items())] == [b"new", b"changed"]
+
+    new = told(local, "snapshot", "create", "third", "--json")
+    assert new["cursor"].partition("-")[0] == then["cursor"].partition("-")[0]
+    words = SNAPSHOTS[0], "third", "--path", f"/{HOME}/packed", "--ranges", "--json"
+    (changed,) = told(local, "snapshot", "diff", *words)
+    assert (changed["how"], changed["ranges"]) == ("changed", [[0, BLOCK_BYTES]])
+    assert local.dfs("--config", local.root / "client.toml", "fsck", "--deep").returncode == 0
