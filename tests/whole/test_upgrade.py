@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
-from dfs import __version__
+from dfs import __version__, config
 from dfs.cli.exits import Exit
+from dfs.client import open_client
+from dfs.gateway.accounts.tokens import Token, Tokens
+from dfs.runtime.real import RealEnv
+from dfs.upgrade.levels import SYNC
+from tests.drive.laptops import Laptop, files_below
 from tests.support.upgrades import (
     EARLIER,
     ITS_VERSION,
@@ -136,3 +144,64 @@ def test_the_level_waits_for_an_older_mount_and_then_refuses_it(
     cluster.source = None
     cluster.ok("up")
     assert (cluster.mount / "file").read_bytes() == bytes(100_000)
+
+
+async def token_of_device(cluster: Cluster, uid: int) -> str:
+    env, settings = RealEnv("test"), config.load(config.Client, str(cluster.root / "client.toml"))
+    async with open_client(env, settings, "test") as client:
+        return await Tokens(env, client).create(Token(uid, "laptop", is_device=True))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_syncing_waits_for_all_servers_and_older_clients_go_on(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def told(source: Path | None, *words: object) -> str:
+        cluster.source = source
+        done = cluster.dfs("--config", cluster.root / "client.toml", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    cluster.source = earlier = source_of("af3eaa97", tmp_path / "earlier")
+    servers = "--masters", 1, "--chunkservers", 1, "--web"
+    printed = dict(
+        re.findall(r"(DFS_\w+)=(\S+)", cluster.ok("up", *servers, "--mount", cluster.mount))
+    )
+    url, token, work = printed["DFS_WEB_URL"], printed["DFS_WEB_TOKEN"], cluster.mount / "work"
+    work.mkdir()
+    work.chmod(0o777)
+    (work / "old").write_bytes(b"old")
+    cursor = json.loads(told(earlier, "changes", "/work").splitlines()[-1])["cursor"]
+    (work / "later").write_bytes(b"later")
+    told(earlier, "sync", work)
+    assert "/work/later" in told(None, "changes", "/work", "--since", cursor)  # of an older leader
+
+    for role in ("master", "web"):
+        cluster.replace(role, 1, None)
+    laptop = Laptop(tmp_path / "laptop", (url, token)).begin("one", "/work")
+    assert "when all servers of the cluster run dfs 0.6.0" in laptop.attempt("run", "--once").stderr
+    assert json.loads(told(None, "snapshot", "create", "a", "--json"))["cursor"] is None
+    cluster.replace("master", 1, earlier)
+    assert json.loads(told(None, "snapshot", "list", "--json"))[0]["cursor"] is None
+    for role in ("master", "chunkserver"):
+        cluster.replace(role, 1, None)
+    cluster.until(lambda: cluster.overview()["leader"]["level"] >= SYNC)  # beside the older mount
+
+    uid = json.loads(told(None, "user", "list", "--json"))[0]["uid"]
+    laptop.token = trio.run(token_of_device, cluster, uid)
+    laptop.begin("one", "/work")
+    (laptop.folder / "new").write_bytes(b"new")
+    cluster.until(lambda: laptop.synced()["state"] == "synced")
+    assert laptop.files() == files_below(work) == {n: n for n in (b"old", b"later", b"new")}
+    assert json.loads(told(None, "snapshot", "create", "b", "--json"))["cursor"]
+    assert "+ /work/new" in told(earlier, "snapshot", "diff", "a", "b")
+    assert "/work/new" in told(earlier, "changes", "/work", "--since", cursor)
+    told(earlier, "fsck")
+
+    cluster.replace("web", 1, earlier)  # it would not know what a device may not do
+    assert "does not accept" in laptop.attempt("login", url, "--token", laptop.token).stderr
+    assert laptop.synced()["state"] != "synced"
+    cluster.replace("web", 1, None)
+    assert laptop.synced()["state"] == "synced"
+    assert len(laptop.files()) == 3

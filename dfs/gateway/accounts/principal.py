@@ -12,8 +12,8 @@ class Principal:
     """An account, and what its token or session allows.
 
     `top` is the directory to which a token is limited; 0 for none. `session` names the session of
-    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` is the
-    token's digest; "" for a browser. A device makes no tokens and shares, which would outlive it.
+    a browser; "" for a token. `ends_ns` is when a token ends; 0 for never. `token` names the
+    token's document; "" for a browser. A device makes no tokens and shares, which would outlive it.
     """
 
     account: Account

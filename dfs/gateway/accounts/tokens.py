@@ -2,6 +2,9 @@
 
 A token has 256 random bits. Only its SHA-256 is stored, so neither a dump nor a snapshot has it.
 A token that another one has made counts only as long as that does.
+
+A device's token is at `tokens/device-DIGEST`. Gateways before 0.6.0 would not know its limits, and
+do not look for it there. They still list and remove it.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.runtime import Env
 
-PREFIX = "dfs_"
+PREFIX, DEVICE = "dfs_", "device-"
 SECRET_BYTES = 32
 
 
@@ -40,6 +43,11 @@ def digest_of(secret: str) -> str:
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
 
 
+def name_of(digest: str, token: Token) -> str:
+    """Return the name of a token's document."""
+    return DEVICE + digest if token.is_device else digest
+
+
 class Tokens:
     """All tokens."""
 
@@ -50,15 +58,16 @@ class Tokens:
     async def create(self, token: Token) -> str:
         """Store a token, and return its secret."""
         secret = PREFIX + self._env.random.token(SECRET_BYTES).hex()
-        await self.documents.add(digest_of(secret), token)
+        await self.documents.add(name_of(digest_of(secret), token), token)
         return secret
 
     async def find(self, secret: str) -> Token | None:
         """Return the token with that secret; None if there is none, or it has ended."""
-        return await self.by_digest(digest_of(secret))
+        digest = digest_of(secret)
+        return await self.by_digest(digest) or await self.by_digest(DEVICE + digest)
 
     async def by_digest(self, digest: str) -> Token | None:
-        """Like `find`."""
+        """Like `find`, by the name of the token's document."""
         line, now_ns = list((await self.line(digest)).values()), self._env.clock.wall_ns()
         return None if any(0 < one.expires_ns <= now_ns for one in line) or not line else line[0]
 

@@ -41,9 +41,9 @@ async def _by_token(parts: Parts, secret: str) -> Principal | None:
     account = None if token is None else await parts.accounts.active(token.uid)
     if token is None or account is None:
         return None
-    may_change, digest = token.scope == "write", tokens.digest_of(secret)
+    may_change, name = token.scope == "write", tokens.name_of(tokens.digest_of(secret), token)
     return Principal(
-        account, may_change, token.directory, "", token.expires_ns, digest, token.is_device
+        account, may_change, token.directory, "", token.expires_ns, name, token.is_device
     )
 
 

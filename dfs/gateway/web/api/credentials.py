@@ -117,9 +117,13 @@ async def add_device(call: Call, digest: str, name: str) -> None:
     """Accept the token that a sync client has made for itself."""
     uid, now_ns = _owner(call).uid, call.parts.env.clock.wall_ns()
     await _require_space(call, uid)
-    await call.parts.tokens.documents.add(
-        digest, tokens.Token(uid, name, created_ns=now_ns, is_device=True)
-    )
+    token = tokens.Token(uid, name, created_ns=now_ns, is_device=True)
+    documents, at = call.parts.tokens.documents, tokens.name_of(digest, token)
+    if not await documents.add(at, token):
+        known = await documents.read(at)
+        if known is None or known.uid != uid:
+            text = "Another account has confirmed this device."
+            raise WebError(409, "exists", text, "Run `dfs drive login` again.")
 
 
 async def _require_space(call: Call, uid: int) -> None:
