@@ -1,0 +1,81 @@
+"""The small installation, built and installed as a user does, syncs with a real gateway."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.drive.laptops import Laptop, files_below
+from tests.local.driver import Local
+from tests.support.packages import PINS, ROOT
+from tests.waiting import until
+
+pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(600)]
+
+
+class SmallLaptop(Laptop):
+    def __init__(self, home: Path, gateway: tuple[str, str], program: Path) -> None:
+        super().__init__(home, gateway)
+        self._program = program
+        self.variables.pop("PYTHONPATH", None)
+
+    def command(self, *words: object) -> list[str]:
+        return [str(self._program), "drive", *map(str, words)]
+
+
+@pytest.fixture
+def program(tmp_path: Path) -> Path:
+    """The `dfs` of a new environment. Its dependencies have to come as wheels."""
+    source, home = tmp_path / "source", tmp_path / "venv"
+    for folder in ("dfs", "packaging/client"):  # building leaves files beside the source
+        ignored = shutil.ignore_patterns("__pycache__", "build", "*.egg-info")
+        shutil.copytree(ROOT / folder, source / folder, ignore=ignored)
+    subprocess.run([sys.executable, "-m", "venv", home], check=True)
+    options = "--quiet", "--only-binary", ":all:", "--constraint", PINS
+    subprocess.run([home / "bin/pip", "install", *options, source / "packaging/client"], check=True)
+    shutil.rmtree(source)
+    return home / "bin/dfs"
+
+
+@pytest.fixture
+def local(tmp_path: Path) -> Iterator[Local]:
+    made = Local(tmp_path)
+    yield made
+    made("down", "--force", "--purge", "--yes")
+
+
+def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) -> None:
+    printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--web", "--mount", local.mount)
+    told, work = dict(re.findall(r"(DFS_\w+)=(\S+)", printed)), local.mount / "work"
+    work.mkdir()
+    work.chmod(0o777)
+    (work / "theirs").write_bytes(b"theirs")
+    assert local.dfs("sync", work).returncode == 0
+    refused = subprocess.run([program, "status"], capture_output=True, text=True, check=False)
+    assert "needs the full installation" in refused.stderr
+
+    gateway = told["DFS_WEB_URL"], told["DFS_WEB_TOKEN"]
+    laptop = SmallLaptop(tmp_path / "laptop", gateway, program).begin("one", "/work")
+    files = {b"theirs": b"theirs", b"large": os.urandom(3 << 20)}
+    (laptop.folder / "large").write_bytes(files[b"large"])
+    (laptop.folder / ".dfsignore").write_text("*.o\n")
+    laptop.ok("run", "--once")
+    assert laptop.files() == files_below(work) == files
+
+    with laptop.running():  # nothing asks it to look: only events can tell it of the changes
+        until(lambda: "not running" not in laptop.ok("status"))
+        assert laptop.synced()["state"] == "synced"
+        files[b"large"] = b"in front" + files[b"large"]
+        (laptop.folder / "ignored.o").touch()
+        (laptop.folder / "large").write_bytes(files[b"large"])
+        until(lambda: (work / "large").stat().st_size == len(files[b"large"]), 20)
+        (work / "later").write_bytes(b"later")
+        until((laptop.folder / "later").exists, 20)
+    assert files_below(work) == files | {b"later": b"later"}
