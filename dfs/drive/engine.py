@@ -31,7 +31,7 @@ from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
 from dfs.drive.state import State
 from dfs.drive.status import Phase, Status, unsynced
-from dfs.drive.steps import Step, Wait
+from dfs.drive.steps import Step, Wait, undone
 from dfs.drive.transfers import Transfers
 from dfs.errors import Code, Failure
 from dfs.sync.messages import Stamp
@@ -122,6 +122,7 @@ class Engine:
 
         def order() -> None:
             self._scanner.scan_all_soon()
+            self._local.trash.review_soon()
             self._outcomes.retry_all()
             self._follower.is_due = True
 
@@ -212,9 +213,12 @@ class Engine:
         self._planned = []  # or two large plans are in memory
         plan = planner.plan(self._state, self._sums, self._remote.unmovable)
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
-        self._planned, outcomes = plan.steps, self._outcomes
-        outcomes.keep_only(plan.steps)
-        steps = [s for s in plan.steps if self._follower.may_change or not changes_cluster(s)]
+        steps, outcomes = plan.steps, self._outcomes
+        self._planned = steps
+        if not self._follower.may_change:
+            self._planned = [undone(s) if changes_cluster(s) else s for s in steps]
+            steps = [step for step in self._planned if not changes_cluster(step)]
+        outcomes.keep_only(self._planned)
         steps = self._removals.admit(steps)
         self._held = {step for held in self._removals.held for step in held}
         return [step for step in steps if not isinstance(step, Wait) and outcomes.is_due(step)]
@@ -229,7 +233,7 @@ class Engine:
             self._state.tidy_notes()
         if self._clock.monotonic() - self._tidied_s > TIDY_S:
             self._tidied_s = self._clock.monotonic()
-            self._local.trash.limit_soon()
+            self._local.trash.review_soon()
             if not self._planned:
                 self._state.tidy_bases()
 

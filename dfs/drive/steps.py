@@ -158,3 +158,10 @@ class RemoveFolder(Step, frozen=True):
     side: int
     key: int
     is_eviction: bool = False
+
+
+def undone(step: Step) -> Step:
+    """For a removal return the step after which the other side's copy returns; else that step."""
+    if isinstance(step, RemoveFile):
+        return Agree(step.at, None)
+    return SetPair(step.at, step.key, None) if isinstance(step, RemoveFolder) else step

@@ -1,8 +1,9 @@
 """The local trash, through which every replaced or removed file passes (D2).
 
 A program may save a file just before the client takes it away, or write on through a descriptor. So
-each file is summed in the trash: at once, after a minute, and before it is deleted. One that is not
-what the cluster has got returns to the folder. Its record is durable before the file arrives.
+each file is summed in the trash: at once, after a minute, before it is deleted, and when a review
+finds its stat changed. One that is not what the cluster has got returns to the folder. Its record
+is durable before the file arrives.
 
 Files stay for `KEPT_NS`, as long as they take less than a tenth of the free space.
 """
@@ -59,7 +60,7 @@ class Trash:
     ) -> None:
         self._env, self._state, self._folder = env, state, folder
         self._jobs, self._give_back = jobs, give_back
-        self._is_limited = False
+        self._is_limited, self._is_reviewed = False, True
 
     def reserve(self, record: Trashed, size_bytes: int) -> Name:
         """Return a name in the trash. It may be used once the state is committed."""
@@ -85,6 +86,8 @@ class Trash:
 
     def check(self) -> None:
         """Look at the files that are due."""
+        if not self._is_reviewed:
+            self._review()
         now_ns = self._env.clock.wall_ns()
         query = (
             "SELECT name, record, size_bytes FROM trash WHERE due_ns <= ? ORDER BY due_ns LIMIT ?"
@@ -103,6 +106,19 @@ class Trash:
         self._jobs.drop_unwanted()
         if not self._is_limited:
             self._limit(now_ns)
+
+    def _review(self) -> None:
+        """Have the files that were written to since their last check summed again."""
+        self._is_reviewed, written = True, list[tuple[bytes, Trashed, int]]()
+        cursor = self._state.run("SELECT name, record FROM trash")
+        while rows := cursor.fetchmany(AT_ONCE):
+            stats = self._folder.stats(TRASH, [name for name, _ in rows])
+            for (name, stored), found in zip(rows, stats, strict=True):
+                record = msgspec.msgpack.decode(stored, type=Trashed)
+                if found and record.verified and not record.verified.is_as(found):
+                    written.append((name, record, found.size_bytes))
+        for name, record, size_bytes in written:
+            self._store(name, replace(record, stage=_NEW), 0, size_bytes)
 
     def _check(self, name: Name, record: Trashed, now_ns: int) -> None:
         (found,) = self._folder.stats(TRASH, [name.name])
@@ -151,9 +167,9 @@ class Trash:
                 run("UPDATE trash SET due_ns=? WHERE name=?", (now_ns, name))
                 excess -= size_bytes
 
-    def limit_soon(self) -> None:
-        """The free space may have shrunk."""
-        self._is_limited = False
+    def review_soon(self) -> None:
+        """Files may have been written to, and the free space may have shrunk."""
+        self._is_limited = self._is_reviewed = False
 
     def _store(self, name: bytes, record: Trashed, due_ns: int, size_bytes: int) -> None:
         row = name, due_ns, size_bytes, msgspec.msgpack.encode(record)

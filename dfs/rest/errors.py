@@ -57,6 +57,8 @@ def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
 def of_network(error: Exception, url: str) -> Failure:
     """Return the failure for a connection that could not be made, or has ended."""
     text = f"cannot reach the gateway {url}: {getattr(error, 'strerror', None) or error}"
+    if getattr(error, "reason", "") in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+        text = f"cannot reach the gateway {url}: it does not speak TLS; try http://"
     if isinstance(error, TimeoutError):
         return Failure(Code.TIMEOUT, text)
     number = error.errno if isinstance(error, ConnectionError) else None

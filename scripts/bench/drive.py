@@ -7,7 +7,7 @@ Each system keeps two folders equal. Its traffic passes through a relay that cou
 one for each device. Syncthing has discovery, relays, reports and upgrades off, and its shortest
 delay for events. Unison and rclone do not watch, so their time is that of one run.
 
-With --scale, dfs syncs N files and ten times as many with `run --once`, and then idles with them.
+With --scale, dfs uploads N files and ten times as many, downloads them, and idles with them.
 Exit code 1 if a figure misses its target.
 """
 
@@ -42,7 +42,7 @@ from dfs.drive.scanner import EVERYTHING_S
 LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 5, 300.0, 30.0
 CHANGE, FROM_MOUNT = "a small change, s", "… from a mount, s"
 UP, DOWN = "an insertion into 200 MB: the writer's link, KB", "… the reader's link, KB"
-SMALL = "small files, s"
+SMALL, IDLE_SHARE, IDLE_MB = "small files, s", "then idle, % of a core", "then idle, MB"
 DFS = sys.executable, "-m", "dfs.cli.main", "drive"
 SYNCTHING = """<configuration version="36">
   <folder id="bench" path="{folder}" fsWatcherEnabled="true" fsWatcherDelayS="1">
@@ -268,30 +268,34 @@ def compare(work: Path, names: Sequence[str], files: int) -> bool:
     return all(found.get("dfs", {}).get(line, 0) < most for line, most in targets.items())
 
 
-def once(variables: dict[str, str]) -> tuple[float, float, float]:
-    """Return seconds, seconds of processor time, and the peak of MB of one `run --once`."""
-    began_s = time.monotonic()
-    _, status, used = os.wait4(os.posix_spawn(DFS[0], [*DFS, "run", "--once", "-q"], variables), 0)
-    if status:
-        raise RuntimeError("not all files are synced")
-    return time.monotonic() - began_s, used.ru_utime + used.ru_stime, used.ru_maxrss * 1024 / 1e6
+def memory_mb(pid: int, field: str) -> float:
+    kib = Path(f"/proc/{pid}/status").read_text().partition(f"{field}:")[2].split()[0]
+    return int(kib) * 1024 / 1e6
 
 
-def idle(variables: dict[str, str]) -> tuple[float, float]:
-    """Return the percentage of a core, with the periodic scan's share, and the MB in memory."""
+def first_sync(variables: dict[str, str]) -> dict[str, float]:
+    """Measure one process. Its idle share of a core includes the periodic scan."""
+
+    def seconds(work: Callable[[], object]) -> tuple[float, float]:
+        began_s, used_s = time.monotonic(), processes.processor_s(pid)
+        work()
+        return time.monotonic() - began_s, processes.processor_s(pid) - used_s
+
+    check = partial(call, *DFS, "status", "--wait", env=variables)
     with running(*DFS, "run", env=variables) as pid:
-        until(lambda: "not running" not in call(*DFS, "status", env=variables), 0.5)
-        call(*DFS, "status", "--wait", env=variables)
-        times = [processes.processor_s(pid)]
-        for wait in (
-            partial(call, *DFS, "status", "--wait", env=variables),
-            partial(time.sleep, IDLE_S),
-        ):
-            wait()
-            times.append(processes.processor_s(pid))
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    share = (times[1] - times[0]) / EVERYTHING_S + (times[2] - times[1]) / IDLE_S
-    return 100 * share, pages * os.sysconf("SC_PAGESIZE") / 1e6
+        until(lambda: "not running" not in call(*DFS, "status", env=variables))
+        took_s, used_s = seconds(check)
+        time.sleep(5)  # fresh files are summed again
+        check()
+        scan_s, idle_s = seconds(check)[1], seconds(partial(time.sleep, IDLE_S))[1]
+        return {
+            "s": took_s,
+            "the client's processor s": used_s,
+            "peak MB": memory_mb(pid, "VmHWM"),
+            "a full scan, processor s": scan_s,
+            IDLE_SHARE: 100 * (scan_s / EVERYTHING_S + idle_s / IDLE_S),
+            IDLE_MB: memory_mb(pid, "VmRSS"),
+        }
 
 
 def scale(work: Path, files: int) -> bool:
@@ -301,18 +305,20 @@ def scale(work: Path, files: int) -> bool:
         for count in (files, 10 * files):
             print(f"measuring {count} files …", file=sys.stderr)
             make_files(work / f"a{count}", count)
-            a, b = (device(work / f"{name}{count}", port, token, f"/{count}") for name in "ab")
             columns.append(found := {})
-            for what, variables in (("upload", a), ("download", b), ("no change", a)):
-                lines = f"{what}, s", f"{what}, the client's processor s", f"{what}, peak MB"
-                found |= zip(lines, once(variables), strict=True)
-            found |= zip(("idle, % of a core", "idle, MB"), idle(a), strict=True)
+            for name, what in (("a", "upload"), ("b", "download")):
+                variables = device(work / f"{name}{count}", port, token, f"/{count}")
+                found |= {f"{what}: {line}": n for line, n in first_sync(variables).items()}
+            assert count_files(work / f"b{count}") == count
     few, many = columns
     rows = [[line, *map(shown, (few[line], many[line], many[line] / few[line]))] for line in few]
     head = ["", f"{files:,} files", f"{10 * files:,} files", "factor (≤ 12)"]
     print(markdown([head, ["---", *["---:"] * 3], *rows]))
     is_linear = all(many[line] <= 12 * few[line] for line in few)
-    return is_linear and many["idle, % of a core"] < 1 and many["idle, MB"] < 150
+    return is_linear and all(
+        many[f"{what}: {IDLE_SHARE}"] < 1 and many[f"{what}: {IDLE_MB}"] < 150
+        for what in ("upload", "download")
+    )
 
 
 def main() -> int:

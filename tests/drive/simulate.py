@@ -37,7 +37,8 @@ from tests.simulation.taps import Taps
 from tests.support import sim_recovery
 
 NAMES = b"a", b"b", b"c.txt", b"d.txt"
-SECONDS = 5.0
+# For how long users work. Short runs end before later edits can replace what a fault has lost.
+SECONDS = 1.0, 1.0, 1.5, 2.0, 2.0, 5.0
 DEVICES = 3
 # Each seed has one of these, besides lost messages, killed clients, power cuts and full disks.
 KINDS = ("", "", "large", "case", "hidden", "gateway", "laptop", "masters")
@@ -52,6 +53,7 @@ class Run:
         self.lone = self.random.choice((None, None, self.random.randrange(DEVICES + 2)))
         self.lone = None if self.kind in ("laptop", "masters") else self.lone
         self.rate = self.random.choice((0.002, 0.01, 0.03))  # of events, for each system call
+        self.seconds = self.random.choice(SECONDS)
         names = (*NAMES, b"A") if self.kind == "case" else NAMES
         self.edits = Edits(self.random, self.tell, names, self.kind == "large")
         self.users: list[DeviceUser] = []
@@ -107,7 +109,7 @@ class Run:
         return delay_s, lost
 
     async def pass_part(self, part: float) -> None:
-        await self.clock.sleep(self.random.random() * part * SECONDS)
+        await self.clock.sleep(self.random.random() * part * self.seconds)
 
     async def hide(self) -> None:
         """A disk is unmounted for a while, or a directory unreadable."""
@@ -208,12 +210,12 @@ class Run:
             async with trio.open_nursery() as nursery:
                 if self.kind in faults:
                     nursery.start_soon(faults[self.kind])
-                await self.use(users, SECONDS * (0.3 if self.kind == "masters" else 1))
+                await self.use(users, self.seconds * (0.3 if self.kind == "masters" else 1))
             if self.kind == "masters":
                 dump = await sim_recovery.make_dump(self.drives.site.scene.cluster)
-                await self.use(users, SECONDS * 0.5 * self.random.random())
+                await self.use(users, self.seconds * 0.5 * self.random.random())
                 await self.restore_masters(dump)
-                await self.use(self.users, SECONDS * 0.4)
+                await self.use(self.users, self.seconds * 0.4)
             self.edits.is_on, written = False, None
             if self.lone is not None and self.lone < DEVICES:
                 written = self.devices[self.lone].folder.tree()

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import json
 import os
+import pty
 import re
 import shutil
+import subprocess
+from contextlib import suppress
 from random import Random
 
 import pytest
 
+import dfs
 from tests.drive.laptops import Laptop
 from tests.local.driver import Local
 from tests.waiting import until
 
 pytestmark = pytest.mark.xdist_group("drive")
+
+HOME = "/home/admin"
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +34,9 @@ def gateway(tmp_path_factory):
 
 
 def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:
-    one, two = (Laptop(tmp_path / name, gateway).begin(name) for name in ("one", "two"))
+    with dfs.connect(gateway[0], token=gateway[1]) as files:
+        files.mkdir(f"{HOME}/both")
+    one, two = (Laptop(tmp_path / name, gateway).begin(name, "both") for name in ("one", "two"))
     large = Random(1).randbytes(10 << 20)
     (one.folder / "a").mkdir()
     (one.folder / "a" / "large").write_bytes(large)
@@ -46,11 +54,73 @@ def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:
         assert (waited.returncode, [one["path"] for one in status["unsynced"]]) == (4, ["link"])
         one.ok("status", "--wait")
         assert one.files() == {b"b/large": b"x" + large, b"caf\xe9": b"latin-1"}
-        shutil.rmtree(one.folder)
+        shutil.rmtree(one.folder, ignore_errors=True)  # the client may write its status meanwhile
         assert "is gone" in one.attempt("status", "--wait").stdout
     (two.folder / "link").unlink()
     two.ok("run", "--once")
     assert len(two.files()) == 2
+
+
+@pytest.mark.long
+def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_excluded(
+    gateway, tmp_path
+) -> None:
+    laptop = Laptop(tmp_path, gateway)
+    with dfs.connect(laptop.url, token=laptop.token) as files:
+        files.mkdir(f"{HOME}/first")
+        laptop.begin("laptop", f"{HOME}/first", "--exclude", "big")
+        (laptop.folder / "big").mkdir()
+        for number in range(6):
+            (laptop.folder / str(number)).write_bytes(Random(number).randbytes(1 << 20))
+        laptop.ok("limit", "--up", "2MB")
+        (terminal, far), shown = pty.openpty(), b""
+        with subprocess.Popen(laptop.command("run", "--once"), env=laptop.variables, stderr=far):
+            os.close(far)
+            with suppress(OSError), open(terminal, "rb", buffering=0) as screen:
+                while text := screen.read(4096):
+                    shown += text
+        assert re.search(rb"\d names? left, [\d.]+M, about", shown), shown
+        assert sorted(one.name for one in files.scandir(f"{HOME}/first")) == list("012345")
+    assert "big: excluded" in laptop.ok("status")
+
+
+@pytest.mark.long
+def test_a_folder_behind_a_symlink_outlives_its_trash_and_a_move(gateway, tmp_path) -> None:
+    (tmp_path / "real").mkdir()
+    (tmp_path / "link").symlink_to("real")
+    laptop = Laptop(tmp_path / "link", gateway)
+    with dfs.connect(laptop.url, token=laptop.token) as files:
+        files.mkdir(f"{HOME}/moved")
+        with laptop.begin("laptop", f"{HOME}/moved").running():
+            laptop.ok("status", "--wait")
+            shutil.rmtree(laptop.folder / ".dfs" / "trash")
+            (laptop.folder / "f").write_bytes(b"old")
+            until(lambda: files.exists(f"{HOME}/moved/f"))
+            with files.replace(f"{HOME}/moved/f") as file:
+                file.write(b"new")
+            until(lambda: laptop.files() == {b"f": b"new"})
+        laptop.folder.rename(moved := tmp_path / "elsewhere")
+        laptop.ok("add", moved, f"{HOME}/moved")
+        paused = laptop.attempt("pause")
+        assert (paused.returncode, "is gone" in paused.stderr) == (1, True)
+        assert paused.stdout == f"{moved} is paused\n"
+        laptop.ok("remove", laptop.folder)
+        laptop.ok("resume")
+        (moved / "f").unlink()
+        laptop.ok("run", "--once")
+        assert not files.exists(f"{HOME}/moved/f")
+
+
+def test_autostart_gives_systemd_a_unit_and_takes_it_back(tmp_path) -> None:
+    laptop, calls = Laptop(tmp_path / "100% mine", ("", "")), tmp_path / "calls"
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$2" >> {calls}\n')
+    (tmp_path / "systemctl").chmod(0o755)
+    laptop.variables["PATH"] = str(tmp_path)
+    laptop.ok("autostart")
+    (unit,) = tmp_path.rglob("dfs-drive.service")
+    assert f'Environment="XDG_CONFIG_HOME={tmp_path}/100%% mine/config"' in unit.read_text()
+    laptop.ok("autostart", "--off")
+    assert (unit.exists(), calls.read_text().split()) == (False, ["enable", "disable"])
 
 
 def test_mistakes_get_one_line(gateway, tmp_path) -> None:
@@ -63,7 +133,10 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
 
     refused(2, "not logged in", "add", laptop.folder)
     refused(3, "does not accept the token", "login", laptop.url, "--token", "dfs_wrong")
+    refused(3, "try http://", "login", laptop.url.removeprefix("http://"), "--token", laptop.token)
+    refused(2, "is a page", "login", f"{laptop.url}/files", "--token", laptop.token)
     laptop.begin("laptop")
+    refused(2, "is a file", "add", __file__)
     refused(2, "has no folder", "add", tmp_path / "other", "/missing")
     refused(2, "cannot be nested", "add", laptop.folder / "inner")
     refused(2, "no shared folder", "add", tmp_path / "other", "--share", "x")

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+import struct
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs.client import snapshots
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
+from dfs.messages.operations import SetXattr
+from dfs.namespace import acls
 from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
 from dfs.upgrade.levels import SYNC
 from master import upgrade
-from tests.gateway.web.site import ANN, BOB, Site, User, on_site
+from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.support.web_login import Browser, logged_in, with_passwords
 
 NUMBERS = itertools.count(1)
@@ -79,6 +84,22 @@ def test_sums_and_tables_need_the_right_to_read(tmp_path) -> None:
         fetched = await post(bob, "fetch", messages.Fetch(top, stamp(), [file], False))
         assert [one["error"] for one in msgspec.msgpack.decode(fetched.data)] == ["forbidden"]
         assert (await bob.ask("POST", "sync/batch", b"{}")).status == 400
+
+    on_site(tmp_path, work)
+
+
+def test_a_shares_receiver_cannot_shed_an_inherited_acl(tmp_path) -> None:
+    async def work(site: Site) -> None:
+        top = int(await site.folder(ANN, "/ann/team"))
+        entries = (acls.OWNER, 7, 0), (acls.USER, 0, EVE.uid), (acls.GROUP_OWNER, 5, 0)
+        entries += (acls.MASK, 5, 0), (acls.OTHERS, 5, 0)
+        acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *one) for one in entries)
+        await site.mount.perform(SetXattr(top, acls.DEFAULT, acl, 0, ROOT))
+        share = {"users": ["bob"], "permission": "edit"}
+        await (await site.user(ANN)).good("POST", f"files/{top}/share", share)
+        public = replace(save(top, b"f"), permissions=(0o644, ANN.gid))
+        assert await errors(await site.user(BOB), top, public) == [""]
+        assert (await site.mount.lookup(top, b"f")).mode & 0o777 == 0o600
 
     on_site(tmp_path, work)
 

@@ -213,6 +213,11 @@ def test_a_full_or_unmounted_disk_deletes_nothing(cluster, tmp_path) -> None:
             assert settle([one], cluster) == FILES | {b"g": large}
 
 
+def test_a_folder_on_the_mount_is_refused(cluster) -> None:
+    done = cluster.laptop("one").attempt("add", cluster.work / "loop", "/work")
+    assert (done.returncode, "is on a dfs mount" in done.stderr) == (2, True)
+
+
 def test_a_revoked_device_keeps_its_files(cluster) -> None:
     fill(cluster)
     token = cluster.rest("POST", "/tokens", {"name": "one", "scope": "write"})

@@ -70,9 +70,7 @@ BY_SEEDS = {
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "name", always(BY_SEEDS, "replace_any_version", "trust_the_trash", "ignore_stamps")
-)
+@pytest.mark.parametrize("name", always(BY_SEEDS, "trust_the_trash"))
 def test_seeds_find_a_mutant(name: str, expected_logs) -> None:
     expected_logs("")
     tried, beginnings = BY_SEEDS[name]

@@ -188,6 +188,19 @@ async def test_a_write_through_an_old_descriptor_returns_from_the_trash(drives):
 
 
 @on_drives
+async def test_a_write_long_after_the_last_check_returns_too(drives):
+    one, two = await two_devices(drives, {"f": b"old"})
+    held = two.inode("f")
+    one.remove("f")
+    await in_turn(one, two)
+    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await two.sync()
+    two.folder.change(held, b"old and more")
+    await decide(two, lambda engine: engine.check_all())
+    assert await drives.files() == {"f": b"old and more"}
+
+
+@on_drives
 async def test_what_is_unknown_causes_nothing_and_is_named(drives):
     one, two = await two_devices(drives, {"locked/f": b"f", "moved/g": b"g", "hidden/h": b"h"})
     one.inode("locked").mode = 0
@@ -316,6 +329,9 @@ async def test_edits_in_a_share_for_viewing_stay_local(drives):
     bob.write("f", b"bob's")
     assert reasons(await bob.sync("incomplete")) == {"f": "the folder is shared for viewing only"}
     assert (await drives.files(), bob.files()) == ({"shown/f": b"ann's"}, {"f": b"bob's"})
+    bob.remove("f")
+    await bob.sync()
+    assert bob.files() == {"f": b"ann's"}
 
 
 @on_drives

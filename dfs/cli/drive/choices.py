@@ -8,6 +8,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.drive import folders
+from dfs.drive.real.process import GONE
 from dfs.drive.real.settings import Order, Own
 from dfs.errors import Code, Failure
 
@@ -19,10 +20,12 @@ def exclude(path: str) -> None:
     own, inner = folders.containing(path)
     if not inner:
         raise Failure(Code.CONFIG, "that is the whole folder: `dfs drive remove` stops syncing it")
-    settings = own.read()
+    settings, is_there = own.read(), os.path.lexists(path)
     settings.excluded = list(dict.fromkeys((*settings.excluded, inner)))
     own.write(settings)
     output.line(f"{output.shown(inner)} is excluded{_when(own)}")
+    if not is_there:
+        output.remark("nothing here had that name; `dfs drive include` takes it back")
 
 
 @click.command()
@@ -44,11 +47,17 @@ def _when(own: Own) -> str:
 
 
 def _set_paused(folder: str | None, is_paused: bool) -> None:
+    gone = []
     for own in folders.meant(folder):
+        if not own.settings_path.exists():
+            gone.append(own.folder)
+            continue
         settings = own.read()
         settings.is_paused = is_paused
         own.write(settings)
         output.line(f"{own.folder} is {'paused' if is_paused else 'no longer paused'}")
+    if gone:
+        raise Failure(Code.ERRNO, f"{', '.join(gone)}: {GONE}")
 
 
 @click.command()

@@ -6,6 +6,7 @@ logged in. So nothing is stored at the gateway before the user has confirmed it.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import sys
@@ -32,7 +33,7 @@ PATIENCE_S, POLL_S = 600.0, 1.0
 @click.option("--device", metavar="NAME", help="Its name in conflict copies (the host's).")
 def login(url: str, token: str | None, device: str | None) -> None:
     """Log in at a web gateway. It is confirmed in a browser."""
-    url = (url if "://" in url else f"https://{url}").rstrip("/")
+    url = (url if "://" in url else f"https://{url}").rstrip("/").removesuffix("/api/v1")
     device = (device or settings.read_machine().device).strip()
     if not (0 < len(device) <= 100 and device.isprintable()):
         raise click.BadParameter("use 1 to 100 printable characters", param_hint="--device")
@@ -45,19 +46,24 @@ def login(url: str, token: str | None, device: str | None) -> None:
         raise click.BadParameter("it is empty", param_hint="--token")
     secret = token or "dfs_" + os.urandom(32).hex()
     with closing(RestClient(url, secret, 10.0)) as rest:
-        me = (
-            trio.run(rest.call, "GET", "/me")
-            if token
-            else trio.run(_confirmed, rest, secret, device)
-        )
+        me = trio.run(_me, rest) if token else trio.run(_confirmed, rest, secret, device)
     with settings.changing_machine() as machine:
+        was_logged_in = url in machine.tokens and machine.folders
         machine.url, machine.device, machine.tokens[url] = url, device, secret
     output.line(f"logged in at {url} as {me['name']}")
+    if was_logged_in:
+        output.remark("this replaces your earlier login there, for the synced folders too")
+
+
+async def _me(rest: RestClient) -> Any:
+    with ignoring(errno.ENOENT):
+        return await rest.call("GET", "/me")
+    raise Failure(Code.CONFIG, f"{rest.url} is a page: give the gateway's address without it")
 
 
 async def _confirmed(rest: RestClient, secret: str, device: str) -> Any:
     with ignoring(Code.UNAUTHENTICATED):  # any other error means that it is no gateway
-        await rest.call("GET", "/me")
+        await _me(rest)
     digest = hashlib.sha256(secret.encode()).hexdigest()
     page = f"{rest.url}/account/devices/new?{urlencode({'digest': digest, 'name': device})}"
     output.remark(f"Open this page, and confirm that it shows the code {device_code(digest)}:")

@@ -15,7 +15,7 @@ from dfs.cli import output
 from dfs.drive.names import IGNORE_FILE, Rules
 from dfs.drive.real.settings import Own
 from dfs.drive.status import Phase, Status, Unsynced
-from dfs.errors import Failure, printable
+from dfs.errors import Failure, printable, quoted
 
 SHOWN_MAX = 20  # files that only wait, unless a path is asked for
 LOGGED_EVERY_S = 10.0
@@ -42,9 +42,11 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
             found.append(
                 "  `dfs drive confirm FOLDER` does it; `dfs drive undo FOLDER` copies them back."
             )
+    with suppress(OSError, Failure):
+        found += [] if inner else [f"  {quoted(one)}: excluded" for one in own.read().excluded]
     files = sorted(status.unsynced, key=lambda one: (not one.is_problem, one.path))
     most = len(files) if path else SHOWN_MAX
-    found += [f"  {output.shown(one.path)}: {printable(one.reason)}" for one in files[:most]]
+    found += [f"  {quoted(one.path)}: {printable(one.reason)}" for one in files[:most]]
     if len(files) > most:
         found.append(f"  … and {len(files) - most} more; `dfs drive status FOLDER` names all")
     return found

@@ -85,6 +85,7 @@ def _awaited(own: Own, show: process.Show) -> Status | None:
     """Return the running client's status once it has looked at everything; None if it ends."""
     order = own.give(Order("check"))
     while True:
+        began_s = time.process_time()
         is_running, report = own.is_running(), own.last_report()
         if report is not None and order in report.orders and report.status.phase != "syncing":
             return report.status
@@ -92,7 +93,7 @@ def _awaited(own: Own, show: process.Show) -> Status | None:
             return None
         if report is not None:
             show(own.folder, report.status)
-        time.sleep(POLL_S)
+        time.sleep(max(POLL_S, 20 * (time.process_time() - began_s)))  # a report may be long
 
 
 @click.command()

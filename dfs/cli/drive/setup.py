@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import closing, suppress
 
 import click
@@ -11,6 +12,7 @@ from filelock import Timeout
 
 from dfs.cli import output, sizes
 from dfs.cli.drive import folders
+from dfs.daemon.mountinfo import mount_table
 from dfs.drive.real import autostart as starting
 from dfs.drive.real import settings
 from dfs.drive.real.machine import Connection, Limit
@@ -36,6 +38,7 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
     machine, own = settings.read_machine(), Own(os.path.realpath(folder))
     if not machine.url:
         raise Failure(Code.CONFIG, "you are not logged in: `dfs drive login URL`")
+    _check_place(own.folder)
     connection = Connection(machine.url, machine.tokens[machine.url], Limit(), Limit())
     with closing(connection.rest):
         top, found = trio.run(_source, connection, path, share)
@@ -53,6 +56,15 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
             own.write(known)
         machine.folders = list(dict.fromkeys((*machine.folders, os.fsencode(own.folder))))
     output.line(f"{own.folder} is synced with {wanted.source} while `dfs drive run` runs")
+
+
+def _check_place(folder: str) -> None:
+    if os.path.exists(folder) and not os.path.isdir(folder):
+        raise Failure(Code.CONFIG, f"{folder} is a file: only folders are synced")
+    mounts = mount_table() if sys.platform == "linux" else []
+    above = [one for one in mounts if folders.is_within(folder, one.mountpoint)]
+    if above and above[-1].kind == "fuse.dfs":  # it might copy itself into itself without end
+        raise Failure(Code.CONFIG, f"{folder} is on a dfs mount: choose a folder on a local disk")
 
 
 def _below(folder: str, path: str) -> bytes:
@@ -84,7 +96,9 @@ async def _source(connection: Connection, path: str | None, share: str | None) -
         path = f"{above.rstrip('/')}/{path}"
     assert path is not None
     if not (top := await connection.find(os.fsencode(path))):
-        raise Failure(Code.CONFIG, f"the cluster has no folder {path} for you: make it first")
+        raise Failure(
+            Code.CONFIG, f"the cluster has no folder {path} for you: name a folder, or make it"
+        )
     return top[0], os.fsencode(path)
 
 

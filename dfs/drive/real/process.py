@@ -32,7 +32,10 @@ POLL_S = 0.25  # for orders and changed settings
 AGAIN_S = 2.0  # after an error
 SLEPT_S = 10.0
 ORDERS_SHOWN = 50
-GONE = "the folder or its .dfs is gone, perhaps with its disk; nothing is deleted meanwhile"
+GONE = (
+    "the folder or its .dfs is gone, and nothing is deleted meanwhile; "
+    "mount its disk, or `dfs drive add` it where it is now"
+)
 Show = Callable[[str, Status], None]
 
 

@@ -9,7 +9,6 @@ import ctypes
 import errno
 import os
 import sys
-from contextlib import suppress
 from typing import NamedTuple
 
 _UNSUPPORTED = errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP
@@ -39,10 +38,13 @@ def rename(old: Path, new: Path, *, is_own: bool) -> None:
         if error.errno != errno.ENOTSUP and not is_respelled:
             raise
     if is_own and sys.platform != "win32":  # whose rename never replaces
-        with suppress(PermissionError):  # the file system has no links
+        try:
             os.link(old.name, new.name, src_dir_fd=old.directory, dst_dir_fd=new.directory)
             os.unlink(old.name, dir_fd=old.directory)
             return
+        except OSError as error:
+            if error.errno not in (errno.EPERM, *_UNSUPPORTED):  # the file system has no links
+                raise
     if _exists(new) and not _is_other_spelling(old, new):
         raise OSError(errno.EEXIST, os.strerror(errno.EEXIST))
     os.rename(old.name, new.name, src_dir_fd=old.directory, dst_dir_fd=new.directory)

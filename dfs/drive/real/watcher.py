@@ -20,6 +20,7 @@ log = logging.getLogger(__name__)
 
 STEP_MS, BATCH_MS = 50, 200
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
+UNDECODABLE = "Unable to decode path"  # the library's words
 
 
 async def watch(
@@ -74,7 +75,7 @@ async def watch(
                 )
             except (OSError, RuntimeError) as error:
                 skips |= isinstance(error, PermissionError)
-                if pause_s == PAUSE_S:
+                if pause_s == PAUSE_S and UNDECODABLE not in str(error):
                     log.warning("%s: changes may be noticed late: %s", path, error)
             except BaseException:
                 stop.set()

@@ -146,7 +146,7 @@ async def _restrict(
     """Give a new file or folder the permissions of its original, as far as its owner could."""
     (mode, gid), new = permissions, await scope.root.attributes(inode)
     if caller.actor not in (None, caller.uid):  # a share's receiver gives nobody more than usual
-        mode &= ~0o022
+        mode &= 0o700 if new.acl else ~0o022
     if gid != new.gid and not (in_group(caller, gid) and caller.actor in (None, caller.uid)):
         mode, gid = for_another_group(mode), new.gid
     if new.acl:  # from the folder's default

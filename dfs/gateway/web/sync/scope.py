@@ -93,7 +93,8 @@ class Scope:
         node = await reached(call.finder.by_id(top))
         if node is None or not node.is_folder or not node.right_to(LIST):
             text = "The synced folder is removed, or you may no longer read it."
-            raise WebError(404, "top_gone", text, "Restore it, or ask its owner.")
+            help = "Restore it, ask its owner, or `dfs drive remove` it and add another."
+            raise WebError(404, "top_gone", text, help)
         return cls(call, call.noted(node))
 
     @property
