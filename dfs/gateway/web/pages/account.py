@@ -161,10 +161,12 @@ def _device(fields: Mapping[str, str]) -> tuple[str, str]:
 
 
 async def offer_device(call: Call) -> Response:
-    digest, name = _device(call.request.query)
+    query = call.request.query
     if not _is_in(call):
-        here = f"{call.request.raw_path}?{urlencode({'digest': digest, 'name': name})}"
+        fields = {field: query.get(field, "") for field in ("digest", "name")}
+        here = f"{call.request.raw_path}?{urlencode(fields, errors='replace')}"
         return redirect(f"/login?next={quote(here, safe='')}")
+    digest, name = _device(query)
     account, code = call.principal.account, device_code(digest)
     return render("device.html", account=account, digest=digest, name=name, code=code)
 
