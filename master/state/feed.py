@@ -29,6 +29,7 @@ import struct
 from itertools import islice
 from typing import NamedTuple
 
+from dfs.errors import Code, ignoring
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.namespace.rows import Changes
@@ -106,9 +107,14 @@ def leftovers(tables: Tables, floor: int, limit: int) -> list[bytes]:
 
 
 def repairs(tables: Tables) -> int:
-    """Return how many repairs have changed files. To readers that looks like a user's change."""
+    """Return how many repairs have changed files. To readers that looks like a user's change.
+
+    Readers only compare it, so a damaged record counts as a number that none of them has seen.
+    """
     stored = tables.get(SETTINGS, REPAIRS)
-    return 0 if stored is None else int(fields_of(_NUMBER, stored, "settings")[0])
+    with ignoring(Code.DISK):
+        return 0 if stored is None else int(fields_of(_NUMBER, stored, "settings")[0]) % 2**62
+    return 2**32
 
 
 # -- changes

@@ -26,6 +26,7 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from dfs.errors import Code, ignoring
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule, Snapshot
@@ -94,9 +95,7 @@ class Record(NamedTuple):
     def to_message(self, tables: Readable | None = None) -> Snapshot:
         """Return what operators see of it; with `tables`, its cursor too."""
         root = snapshot_inodes.in_slot(self.slot, ROOT_INODE)
-        stored = None if tables is None else tables.get(SETTINGS, CURSORS + key(self.number))
-        found = None if stored is None else fields_of(_CURSOR, stored, "settings")
-        cursor = None if found is None else (found[0], found[1])
+        cursor = None if tables is None else _cursor(tables, self.number)
         return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root, cursor)
 
     def encode(self) -> bytes:
@@ -214,6 +213,14 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
         tables.put(SETTINGS, CURSORS + key(number), cursor)
     return record.to_message(tables)
+
+
+def _cursor(tables: Readable, number: int) -> tuple[int, int] | None:
+    """A snapshot whose cursor is damaged has none."""
+    with ignoring(Code.DISK):
+        name, last = fields_of(_CURSOR, tables.get(SETTINGS, CURSORS + key(number)) or b"", "")
+        return name, last
+    return None
 
 
 def with_newest(before: Catalog, record: Record | None) -> Catalog:

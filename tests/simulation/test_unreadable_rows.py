@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -376,7 +377,7 @@ async def make_history(cluster: SimCluster, client: Client) -> None:
 
 
 HISTORY = [f"lost {c}" for c in "cdimnotw"] + [f"feed {c}" for c in "gkno"]
-HISTORY += [f"snap {c}" for c in "ceilnps"]
+HISTORY += [f"snap {c}" for c in "cefilnps"]
 
 
 @pytest.mark.parametrize("damage", always(("format", "length"), "length"))
@@ -397,6 +398,18 @@ def test_a_leader_goes_on_beside_damaged_records_of_history(
         cluster.world.restart(leader)
         await cluster.world.clock.sleep(800 if prefix.startswith("lost") else 150)  # names end
         assert sum(alive(cluster)) >= 2
+
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+
+
+def test_a_damaged_cursor_or_count_of_repairs_stops_nothing(tmp_path: Path) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await make_history(cluster, client)
+        await spoil_all(cluster, names.SETTINGS, snapshots.CURSORS, cuts=True)
+        tables = cluster.running[cluster.leader()].tables
+        assert {one.to_message(tables).cursor for one in snapshots.up_to(tables)} == {None}
+        assert feed.repairs(SimpleNamespace(get=lambda table, at: b"\x01")) != feed.repairs(tables)
 
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
