@@ -115,6 +115,7 @@ class Engine:
     def hint(self, paths: Iterable[bytes]) -> None:
         """See `Scanner.hint`."""
         self._scanner.hint(paths)
+        self._follower.is_due |= not self._follower.may_change  # new rights are not in the feed
         self._wake()
 
     def check_all(self) -> None:
@@ -275,10 +276,9 @@ class Engine:
     async def _find_top_again(self, gone: Failure | None = None) -> None:
         """Raises Failure unless the top's path leads to the top, or the user accepts another."""
         state = self._state
-        top, found = (
-            state.remote.top,
-            await self._setup.find(state.setting(follower.PATH, bytes, self._setup.path)),
-        )
+        top, path = state.remote.top, state.setting(follower.PATH, bytes, self._setup.path)
+        # Anybody can share a folder by the same name, so a share has no replacement.
+        found = [id for id in await self._setup.find(path) if id == top or path.startswith(b"/")]
         if gone is not None and (top in found or len(found) != 1):
             raise gone
         offered = found[0] if top not in found and len(found) == 1 else top
@@ -328,6 +328,8 @@ class Engine:
         done, took_s = self._done_bytes, self._clock.monotonic() - self._began_s
         left_s = left * took_s / done if left and done and took_s > 1 else None
         message = self.failure.message if self.failure else ""
+        if self.failure and self.failure.code is Code.UNAUTHENTICATED:
+            message += "; `dfs drive login` again"
         numbers = self._removals.numbers()
         return Status(
             self.phase, message, list(files.values()), numbers, done, left, left_s, self._offered

@@ -6,6 +6,7 @@ the first round after that has ended. Folders are renamed last, since that chang
 
 from __future__ import annotations
 
+import errno
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -195,7 +196,10 @@ class Executor:
 
     async def _download(self, step: Download) -> Staged:
         self._local.present(step.at, step.replaces)
-        return await self._transfers.download(step, self._state.name(step.at.local))
+        name = self._state.name(step.at.local)
+        if not self._folder.is_writable(name.directory):  # or it is fetched again and again
+            raise OSError(errno.EACCES, "its folder is read-only here")
+        return await self._transfers.download(step, name)
 
     async def tidy(self, planned: Iterable[Step]) -> None:
         """Give up the uploads that the plan no longer has."""

@@ -49,7 +49,7 @@ class Follower:
         while True:
             with self._clock.move_on_after(WAIT_S) as timeout:
                 answer = await self._api.wait(cursor)
-            if timeout.cancelled_caught or answer.has_changes:
+            if timeout.cancelled_caught or answer.has_changes or not self.may_change:
                 return
             if (now := self._state.setting(CURSOR, str, "")) == start:
                 self._skipped = start, (cursor := answer.cursor)

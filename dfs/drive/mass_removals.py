@@ -39,15 +39,18 @@ class MassRemovals:
 
     def admit(self, steps: Sequence[Step]) -> list[Step]:
         """Return the steps without the removals that have to wait."""
+        is_listing = any(tree.incomplete for tree in self._state.trees)
+        may_hide_some = is_listing or any(isinstance(s, Wait) and not s.reason for s in steps)
         for side in SIDES:
             removals, count = _removals(steps, side), self._counts[side]
             files = sum(isinstance(step, RemoveFile) for step in removals)
             files += sum(isinstance(step, Wait) and step.removes == side for step in steps)
             if files <= count.allowed:
-                is_held = False
+                is_held = count.is_held and may_hide_some
             else:
                 is_held = count.is_held or self._is_mass(count, files - count.allowed)
-            self._set(side, replace(count, is_held=is_held, allowed=count.allowed if files else 0))
+            allowed = count.allowed if files or is_listing else 0
+            self._set(side, replace(count, is_held=is_held, allowed=allowed))
             self.held[side] = removals if is_held else []
         waiting = {step for side in SIDES for step in self.held[side]}
         return [step for step in steps if step not in waiting] if waiting else list(steps)

@@ -39,7 +39,10 @@ class Rules:
         self.excluded, self._refusal = excluded, refusal
         self.fingerprint = b"\0".join((ignored, *sorted(excluded)))
         lines = _text(ignored).splitlines()
-        self._spec = GitIgnoreSpec.from_lines(lines) if lines else None
+        try:
+            self._spec = GitIgnoreSpec.from_lines(lines) if lines else None
+        except re.error as error:
+            raise ValueError(error.msg) from None
 
     def problem(self, path: bytes, *, is_folder: bool) -> str:
         """Return why a path, whose folder is synced, is not; else ""."""

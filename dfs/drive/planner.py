@@ -31,6 +31,7 @@ from dfs.sync.messages import SMALL_BYTES
 
 N = TypeVar("N", bound=Local | Remote)
 Node = Local | Remote
+ONLY_HERE = "it is excluded, but the cluster lacks this version: `include` it, or use .dfsignore"
 
 
 class Plan(NamedTuple):
@@ -104,7 +105,7 @@ class _Planner:
             is_passing = len(gone) == 1 and self._folders.presence(at.pair, gone[0]) is HERE
             return [Wait(at, removes=1 - gone[0] if is_passing else None)]
         is_excluded = self._folders.presence(at.pair, REMOTE) is Presence.EXCLUDED
-        if is_excluded or (remote is not None and remote.problem == EXCLUDED):
+        if is_excluded or ((node := remote or local) is not None and node.problem == EXCLUDED):
             return self._for_excluded(seen)
         problem = (local and local.problem) or (remote and remote.problem)
         if problem:
@@ -133,9 +134,7 @@ class _Planner:
         if synced is not None and is_unchanged(local, synced):
             return [steps.RemoveFile(at, LOCAL, synced, is_eviction=True)]
         is_waiting = not (local.key or local.sum or local.problem)
-        return [
-            Wait(at, "" if is_waiting else "it is excluded, but the cluster lacks this version")
-        ]
+        return [Wait(at, "" if is_waiting else ONLY_HERE)]
 
     def _for_files(
         self, at: At, local: Local | None, remote: Remote | None, synced: Synced | None

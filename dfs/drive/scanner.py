@@ -229,7 +229,9 @@ class Scanner:
         problem = self._problem(place, path, is_folder=True)
         is_same = old is not None and old.key and old.inode == found.inode
         key = old.key if old is not None and is_same else 0
-        key = key or (0 if problem else self._moved(place, path, found)) or self._state.new_key()
+        if not key and problem in ("", EXCLUDED) and (key := self._moved(place, path, found)):
+            problem = self._rules.problem(path, is_folder=True)  # the cluster's has to follow first
+        key = key or self._state.new_key()
         self._by_inode[found.inode] = key
         tree.put(place, Local(key, found.inode, problem=problem), self._env.clock.monotonic())
         if problem or is_whole or not is_same or (old is not None and old.problem):

@@ -60,7 +60,7 @@ class Trash:
     ) -> None:
         self._env, self._state, self._folder = env, state, folder
         self._jobs, self._give_back = jobs, give_back
-        self._is_limited, self._is_reviewed = False, True
+        self._is_limited = self._is_reviewed = False
 
     def reserve(self, record: Trashed, size_bytes: int) -> Name:
         """Return a name in the trash. It may be used once the state is committed."""

@@ -270,6 +270,9 @@ class FakeFolder:
         self.before_call()
         self.flush()
 
+    def is_writable(self, directory: Directory) -> bool:
+        return True
+
     def free_bytes(self) -> int:
         self.before_call()
         return 1 << 40

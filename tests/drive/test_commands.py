@@ -69,7 +69,7 @@ def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_exclude
     with dfs.connect(laptop.url, token=laptop.token) as files:
         files.mkdir(f"{HOME}/first")
         laptop.begin("laptop", f"{HOME}/first", "--exclude", "big")
-        (laptop.folder / "big").mkdir()
+        files.mkdir(f"{HOME}/first/big")
         for number in range(6):
             (laptop.folder / str(number)).write_bytes(Random(number).randbytes(1 << 20))
         laptop.ok("limit", "--up", "2MB")
@@ -80,7 +80,8 @@ def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_exclude
                 while text := screen.read(4096):
                     shown += text
         assert re.search(rb"\d names? left, [\d.]+M, about", shown), shown
-        assert sorted(one.name for one in files.scandir(f"{HOME}/first")) == list("012345")
+        assert sorted(one.name for one in files.scandir(f"{HOME}/first")) == [*"012345", "big"]
+    assert not (laptop.folder / "big").exists()
     assert "big: excluded" in laptop.ok("status")
 
 
@@ -100,12 +101,8 @@ def test_a_folder_behind_a_symlink_outlives_its_trash_and_a_move(gateway, tmp_pa
                 file.write(b"new")
             until(lambda: laptop.files() == {b"f": b"new"})
         laptop.folder.rename(moved := tmp_path / "elsewhere")
+        assert "is gone" in laptop.attempt("pause").stderr
         laptop.ok("add", moved, f"{HOME}/moved")
-        paused = laptop.attempt("pause")
-        assert (paused.returncode, "is gone" in paused.stderr) == (1, True)
-        assert paused.stdout == f"{moved} is paused\n"
-        laptop.ok("remove", laptop.folder)
-        laptop.ok("resume")
         (moved / "f").unlink()
         laptop.ok("run", "--once")
         assert not files.exists(f"{HOME}/moved/f")
@@ -143,3 +140,5 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
     refused(2, "in no synced folder", "exclude", tmp_path / "other")
     refused(2, "waits for a confirmation", "confirm", laptop.folder)
     assert not (tmp_path / "other").exists()
+    (laptop.folder / ".dfsignore").write_text("[a-Z]*.log\n")
+    refused(1, ".dfsignore cannot be used", "run", "--once")

@@ -14,7 +14,7 @@ from dfs.drive.local_steps import LocalSteps
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Rename, SetAttributes, Unlink
+from dfs.messages.operations import RemoveDirectory, Rename, SetAttributes, Unlink
 from dfs.namespace.records import key
 from dfs.namespace.tables import DENTRIES
 from master.state import feed
@@ -196,7 +196,7 @@ async def test_a_write_long_after_the_last_check_returns_too(drives):
     await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
     await two.sync()
     two.folder.change(held, b"old and more")
-    await decide(two, lambda engine: engine.check_all())
+    await two.sync()
     assert await drives.files() == {"f": b"old and more"}
 
 
@@ -261,6 +261,33 @@ async def test_exclusion_removes_only_what_is_synced_and_follows_a_rename(drives
     one.move("big", "huge")
     await in_turn(one, two)
     assert (two.folder.tree(), len(await drives.files())) == ({b"h": b"h"}, 3)
+
+
+@on_drives
+async def test_a_folder_that_is_renamed_and_excluded_at_once_stays_at_the_cluster(drives):
+    one, _ = await two_devices(drives, {"photos/f": b"f", "g": b"g"})
+    one.move("photos", "archive")
+    one.write("new/f", b"only here")
+    one.excluded = [b"archive", b"new"]
+    assert reasons(await one.sync("incomplete")).keys() == {"new"}
+    assert await drives.files() == {"archive/f": b"f", "g": b"g"}
+    assert one.files() == {"g": b"g", "new/f": b"only here"}
+
+
+@on_drives
+async def test_held_removals_stay_held_while_the_cluster_cannot_be_listed(drives):
+    one, two = await two_devices(drives, {str(n): b"%d" % n for n in range(30)})
+    for numbers, phase in ((range(14), "synced"), (range(14, 22), "incomplete")):
+        for number in numbers:
+            await drives.site.mount.perform(Unlink(drives.home, b"%d" % number, ROOT))
+        await drives.site.mount.commit()
+        await two.sync(phase)
+    two.ignored, two.link.fate = b"new rule", lambda route: (0.001, "request")
+    await two.sync("offline")
+    two.link.fate = one.link.fate
+    with Taps() as taps:
+        taps.replace(mass_removals, "WINDOW_NS", 0)  # the earlier ones no longer count
+        assert (await two.sync("incomplete")).held == [8, 0]
 
 
 async def decide(device: Device, decision) -> None:
@@ -332,6 +359,28 @@ async def test_edits_in_a_share_for_viewing_stay_local(drives):
     bob.remove("f")
     await bob.sync()
     assert bob.files() == {"f": b"ann's"}
+    drives.nursery.start_soon(lambda: bob.run(once=False))
+    await drives.clock.sleep(2)
+    share = {"users": ["bob"], "permission": "edit"}
+    await (await drives.site.user(ANN)).good("POST", f"files/{folder}/share", share)
+    bob.remove("f")
+    await drives.clock.sleep(2)
+    assert await drives.files() == {}
+
+
+@on_drives
+async def test_another_share_of_the_same_name_is_no_replacement(drives):
+    folders = [await drives.site.folder(ANN, f"/ann/{name}") for name in ("old", "new")]
+    for folder in folders:
+        await (await drives.site.user(ANN)).good(
+            "POST", f"files/{folder}/share", {"users": ["bob"]}
+        )
+    bob = await drives.device(account=BOB, top=int(folders[0]))
+    await bob.sync()
+    await drives.site.mount.perform(RemoveDirectory(drives.home, b"old", ROOT))
+    await drives.site.mount.commit()
+    bob.link.shared = [int(folders[1])]
+    assert (await bob.sync("stopped")).offered == 0
 
 
 @on_drives

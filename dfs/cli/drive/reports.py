@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import sys
 import time
@@ -39,9 +40,8 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
     for count, where in zip(status.held, ("here", "at the cluster"), strict=False):
         if count:
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")
-            found.append(
-                "  `dfs drive confirm FOLDER` does it; `dfs drive undo FOLDER` copies them back."
-            )
+            top = shlex.quote(own.folder)
+            found.append(f"  `dfs drive confirm {top}` does it; `undo` copies them back.")
     with suppress(OSError, Failure):
         found += [] if inner else [f"  {quoted(one)}: excluded" for one in own.read().excluded]
     files = sorted(status.unsynced, key=lambda one: (not one.is_problem, one.path))

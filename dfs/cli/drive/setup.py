@@ -50,11 +50,12 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
             own.path.mkdir(0o700, exist_ok=True)
             _forget(own)
             own.write(wanted)
-        elif excluded:
-            known = own.read()
-            known.excluded = list(dict.fromkeys((*known.excluded, *excluded)))
-            own.write(known)
-        machine.folders = list(dict.fromkeys((*machine.folders, os.fsencode(own.folder))))
+        known, here = own.read(), os.fsencode(own.folder)
+        if known.added_at in machine.folders and not Own(known.added_at).settings_path.exists():
+            machine.folders.remove(known.added_at)  # it was moved
+        known.excluded, known.added_at = list(dict.fromkeys((*known.excluded, *excluded))), here
+        own.write(known)
+        machine.folders = list(dict.fromkeys((*machine.folders, here)))
     output.line(f"{own.folder} is synced with {wanted.source} while `dfs drive run` runs")
 
 

@@ -30,6 +30,7 @@ _NOT_ON_WINDOWS = re.compile(
     r'.*[<>:"\\|?*\x00-\x1f\udc80-\udcff].*|.*[. ]|(con|prn|aux|nul|com\d|lpt\d)(\..*)?',
     re.IGNORECASE | re.DOTALL,
 )
+_OF_DEAD_MOUNTS = errno.ENOTCONN, errno.ESTALE, errno.EACCES, errno.EHOSTDOWN, errno.ETIMEDOUT
 _PROBE = "\N{LATIN SMALL LETTER E WITH ACUTE}".encode()
 
 
@@ -125,6 +126,11 @@ class RealFolder:
                     found.append(self._stat(os.lstat(at, dir_fd=descriptor)))
                 except FileNotFoundError:
                     found.append(None)
+                except OSError as error:
+                    if error.errno not in _OF_DEAD_MOUNTS:
+                        raise
+                    os.lstat(path or b".", dir_fd=descriptor)  # or the directory itself has failed
+                    found.append(Stat("mount", 0, 0, 0, 0, 0))
         return found
 
     def open(self, name: Name) -> _File:
@@ -161,6 +167,9 @@ class RealFolder:
     def sync(self) -> None:
         with self._opened(STAGING) as (descriptor, _):
             renames.sync_file_system(descriptor)
+
+    def is_writable(self, directory: Directory) -> bool:
+        return os.access(os.path.join(self._root, directory.path), os.W_OK)
 
     def free_bytes(self) -> int:
         return shutil.disk_usage(self._root).free

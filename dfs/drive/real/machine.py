@@ -18,7 +18,8 @@ from dfs.rest import RestClient
 T = TypeVar("T")
 
 RETRY_FOR_S = 10.0
-BURST_S = 0.25
+BURST_S, WAIT_MAX_S = 0.25, 45.0  # a gateway ends a connection that is silent for much longer
+STALE_S = 1.0
 
 
 class RealEnv:
@@ -59,6 +60,7 @@ class Limit:
         with self._lock:
             now = time.monotonic()
             self._free_s = max(self._free_s, now - BURST_S) + length_bytes / rate
+            self._free_s = min(self._free_s, now + WAIT_MAX_S)
             wait_s = self._free_s - now
         time.sleep(max(0.0, wait_s))
 
@@ -71,8 +73,8 @@ class Connection:
         self.is_current: Callable[[], bool] = lambda: True
 
     async def send(self, method: str, route: str, body: bytes) -> bytes:
-        if not self.is_current():  # a new rule may ignore what is about to be sent
-            await trio.sleep_forever()
+        while not self.is_current():  # noqa: ASYNC110 -- a new rule may ignore what is to be sent
+            await trio.sleep(STALE_S)
         return await self.rest.send(method, route, body, *self._limits)
 
     async def find(self, path: bytes) -> list[int]:

@@ -54,6 +54,7 @@ class FolderSettings(Struct):
     format: str = FORMAT
     excluded: list[bytes] = []
     is_paused: bool = False
+    added_at: bytes = b""  # where the folder was then
 
     @property
     def source(self) -> str:

@@ -30,7 +30,7 @@ async def watch(
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> NoReturn:
     """Watch a real path until cancelled. It has started once no later event can be missed."""
-    stop, ready = threading.Event(), trio.Event()
+    stop, has_begun, ready = threading.Event(), threading.Event(), trio.Event()
     prefix, pause_s = os.path.join(os.fsencode(path), b""), PAUSE_S
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
@@ -56,6 +56,7 @@ async def watch(
             paths = [real[above].removeprefix(prefix) + name for above, name in inside]
             paths = [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]
             if not number:
+                has_begun.set()
                 token.run_sync_soon(ready.set)
                 paths += [] if is_first else [b""]
             if paths and not stop.is_set():
@@ -68,7 +69,7 @@ async def watch(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(report_start)
         while True:
-            began_s = trio.current_time()
+            has_begun.clear()
             try:
                 await trio.to_thread.run_sync(
                     follow, not ready.is_set(), skips, abandon_on_cancel=True
@@ -82,7 +83,6 @@ async def watch(
                 raise
             ready.set()
             hint([b""])
-            is_lasting = trio.current_time() - began_s < PAUSE_S
-            pause_s = min(2 * pause_s, PAUSE_MAX_S) if is_lasting else PAUSE_S
+            pause_s = PAUSE_S if has_begun.is_set() else min(2 * pause_s, PAUSE_MAX_S)
             await trio.sleep(pause_s)
     raise AssertionError("only cancelling ends it")
