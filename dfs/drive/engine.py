@@ -41,7 +41,7 @@ OFFLINE_S, OFFLINE_MAX_S = 0.5, 15.0
 SLEEP_MIN_S, TIDY_S = 0.002, 600.0
 TRANSFERS_AT_ONCE, SUMS_AT_ONCE = 4, 2
 TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
-IDENTITY, RULES, DOUBTED = "identity", "rules", "doubted"
+IDENTITY, RULES, DOUBTED, UNDOING = "identity", "rules", "doubted", "undoing"
 VIEW_ONLY = "the folder is shared for viewing only"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
 
@@ -78,7 +78,7 @@ class Engine:
         self._orders: list[Callable[[], None]] = []
         self._done_bytes, self._began_s, self._tidied_s = 0, 0.0, -math.inf
         self._offered = self._accepted = 0  # the id of another folder at the cluster
-        self._is_undoing = False
+        self._is_undoing = state.setting(UNDOING, bool, False)
         self._sums: dict[tuple[int, int], bytes] = {}  # of remote versions
         self.phase: Phase = "syncing"
         self.failure: Failure | None = None
@@ -123,7 +123,6 @@ class Engine:
 
         def order() -> None:
             self._scanner.scan_all_soon()
-            self._local.trash.review_soon()
             self._outcomes.retry_all()
             self._follower.is_due = True
 
@@ -137,6 +136,7 @@ class Engine:
     def undo(self) -> None:
         """Copy back the files whose removal waits."""
         self._is_undoing, self.phase = True, "syncing"
+        self._state.set_setting(UNDOING, True)
         self._wake()
 
     def _order(self, order: Callable[[], None]) -> None:
@@ -179,6 +179,8 @@ class Engine:
             self._orders.pop(0)()
         self._setup.folder.identity()
         await self._catch_up()
+        if self._scanner.scans_all_next:
+            self._local.trash.review_soon()
         self._local.trash.check()
         if not is_watched and state.local.detached:  # no event says where it went
             self._scanner.scan_all_soon()
@@ -188,6 +190,7 @@ class Engine:
         planning_s = clock.monotonic() - began_s
         if self._is_undoing and not self._scanner.is_busy and not self._follower.is_due:
             self._is_undoing = False
+            state.set_setting(UNDOING, False)
             self._removals.undo()
             return "syncing", 0.0
         is_settled = not (self._scanner.is_busy or self._follower.is_due or self._is_undoing)
@@ -234,7 +237,6 @@ class Engine:
             self._state.tidy_notes()
         if self._clock.monotonic() - self._tidied_s > TIDY_S:
             self._tidied_s = self._clock.monotonic()
-            self._local.trash.review_soon()
             if not self._planned:
                 self._state.tidy_bases()
 

@@ -39,7 +39,7 @@ class Presence(enum.Enum):
     EXCLUDED = enum.auto()
     GONE = enum.auto()
     REPLACED = enum.auto()  # gone, and a new folder has its name
-    RETURNING = enum.auto()  # gone, but the other side has moved it or a folder above it
+    RETURNING = enum.auto()  # gone or excluded, but the other side has moved it or one above
 
 
 HERE, UNKNOWN, GONE = Presence.HERE, Presence.UNKNOWN, Presence.GONE
@@ -74,7 +74,9 @@ class FolderPlans:
     def _presence(self, key: int, side: int) -> Presence:
         pair, tree = self._pairs[key], self._trees[side]
         if pair.keys[side] in tree.folders:
-            return self.condition(side, pair.keys[side])
+            found = self.condition(side, pair.keys[side])
+            is_saved = side == REMOTE and found is Presence.EXCLUDED and self._was_moved_out(key)
+            return Presence.RETURNING if is_saved else found
         above = self.presence(pair.home[0], side) if pair.home[0] in self._pairs else GONE
         if above not in (HERE, GONE):
             return UNKNOWN if above is Presence.REPLACED else above
@@ -87,6 +89,16 @@ class FolderPlans:
         is_replaced = node is not None and node.key and node.key not in self._state.paired[side]
         return Presence.REPLACED if is_replaced else GONE
 
+    def _was_moved_out(self, key: int) -> bool:
+        """Whether the user has moved a folder, or one above it, that is excluded at the cluster."""
+        local, paired = self._trees[LOCAL], self._state.paired[LOCAL]
+        above = (one for one in local.above(self._pairs[key].keys[LOCAL]) if one in local.where)
+        return any(
+            self._spot(one, LOCAL) != self._pairs[one].home
+            and self.condition(REMOTE, self._pairs[one].keys[REMOTE]) is Presence.EXCLUDED
+            for one in filter(None, map(paired.get, above))
+        )
+
     def condition(self, side: int, folder: int) -> Presence:
         """Return the presence of a folder that is in the tree of that side."""
         tree = self._trees[side]
@@ -94,7 +106,7 @@ class FolderPlans:
         if chain[-1] != tree.top or any(tree.where.get(one) in tree.unsure for one in chain):
             return UNKNOWN
         problem = tree.problem(folder)
-        if problem == EXCLUDED:
+        if problem == EXCLUDED or (side == REMOTE and problem == IGNORED):
             return Presence.EXCLUDED
         return UNKNOWN if problem or any(one in tree.incomplete for one in chain) else HERE
 
@@ -120,7 +132,7 @@ class FolderPlans:
         at, presences = self._own(key, not has[LOCAL]), [self.presence(key, s) for s in SIDES]
         if not has[LOCAL] and (not has[REMOTE] or presences[REMOTE] is Presence.EXCLUDED):
             return [SetPair(at, key, None)]
-        if any(self._trees[side].problem(pair.keys[side]) == IGNORED for side in SIDES):
+        if self._trees[LOCAL].problem(pair.keys[LOCAL]) == IGNORED:
             return [SetPair(at, key, None)]
         if self._has_arrived(key):
             assert pair.moving is not None

@@ -104,8 +104,7 @@ class _Planner:
             gone = [side for side in SIDES if synced and seen.on(side) is None]
             is_passing = len(gone) == 1 and self._folders.presence(at.pair, gone[0]) is HERE
             return [Wait(at, removes=1 - gone[0] if is_passing else None)]
-        is_excluded = self._folders.presence(at.pair, REMOTE) is Presence.EXCLUDED
-        if is_excluded or ((node := remote or local) is not None and node.problem == EXCLUDED):
+        if self._is_excluded(seen):
             return self._for_excluded(seen)
         problem = (local and local.problem) or (remote and remote.problem)
         if problem:
@@ -126,6 +125,19 @@ class _Planner:
             if node and node.key and not node.problem and node.key not in self._state.paired[side]:
                 found += self._folders.for_new(side, seen.at, node.key)
         return found
+
+    def _is_excluded(self, seen: _Seen) -> bool:
+        node = seen.remote or seen.local
+        is_inside = self._folders.presence(seen.at.pair, REMOTE) is Presence.EXCLUDED
+        return is_inside or (node is not None and node.problem == EXCLUDED)
+
+    @cached_property
+    def _has_new_in_excluded(self) -> bool:
+        return any(
+            any(isinstance(step, Wait) for step in self._for_excluded(seen))
+            for seen in self._seen
+            if seen.local and not seen.synced and self._is_excluded(seen)
+        )
 
     def _for_excluded(self, seen: _Seen) -> list[Step]:
         at, local, _, synced = seen
@@ -153,6 +165,8 @@ class _Planner:
         if synced is not None and is_unchanged(local or remote, synced):
             if self._trees[1 - side].incomplete:  # it may have moved there
                 return [Wait(at, removes=side)]
+            if side == REMOTE and self._has_new_in_excluded:
+                return [Wait(at, "it may have moved to an excluded name that the cluster lacks")]
             return [steps.RemoveFile(at, side, synced)]
         if local is not None:
             return self._folders.obstacles(REMOTE, at) or [steps.Upload(at, local, None, synced)]

@@ -126,6 +126,10 @@ class RemoteSteps:
             self._state.set_synced(step.at.spot, step.synced)
         if isinstance(change, messages.Move) and result.error in ("other_quota", "other_share"):
             self.unmovable.add(change.id)
+        elif isinstance(step, steps.RemoveFile) and result.error == "forbidden":
+            agree(self._state, step.at, None)  # it comes back
+        elif isinstance(step, steps.RemoveFolder) and result.error == "forbidden":
+            self._state.forget_pair(step.key)
         else:
             self.failed(step, result.error, result.message)
 

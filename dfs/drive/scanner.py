@@ -75,6 +75,10 @@ class Scanner:
     def scan_all_soon(self) -> None:
         self._everything_s = 0.0
 
+    @property
+    def scans_all_next(self) -> bool:
+        return self._everything_s <= self._env.clock.monotonic()
+
     def doubt(self, place: Place) -> None:
         """The client is about to change that name, or has found it changed."""
         self._tree.unsure[place] = NOT_LOOKED

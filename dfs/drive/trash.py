@@ -86,9 +86,10 @@ class Trash:
 
     def check(self) -> None:
         """Look at the files that are due."""
+        now_ns = self._env.clock.wall_ns()
         if not self._is_reviewed:
             self._review()
-        now_ns = self._env.clock.wall_ns()
+            self._adopt(now_ns)
         query = (
             "SELECT name, record, size_bytes FROM trash WHERE due_ns <= ? ORDER BY due_ns LIMIT ?"
         )
@@ -119,6 +120,17 @@ class Trash:
                     written.append((name, record, found.size_bytes))
         for name, record, size_bytes in written:
             self._store(name, replace(record, stage=_NEW), 0, size_bytes)
+
+    def _adopt(self, now_ns: int) -> None:
+        """Let the files expire that an earlier database has left."""
+        query = "SELECT 1 FROM trash WHERE name=?"
+        names = [
+            n for n in self._folder.names(TRASH) if not self._state.run(query, (n,)).fetchone()
+        ]
+        for name, found in zip(names, self._folder.stats(TRASH, names), strict=True):
+            if found is not None and found.kind == "file":
+                record = Trashed((TOP, name), (), (0o600, 0), False, _KEPT, Local.of(found))
+                self._store(name, record, now_ns + KEPT_NS, found.size_bytes)
 
     def _check(self, name: Name, record: Trashed, now_ns: int) -> None:
         (found,) = self._folder.stats(TRASH, [name.name])
@@ -159,7 +171,9 @@ class Trash:
     def _limit(self, now_ns: int) -> None:
         """Let the oldest files expire early if the trash is too large."""
         self._is_limited, run = True, self._state.run
-        size_bytes = run("SELECT total(size_bytes) FROM trash").fetchone()[0]
+        size_bytes = run(
+            "SELECT total(size_bytes) FROM trash WHERE due_ns > ?", (now_ns,)
+        ).fetchone()[0]
         excess = size_bytes and size_bytes - self._folder.free_bytes() // 10
         query = "SELECT name, size_bytes FROM trash WHERE due_ns > ? ORDER BY due_ns"
         for name, size_bytes in run(query, (now_ns + AGAIN_NS,)).fetchall() if excess > 0 else ():

@@ -163,6 +163,10 @@ class FakeFolder:
                 inode.number, inode.ctime_ns = inode.number + 1000, self.now()
         self.flush()
 
+    def would_empty(self, inode: Inode) -> bool:
+        """Whether a power cut would leave that file's name, but none of its data."""
+        return inode in self._journal and not inode.durable
+
     def cut_power(self) -> None:
         self._opened.clear()
         for inode, (entries, *facts) in self._journal.items():

@@ -90,9 +90,9 @@ class Run:
             device.folder.commit_names()
         elif 0.7 < what < 0.9:
             self.tell(device.name, "is killed", "with its power" * (what < 0.8))
-            device.kill(power=what < 0.8)
             if what < 0.8:
-                self.edits.replaced(b"".join(user.unsynced))
+                self.edits.replaced(user.at_risk())
+            device.kill(power=what < 0.8)
         elif what > 0.95:
             device.folder.is_full = not device.folder.is_full
 

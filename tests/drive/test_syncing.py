@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sqlite3
 from functools import partial
 from random import Random
 
@@ -267,11 +268,57 @@ async def test_exclusion_removes_only_what_is_synced_and_follows_a_rename(drives
 async def test_a_folder_that_is_renamed_and_excluded_at_once_stays_at_the_cluster(drives):
     one, _ = await two_devices(drives, {"photos/f": b"f", "g": b"g"})
     one.move("photos", "archive")
-    one.write("new/f", b"only here")
+    one.move("g", "new/g")
     one.excluded = [b"archive", b"new"]
-    assert reasons(await one.sync("incomplete")).keys() == {"new"}
+    assert reasons(await one.sync("incomplete")).keys() == {"new", "g"}
     assert await drives.files() == {"archive/f": b"f", "g": b"g"}
-    assert one.files() == {"g": b"g", "new/f": b"only here"}
+    assert one.files() == {"new/g": b"g"}
+    one.excluded = [b"archive"]
+    await one.sync()
+    assert await drives.files() == {"archive/f": b"f", "new/g": b"g"}
+
+
+@on_drives
+async def test_what_is_moved_out_just_before_an_exclusion_stays(drives):
+    files = {"big/keep/a/f": b"f", "big/keep/g": b"g", "big/h": b"h"}
+    one, _ = await two_devices(drives, files)
+    one.move("big/keep", "keep")
+    one.excluded = [b"big"]
+    await one.sync()
+    assert one.files() == {"keep/a/f": b"f", "keep/g": b"g"}
+    assert await drives.files() == files | one.files()
+
+
+@on_drives
+async def test_a_rename_to_an_ignored_name_is_not_undone_and_a_new_rule_removes_nothing(drives):
+    one, two = await two_devices(drives, {"reports/a/f": b"f", "build/a/g": b"g"})
+    two.ignored = b"old/\nbuild/\n"
+    one.move("reports", "old")
+    await in_turn(one, two)
+    assert two.files() == {"build/a/g": b"g"}
+    assert await drives.files() == {"old/a/f": b"f", "build/a/g": b"g"}
+
+
+@on_drives
+async def test_a_file_that_may_not_be_removed_comes_back(drives):
+    one, _ = await two_devices(drives, {"a/f": b"f"})
+    await chmod(drives, "a", 0o555)
+    one.remove("a")
+    await one.sync()
+    assert one.files() == {"a/f": b"f"}
+
+
+@on_drives
+async def test_the_trash_of_a_lost_database_expires_and_only_its_excess(drives):
+    one, two = await two_devices(drives, dict.fromkeys("abc", b"1234"))
+    for name in "abc":
+        one.remove(name)
+    await in_turn(one, two)
+    two.database.close()
+    two.database = sqlite3.connect(":memory:")
+    two.folder.free_bytes = lambda: 80
+    await in_turn(two, two)
+    assert (len(two.inode(".dfs/trash").entries), two.files()) == (2, {})
 
 
 @on_drives

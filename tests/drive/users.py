@@ -79,6 +79,12 @@ class DeviceUser:
         self._edits, self._drives, self._is_careful = edits, drives, is_careful
         self._random, self._folder, self.device = edits.random, device.folder, device
         self.unsynced: list[bytes] = []
+        self._saved: list[Inode] = []
+
+    def at_risk(self) -> bytes:
+        """Return what a power cut takes because of the user: a save may empty the whole file."""
+        emptied = (one.data for one in self._saved if self._folder.would_empty(one))
+        return b"".join((*self.unsynced, *emptied))
 
     def _tell(self, *words: object) -> None:
         self._edits.tell(self.device.name, *words)
@@ -101,6 +107,7 @@ class DeviceUser:
             new.data = edits.edited(there.data if there else b"")
             self._tell("saves", above, name, lines_of(new.data))
             folder.link(directory, name, new)
+            self._saved.append(new)
         elif found:
             self._change(random.choice(found), (above, directory, name))
         if self._is_careful or random.random() < 0.7:

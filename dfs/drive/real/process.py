@@ -159,13 +159,13 @@ class Syncer:
         self._is_due.set()
 
     async def _keep_publishing(self) -> NoReturn:
-        """A long list of files takes at most a tenth of the time."""
+        """A long list of files takes at most a twentieth of the time."""
         while True:
             await self._is_due.wait()
             self._is_due, began_s = trio.Event(), trio.current_time()
             assert self._describe is not None
             self._publish(self._describe())
-            await trio.sleep(max(POLL_S, 10 * (trio.current_time() - began_s)))
+            await trio.sleep(max(POLL_S, 20 * (trio.current_time() - began_s)))
 
     def _publish(self, status: Status) -> None:
         report = Report(status, list(self._orders))

@@ -35,7 +35,7 @@ Action = Callable[[Call, Form], Awaitable[Response]]
 _DIGEST = re.compile("[0-9a-f]{64}")
 _DAYS = ("7", "30", "90", "365")
 _DONE = {
-    "password": "Your password is changed. Your other devices are logged out.",
+    "password": "Your password is changed. Your other browsers are logged out.",
     "factor": "Your second factor is off.",
     "session": "That device is logged out.",
     "token": "The token is removed.",
