@@ -78,6 +78,8 @@ class FolderPlans:
             is_saved = side == REMOTE and found is Presence.EXCLUDED and self._was_moved_out(key)
             return Presence.RETURNING if is_saved else found
         above = self.presence(pair.home[0], side) if pair.home[0] in self._pairs else GONE
+        if above is Presence.EXCLUDED and self._spot(key, 1 - side) != pair.home:
+            return Presence.RETURNING
         if above not in (HERE, GONE):
             return UNKNOWN if above is Presence.REPLACED else above
         place = self.at(pair.home).on(side) if above is HERE else (0, b"")
@@ -95,6 +97,7 @@ class FolderPlans:
         above = (one for one in local.above(self._pairs[key].keys[LOCAL]) if one in local.where)
         return any(
             self._spot(one, LOCAL) != self._pairs[one].home
+            and not self._has_arrived(one)
             and self.condition(REMOTE, self._pairs[one].keys[REMOTE]) is Presence.EXCLUDED
             for one in filter(None, map(paired.get, above))
         )

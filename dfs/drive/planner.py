@@ -136,7 +136,7 @@ class _Planner:
         return any(
             any(isinstance(step, Wait) for step in self._for_excluded(seen))
             for seen in self._seen
-            if seen.local and not seen.synced and self._is_excluded(seen)
+            if seen.local and self._is_excluded(seen)
         )
 
     def _for_excluded(self, seen: _Seen) -> list[Step]:
@@ -166,7 +166,7 @@ class _Planner:
             if self._trees[1 - side].incomplete:  # it may have moved there
                 return [Wait(at, removes=side)]
             if side == REMOTE and self._has_new_in_excluded:
-                return [Wait(at, "it may have moved to an excluded name that the cluster lacks")]
+                return [Wait(at, "it may have moved to an excluded name that is only here", side)]
             return [steps.RemoveFile(at, side, synced)]
         if local is not None:
             return self._folders.obstacles(REMOTE, at) or [steps.Upload(at, local, None, synced)]

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 
 import trio
@@ -189,7 +189,9 @@ class Scanner:
     async def _list(self, key: int, hinted: dict[bytes, None]) -> None:
         tree, directory = self._tree, self._state.directory(key)
         is_whole, began = key in tree.incomplete, self._env.clock.monotonic()
-        present, known = dict.fromkeys(self._folder.names(directory)), set(tree.names(key))
+        present = dict.fromkeys(self._folder.names(directory))
+        known: Mapping[bytes, Local | None]
+        known = tree.children(key) if is_whole else dict.fromkeys(tree.names(key))
         prefix = directory.path + b"/" if directory.path else b""
         names = [name for name in present if is_whole or name in hinted or name not in known]
         for start in range(0, len(names), NAMES_AT_ONCE):
@@ -199,6 +201,8 @@ class Scanner:
                     del present[name]
                 elif found.kind == "folder":
                     self._take_folder((key, name), prefix + name, found, is_whole)
+                elif name not in hinted and self._is_settled((key, name), prefix, known, found):
+                    continue
                 elif prefix + name not in self._events or name not in known:
                     self._take_file((key, name), Name(directory, name), found, name in hinted)
             await trio.lowlevel.checkpoint()
@@ -277,6 +281,15 @@ class Scanner:
             return [None] * len(names)
 
     # -- files
+
+    def _is_settled(
+        self, place: Place, prefix: bytes, known: Mapping[bytes, Local | None], found: Stat
+    ) -> bool:
+        """Whether the tree is right about a file. That spares a full scan most of its queries."""
+        old = known.get(place[1])
+        if old is None or not old.sum or old.is_racy or place in self._tree.unsure:
+            return False
+        return old.is_as(found) and not self._problem(place, prefix + place[1], is_folder=False)
 
     def _take_file(self, place: Place, name: Name, found: Stat, is_hinted: bool) -> None:
         path, old = b"/".join(filter(None, (name.directory.path, name.name))), self._tree.get(place)

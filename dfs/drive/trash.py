@@ -89,7 +89,7 @@ class Trash:
         now_ns = self._env.clock.wall_ns()
         if not self._is_reviewed:
             self._review()
-            self._adopt(now_ns)
+            self._adopt()
         query = (
             "SELECT name, record, size_bytes FROM trash WHERE due_ns <= ? ORDER BY due_ns LIMIT ?"
         )
@@ -121,7 +121,7 @@ class Trash:
         for name, record, size_bytes in written:
             self._store(name, replace(record, stage=_NEW), 0, size_bytes)
 
-    def _adopt(self, now_ns: int) -> None:
+    def _adopt(self) -> None:
         """Let the files expire that an earlier database has left."""
         query = "SELECT 1 FROM trash WHERE name=?"
         names = [
@@ -129,8 +129,7 @@ class Trash:
         ]
         for name, found in zip(names, self._folder.stats(TRASH, names), strict=True):
             if found is not None and found.kind == "file":
-                record = Trashed((TOP, name), (), (0o600, 0), False, _KEPT, Local.of(found))
-                self._store(name, record, now_ns + KEPT_NS, found.size_bytes)
+                self._store(name, Trashed((TOP, name), (), (0o600, 0), False), 0, found.size_bytes)
 
     def _check(self, name: Name, record: Trashed, now_ns: int) -> None:
         (found,) = self._folder.stats(TRASH, [name.name])
@@ -142,6 +141,7 @@ class Trash:
             sum = self._sum(name, node) if found.kind == "file" else b""
             if sum is None:
                 return
+            record = replace(record, sums=record.sums or (sum,))  # it was adopted
             if sum not in record.sums:
                 self._return(name, record)
                 return

@@ -287,7 +287,8 @@ def first_sync(variables: dict[str, str]) -> dict[str, float]:
         took_s, used_s = seconds(check)
         time.sleep(5)  # fresh files are summed again
         check()
-        scan_s, idle_s = seconds(check)[1], seconds(partial(time.sleep, IDLE_S))[1]
+        scan_s = statistics.median(seconds(check)[1] for _ in range(3))
+        idle_s = seconds(partial(time.sleep, IDLE_S))[1]
         return {
             "s": took_s,
             "the client's processor s": used_s,

@@ -290,6 +290,17 @@ async def test_what_is_moved_out_just_before_an_exclusion_stays(drives):
 
 
 @on_drives
+async def test_a_moved_folder_outlives_its_removal_from_an_excluded_one(drives):
+    one, two = await two_devices(drives, {"big/a/f": b"f"})
+    one.remove("big/a")
+    two.move("big/a", "a")
+    one.move("big", "old")
+    two.ignored = b"old/"
+    await in_turn(one, two)
+    assert two.files() == await drives.files() == {"a/f": b"f"}
+
+
+@on_drives
 async def test_a_rename_to_an_ignored_name_is_not_undone_and_a_new_rule_removes_nothing(drives):
     one, two = await two_devices(drives, {"reports/a/f": b"f", "build/a/g": b"g"})
     two.ignored = b"old/\nbuild/\n"
@@ -317,7 +328,10 @@ async def test_the_trash_of_a_lost_database_expires_and_only_its_excess(drives):
     two.database.close()
     two.database = sqlite3.connect(":memory:")
     two.folder.free_bytes = lambda: 80
-    await in_turn(two, two)
+    await two.sync()
+    two.folder.touched(next(iter(two.inode(".dfs/trash").entries.values())))
+    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await in_turn(two, two, two)
     assert (len(two.inode(".dfs/trash").entries), two.files()) == (2, {})
 
 

@@ -28,7 +28,8 @@ from dfs.drive.real.settings import FolderSettings, Own, Report
 from dfs.drive.status import Status
 from dfs.errors import Code, Failure
 
-POLL_S = 0.25  # for orders and changed settings
+POLL_S = 0.5  # for orders and changed settings
+PUBLISH_S = 0.25
 AGAIN_S = 2.0  # after an error
 SLEPT_S = 10.0
 ORDERS_SHOWN = 50
@@ -140,7 +141,7 @@ class Syncer:
             await trio.sleep(POLL_S)
             has_slept = abs(self._env.wall_ns() / 1e9 - self._env.monotonic() - offset_s) > SLEPT_S
             if has_slept or self._marks() != marks:
-                await trio.sleep(2 * POLL_S)  # an editor may be in the middle of saving the rules
+                await trio.sleep(POLL_S)  # an editor may be in the middle of saving the rules
                 scope.cancel()
                 return
             self._take_orders(engine)
@@ -165,7 +166,7 @@ class Syncer:
             self._is_due, began_s = trio.Event(), trio.current_time()
             assert self._describe is not None
             self._publish(self._describe())
-            await trio.sleep(max(POLL_S, 20 * (trio.current_time() - began_s)))
+            await trio.sleep(max(PUBLISH_S, 20 * (trio.current_time() - began_s)))
 
     def _publish(self, status: Status) -> None:
         report = Report(status, list(self._orders))

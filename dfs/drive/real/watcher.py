@@ -19,6 +19,7 @@ from dfs.drive.seams import OWN
 log = logging.getLogger(__name__)
 
 STEP_MS, BATCH_MS = 50, 200
+START_MS = 300  # after which the watcher says that it has begun; less costs an idle client time
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
 UNDECODABLE = "Unable to decode path"  # the library's words
 
@@ -44,7 +45,7 @@ async def watch(
             debounce=BATCH_MS,
             step=STEP_MS,
             stop_event=stop,
-            rust_timeout=STEP_MS,
+            rust_timeout=START_MS,
             yield_on_timeout=True,
             ignore_permission_denied=skips,
         )
