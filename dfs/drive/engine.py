@@ -234,6 +234,7 @@ class Engine:
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()
+            self._state.in_the_way.clear()
             self._state.tidy_notes()
         if self._clock.monotonic() - self._tidied_s > TIDY_S:
             self._tidied_s = self._clock.monotonic()

@@ -128,6 +128,23 @@ class FolderPlans:
 
     def for_pair(self, key: int) -> list[Step]:
         """Return the steps for the folder itself."""
+        found = self._for_pair(key)
+        is_stuck = self._state.in_the_way and all(isinstance(step, Wait) for step in found)
+        if is_stuck and self._has_to_make_way(key):
+            return [self._aside(LOCAL, key, self._own(key, LOCAL))]
+        return found
+
+    def _has_to_make_way(self, key: int) -> bool:
+        """Whether a local folder that cannot leave yet keeps another spelling from its name."""
+        at, there = self._own(key, LOCAL), self.presence(key, REMOTE)
+        if at.local not in self._state.in_the_way or self.presence(key, LOCAL) is not HERE:
+            return False
+        node = self._trees[LOCAL].folders[self._pairs[key].keys[LOCAL]]
+        return (
+            bool(at.pair) and there in (HERE, GONE) and self._leaving(LOCAL, at, node) is not None
+        )
+
+    def _for_pair(self, key: int) -> list[Step]:
         if key == TOP:
             return []
         pair = self._pairs[key]

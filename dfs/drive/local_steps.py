@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfs.drive import reading, steps
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
-from dfs.drive.names import conflict_name
+from dfs.drive.names import conflict_name, folded
 from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Synced
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.scanner import Scanner
@@ -86,6 +86,10 @@ class LocalSteps:
         if isinstance(step, steps.MoveFile | steps.MoveFolder):
             self._scanner.doubt(step.to.local)
         self._outcomes.failed_here(step, error)
+        if error.errno == errno.EEXIST and isinstance(step, steps.MakeFolder | steps.MoveFolder):
+            key, name = getattr(step, "to", step.at).local
+            others = (one for one in self._state.local.names(key) if one != name)
+            self._state.in_the_way |= {(key, one) for one in others if folded(one) == folded(name)}
 
     # -- only the database
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import unicodedata
 from collections.abc import Callable, Collection
 from datetime import UTC, datetime
 
@@ -62,6 +63,11 @@ class Rules:
         if name in (b"", b".", b"..") or b"/" in name or b"\0" in name:
             return "that is no name"
         return self._refusal(name)
+
+
+def folded(name: bytes) -> str:
+    """Return what is equal for names that some file system takes for one."""
+    return unicodedata.normalize("NFD", name.decode(errors="surrogateescape")).casefold()
 
 
 def _text(data: bytes) -> str:

@@ -251,7 +251,7 @@ class _Planner:
         at = seen.at
         new = [self._new_name(side, synced) if seen.on(side) is None else None for side in SIDES]
         targets = [one[0] for one in new if one is not None]
-        if not targets or synced.removing is not None:
+        if not targets or synced.removing is not None or self._is_in_the_way(seen):
             return
         is_summed = not any(one and isinstance(one[1], Local) and not one[1].sum for one in new)
         places = (at, *targets)
@@ -263,6 +263,18 @@ class _Planner:
             self._decided[at.spot] = found
         if found and synced.remote.id not in self._unmovable:
             self._decided |= {one.spot: found for one in targets if one.pair}
+
+    def _is_in_the_way(self, seen: _Seen) -> bool:
+        """Whether a local file might wait for a folder whose name it takes in another spelling.
+
+        A folder makes way by itself, unless a file in it was edited.
+        """
+        tree, names = self._state.local, self._state.in_the_way
+        if not names or seen.local is None:
+            return False
+        above = (tree.where.get(key) for key in tree.above(seen.at.keys[LOCAL]))
+        is_edited = not is_unchanged(seen.local, seen.synced)
+        return seen.at.local in names or (is_edited and not names.isdisjoint(above))
 
     def _for_move(
         self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]

@@ -69,6 +69,7 @@ class State:
         self.paired = tuple({p.keys[side]: k for k, p in self.pairs.items()} for side in (0, 1))
         self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
         self.needs_sync = False
+        self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
 
     async def commit(self) -> None:
         """Make all changes durable."""

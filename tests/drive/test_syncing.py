@@ -234,6 +234,23 @@ async def test_names_that_do_not_fit_are_skipped(drives):
     assert len(await drives.files()) == 4
 
 
+@pytest.mark.parametrize(
+    ("moves", "path"),
+    [({"A": "a/x"}, "a/x/f"), ({"A/f": "a/f", "A": None}, "a/f"), ({"B": "b/x"}, "A/f")],
+)
+def test_a_name_makes_way_for_the_other_spelling_that_it_moves_into(tmp_path, moves, path):
+    async def work(drives):
+        one, two = await two_devices(drives, {"A/f": b"f", "B": b"b"}, "apfs")
+        inode = two.inode("A/f")
+        for old, new in moves.items():
+            one.move(old, new)
+        await in_turn(one, two)
+        assert two.folder.tree() == one.folder.tree() == await drives.tree()
+        assert two.inode(path) is inode
+
+    with_drives(tmp_path, work)
+
+
 @on_drives
 async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
     one, two = await two_devices(drives, {"a/f": b"f", "old.log": b"log"})
