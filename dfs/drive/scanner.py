@@ -255,8 +255,7 @@ class Scanner:
         if key in self._tree.where:  # a bind mount shows a directory twice
             directory, name = self._state.name(self._tree.where[key])
             there = self._stats(directory, [name])[0] if self._tree.is_attached(key) else None
-            is_listed = there is not None and name in self._folder.names(directory)
-            if is_listed and there is not None and there.inode == found.inode:
+            if there is not None and there.inode == found.inode and self._lists(directory, name):
                 return 0
         return key if self._has_same_file(key, Directory(path, found.inode)) else 0
 
@@ -273,6 +272,12 @@ class Scanner:
             elif (now.size_bytes, now.mtime_ns) == (old.size_bytes, old.mtime_ns):
                 return True
         return False
+
+    def _lists(self, directory: Directory, name: bytes) -> bool:
+        try:
+            return name in self._folder.names(directory)
+        except OSError:
+            return False
 
     def _stats(self, directory: Directory, names: list[bytes]) -> list[Stat | None]:
         try:

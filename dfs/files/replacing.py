@@ -1,4 +1,4 @@
-"""The one way in which commands and gateways write a file: whole or not at all.
+"""How commands and gateways write a file: whole or not at all.
 
 A `NewFile` is written under a temporary name in its directory, or without any name. One rename
 gives it its name. That rename replaces only the file that was looked at, so two writers with the

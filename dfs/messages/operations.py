@@ -265,6 +265,22 @@ class SetContents(Message, tag=34):
     writes: int = 1  # the number of writes that it combines; `data_version` rises by as many
 
 
+class CreateSmallFile(Message, tag=41):
+    """An exclusive `Create` and a `SetContents` as one change, from level 5 on.
+
+    So the file needs no temporary name to appear whole. It is not opened.
+    """
+
+    parent: int
+    name: bytes
+    mode: int
+    data: bytes
+    checksum: int
+    caller: Credentials
+    umask: int = 0
+    mtime_ns: int | None = None
+
+
 class AllocateChunks(Message, tag=32):
     """Give each of the chunks [first_index, first_index + count) of a file a handle and replicas.
 
@@ -433,10 +449,11 @@ Operation = (
     | InheritQuota
     | TakeRoom
     | SetClass
+    | CreateSmallFile
 )
 
 
-CREATING = (Create, MakeNode, MakeDirectory, MakeSymlink)  # each creates an inode
+CREATING = (Create, MakeNode, MakeDirectory, MakeSymlink, CreateSmallFile)  # each makes an inode
 GROWING = (*CREATING, MakeLink, SetXattr, CloneChunks)  # each makes the masters store more
 
 

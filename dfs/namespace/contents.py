@@ -15,14 +15,17 @@ import errno
 
 from dfs.chunk.checksums import checksum
 from dfs.layout import CONTENTS_MAX_BYTES, FILE_MAX_BYTES
-from dfs.messages.common import Done
-from dfs.messages.operations import SetContents
+from dfs.messages.common import Attributes, Done
+from dfs.messages.operations import Create, CreateSmallFile, SetContents
 from dfs.namespace import records
 from dfs.namespace.attributes import check_time, data_changed
+from dfs.namespace.creation import create
 from dfs.namespace.records import key
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS
+
+FIRST_CONTENTS_VERSION = 2  # the `data_version` of a file that `create_small_file` has made
 
 
 def set_contents(rows: Rows, operation: SetContents) -> Done:
@@ -43,3 +46,13 @@ def set_contents(rows: Rows, operation: SetContents) -> Done:
     writes = max(1, operation.writes)
     data_changed(rows, inode, operation.caller, versions=writes, mtime_ns=operation.mtime_ns)
     return Done()
+
+
+def create_small_file(rows: Rows, operation: CreateSmallFile) -> Attributes:
+    """Create a file with its bytes. Raises as `create` and `set_contents`."""
+    data, caller = operation.data, operation.caller
+    empty = Create(operation.parent, operation.name, operation.mode, True, caller, operation.umask)
+    inode = create(rows, empty).inode
+    filling = SetContents(inode, data, len(data), operation.checksum, caller, operation.mtime_ns)
+    set_contents(rows, filling)
+    return rows.inode(inode).attributes()

@@ -34,6 +34,7 @@ RULES: dict[type, Callable[[Rows, Any], Attributes | Done]] = {
     messages.RemoveXattr: xattrs.remove_xattr,
     messages.CommitWrite: attributes.commit_write,
     messages.SetContents: contents.set_contents,
+    messages.CreateSmallFile: contents.create_small_file,
     messages.CloneChunks: cloning.clone_chunks,
     messages.SetQuota: quotas.set_quota,
     messages.InheritQuota: quotas.inherit_quota,

@@ -7,10 +7,13 @@ import itertools
 import struct
 
 import msgspec
+import pytest
 from msgspec.structs import replace
 
 from dfs.client import snapshots
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.gateway.web.saving import Destination
+from dfs.gateway.web.sync import batches
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
 from dfs.messages.operations import SetXattr
@@ -66,6 +69,32 @@ def test_every_change_is_conditional_and_stays_below_the_top(tmp_path) -> None:
             *("changed", "exists", "not_found", "invalid"),
         ]
         assert (await (await site.user(ANN)).ask("GET", "content/ann/a/full/f")).data == b"old"
+
+    on_site(tmp_path, work)
+
+
+def test_a_new_file_that_takes_one_operation_is_like_any_other(tmp_path) -> None:
+    async def saved(site: Site, top: int, name: bytes):
+        batch = Batch(top, stamp(), [replace(save(top, name), mtime_ns=5)])
+        answer = await post(await site.user(ANN), "batch", batch)
+        (result,) = msgspec.msgpack.decode(answer.data, type=list[messages.Result])
+        found = await site.mount.lookup(top, name)
+        assert (result.node.id, result.node.version) == (found.inode, found.data_version)
+        assert (result.node.size_bytes, result.node.mtime_ns) == (1, 5)
+        return replace(found, inode=0, atime_ns=0, ctime_ns=0, btime_ns=0)
+
+    async def work(site: Site) -> None:
+        top = int(await site.folder(ANN, "/ann/team", 0o2770))
+        entries = (acls.OWNER, 7, 0), (acls.USER, 5, EVE.uid), (acls.GROUP_OWNER, 5, 0)
+        entries += (acls.MASK, 7, 0), (acls.OTHERS, 0, 0)
+        acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *one) for one in entries)
+        await site.mount.perform(SetXattr(top, acls.DEFAULT, acl, 0, ROOT))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(batches, "_is_new_and_plain", lambda _: False)
+            in_steps = await saved(site, top, b"a")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.delattr(Destination, "begin_replacing")
+            assert await saved(site, top, b"b") == in_steps
 
     on_site(tmp_path, work)
 

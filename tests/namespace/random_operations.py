@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import (
@@ -11,6 +12,7 @@ from dfs.messages.operations import (
     CloneChunks,
     CommitWrite,
     Create,
+    CreateSmallFile,
     DropReplicas,
     InheritQuota,
     MakeDirectory,
@@ -38,6 +40,7 @@ def random_operation(choose: random.Random) -> Operation:
     caller = choose.choice((ROOT, ROOT, ALICE))
     made: list[Operation] = [
         Create(parent, name, 0o644, False, caller),
+        CreateSmallFile(parent, name, 0o644, name, checksum(choose.choice((name, other))), caller),
         MakeDirectory(parent, name, 0o777, caller),
         MakeNode(parent, name, 0o10644, 0, caller),
         MakeSymlink(parent, name, b"t", caller),

@@ -25,6 +25,8 @@ from dfs.drive.seams import OWN, STAGING, TRASH, Directory, Name, Stat
 _KINDS: dict[int, Any] = {stat.S_IFREG: "file", stat.S_IFDIR: "folder", stat.S_IFLNK: "link"}
 _FLAGS = sum(getattr(os, flag, 0) for flag in ("O_BINARY", "O_NOFOLLOW", "O_NONBLOCK"))
 _HAS_DESCRIPTORS = os.open in os.supports_dir_fd
+# Where a directory can be opened as a mere path, that causes no event for the watcher to drop.
+_AS_PATH = getattr(os, "O_PATH", os.O_RDONLY)
 _NUMBER_MASK, _TIME_MAX = 2**63 - 1, 2**63 - 1
 _NOT_ON_WINDOWS = re.compile(
     r'.*[<>:"\\|?*\x00-\x1f\udc80-\udcff].*|.*[. ]|(con|prn|aux|nul|com\d|lpt\d)(\..*)?',
@@ -39,6 +41,7 @@ class RealFolder:
 
     def __init__(self, path: str) -> None:
         self._root = os.fsencode(path)
+        self._prefix = os.path.join(self._root, b"")
         self._own = os.lstat(os.path.join(self._root, OWN))
         self.identity()
         self._mode_mask, self._decomposes = 0o7777, False
@@ -75,20 +78,23 @@ class RealFolder:
         return ""
 
     @contextmanager
-    def _opened(self, directory: Directory) -> Iterator[tuple[int | None, bytes]]:
+    def _opened(
+        self, directory: Directory, how: int = _AS_PATH
+    ) -> Iterator[tuple[int | None, bytes]]:
         """Yield a descriptor, or else the path with which names have to begin."""
-        path, descriptor = os.path.join(self._root, directory.path), None
+        path, descriptor = self._prefix + directory.path, None
         try:
             try:
                 if _HAS_DESCRIPTORS:
                     flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
-                    descriptor = os.open(path, os.O_RDONLY | flags)
-                found = self._stat(os.stat(path if descriptor is None else descriptor))
+                    descriptor = os.open(path, how | flags)
+                found = os.stat(path if descriptor is None else descriptor)
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
                     raise
                 found = None
-            if found is None or found.kind != "folder" or directory.inode not in (0, found.inode):
+            is_expected = found and directory.inode in (0, found.st_ino & _NUMBER_MASK)
+            if found is None or not is_expected or self._kind(found) != "folder":
                 raise OSError(errno.ESTALE, "its folder has been moved")
             yield descriptor, path if descriptor is None else b""
         finally:
@@ -98,22 +104,23 @@ class RealFolder:
     @contextmanager
     def _at(self, name: Name) -> Iterator[Path]:
         with self._opened(name.directory) as (descriptor, path):
-            yield Path(descriptor, os.path.join(path, name.name))
+            yield Path(descriptor, os.path.join(path, name.name) if path else name.name)
 
-    def _stat(self, found: os.stat_result) -> Stat:
+    def _kind(self, found: os.stat_result) -> Any:
         kind = _KINDS.get(stat.S_IFMT(found.st_mode), "special")
         if getattr(found, "st_reparse_tag", 0) == 0xA0000003:  # a junction of Windows
-            kind = "link"
-        if kind == "folder" and found.st_dev != self._own.st_dev:
-            kind = "mount"
+            return "link"
+        return "mount" if kind == "folder" and found.st_dev != self._own.st_dev else kind
+
+    def _stat(self, found: os.stat_result) -> Stat:
         mtime_ns = max(-_TIME_MAX, min(found.st_mtime_ns, _TIME_MAX))
-        mode = found.st_mode & self._mode_mask
+        kind, mode = self._kind(found), found.st_mode & self._mode_mask
         return Stat(
             kind, found.st_ino & _NUMBER_MASK, found.st_size, mtime_ns, found.st_ctime_ns, mode
         )
 
     def names(self, directory: Directory) -> list[bytes]:
-        with self._opened(directory) as (descriptor, path):
+        with self._opened(directory, os.O_RDONLY) as (descriptor, path):
             listed = os.listdir(path) if descriptor is None else os.listdir(descriptor)
             return [os.fsencode(name) for name in listed]
 
@@ -165,7 +172,7 @@ class RealFolder:
             os.rmdir(at.name, dir_fd=at.directory)
 
     def sync(self) -> None:
-        with self._opened(STAGING) as (descriptor, _):
+        with self._opened(STAGING, os.O_RDONLY) as (descriptor, _):
             renames.sync_file_system(descriptor)
 
     def is_writable(self, directory: Directory) -> bool:

@@ -92,5 +92,15 @@ def _is_other_spelling(old: Path, new: Path) -> bool:
     if not os.path.samestat(*(os.lstat(one.name, dir_fd=one.directory) for one in (old, new))):
         return False
     above, name = os.path.split(new.name)
-    listed = os.listdir(above) if new.directory is None else os.listdir(new.directory)
-    return name not in map(os.fsencode, listed)
+    return name not in _listed(Path(new.directory, above))
+
+
+def _listed(directory: Path) -> list[bytes]:
+    """Return the names in a directory. Its descriptor need not be open for reading."""
+    if directory.directory is None:
+        return os.listdir(directory.name)
+    descriptor = os.open(b".", os.O_RDONLY, dir_fd=directory.directory)
+    try:
+        return [os.fsencode(name) for name in os.listdir(descriptor)]
+    finally:
+        os.close(descriptor)

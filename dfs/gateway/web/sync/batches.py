@@ -13,7 +13,9 @@ import stat
 from itertools import groupby
 
 import trio
+from msgspec.structs import replace
 
+from dfs.chunk.checksums import checksum
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.inheritance import for_another_group
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
@@ -29,9 +31,18 @@ from dfs.gateway.web.saving import MODE, Destination
 from dfs.gateway.web.sync.contents import outline_of
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
 from dfs.http.connection import Response
+from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, SetXattr, Unlink
+from dfs.messages.operations import (
+    CreateSmallFile,
+    Keep,
+    RemoveDirectory,
+    SetAttributes,
+    SetXattr,
+    Unlink,
+)
 from dfs.namespace import acls
+from dfs.namespace.contents import FIRST_CONTENTS_VERSION
 from dfs.namespace.permissions import in_group, owns
 from dfs.sync import messages
 from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
@@ -83,6 +94,10 @@ def _entry(scope: Scope, folder: Node, name: bytes, attributes: Attributes) -> m
 async def _save(scope: Scope, save: Save) -> messages.Node:
     call, folder = scope.call, await scope.folder(save.folder)
     to = Destination.of(call, folder, SaveOptions(save.name))
+    if not save.upload:
+        _must_match(hashlib.sha256(save.data).digest(), save.sum)
+    if _is_new_and_plain(save) and call.parts.client.shared.leases.small_files:
+        return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []
 
     async def place() -> FinalName:
@@ -106,12 +121,30 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         await new.publish(place, adjust)
         await call.parts.uploads.purge(save.upload)
     else:
-        _must_match(hashlib.sha256(save.data).digest(), save.sum)
         async with await to.begin_replacing(old, to.leftovers.temporary_name, mode=mode) as new:
             await new.file.write(0, save.data)
             await new.finish()
             await new.publish(place, adjust)
     return _entry(scope, folder, save.name, written[0])
+
+
+def _is_new_and_plain(save: Save) -> bool:
+    """Whether one operation can make the file. That takes the masters a third of the time."""
+    needs_more = save.replaces or save.upload or save.permissions or save.is_executable
+    return not needs_more and 0 < len(save.data) <= CONTENTS_MAX_BYTES
+
+
+async def _create_small(to: Destination, save: Save) -> Attributes:
+    files, folder = to.files, to.folder.inode
+    data, caller = save.data, await files.acting(folder, CHANGE)
+    how = MODE, data, checksum(data), caller, files.umask, save.mtime_ns
+    with ignoring(errno.EEXIST):
+        made = await files.perform(CreateSmallFile(folder, save.name, *how))
+        assert isinstance(made, Attributes)
+        # A mount may have written since, which must not count as the client's version.
+        size_bytes, version = len(save.data), FIRST_CONTENTS_VERSION
+        return replace(made, data_version=version, size_bytes=size_bytes, mtime_ns=save.mtime_ns)
+    raise os_failure(errno.ESTALE)
 
 
 async def _uploaded(call: Call, to: Destination, save: Save, mode: int) -> NewFile:

@@ -15,6 +15,7 @@ from dfs.client import OpenFile
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading
+from dfs.files.encrypted import record_if_encrypted
 from dfs.files.replacing import PRIVATE
 from dfs.files.user_files import pieces
 from dfs.gateway.web.api import uploads
@@ -27,6 +28,7 @@ from dfs.gateway.web.uploads import Upload
 from dfs.http.connection import Response
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
+from dfs.namespace.permissions import READ
 from dfs.runtime import Buffer
 from dfs.sync import deltas, messages
 from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES, Fetched, Outlined
@@ -57,8 +59,13 @@ async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, by
     node = await scope.child(wanted.folder, wanted.name)
     if not stat.S_ISREG(node.attributes.mode) or node.attributes.size_bytes >= SMALL_BYTES:
         raise os_failure(errno.ESTALE)
+    files, found = scope.call.files(node.caller_for(READ)), node.attributes
+    is_encrypted = await record_if_encrypted(files, found, None)
+    cached = files.client.known_contents(node.inode, found.data_version)  # as it was at that check
+    if cached is not None and not is_encrypted:
+        return described(node), cached
     async with scope.reading(node) as file:
-        return described(node), await _read(file, 0, node.attributes.size_bytes)
+        return described(node), await _read(file, 0, found.size_bytes)
 
 
 async def _read(file: OpenFile, offset: int, length: int) -> bytes:
