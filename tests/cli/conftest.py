@@ -81,7 +81,10 @@ def local(*arguments: object) -> None:
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The root of a running cluster of one master and three chunkservers."""
-    root = tmp_path_factory.mktemp("cluster")
+    yield from running_cluster(tmp_path_factory.mktemp("cluster"))
+
+
+def running_cluster(root: Path) -> Iterator[Path]:
     local("up", "--root", root, "--masters", 1, "--base-port", base_port())
     yield root
     local("down", "--root", root, "--purge", "--yes")

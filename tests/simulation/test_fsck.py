@@ -230,6 +230,7 @@ def test_of_replicas_that_differ_the_most_are_right(
         cluster.world.crash(f"chunkserver-{first}", power_loss=False)
         media._names = old
         cluster.world.restart(f"chunkserver-{first}")
+        await cluster.world.clock.sleep(2.0)  # until then the leader counts its last life
         await cluster.until_registered(client, 3)
         checked = await cluster.fsck(client, deep=True)
         assert [(f.kind, f.server) for f in checked.findings] == [(Kind.DIFFERING_REPLICA, first)]

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
+
+import pytest
 
 from dfs.cli.operators.lease_tables import lease_report
 from dfs.cli.operators.lock_tables import lock_report
 from dfs.messages.locks import Lock, LockedFile, LockKind, LockOverview, SessionLock
 from dfs.messages.sessions import LeasedInode, LeaseOverview
-from tests.cli.conftest import Dfs
+from tests.cli.conftest import Dfs, running_cluster
 from tests.support.idle_session import idle_client
 
 FOUGHT = LeasedInode(17, b"/build", 2, (42, 43), 43, 812.4, 0.2, fought_over=True)
 SHARED = LeasedInode(18, b"", 9, (42, 43), 0, 0.0, 12.0, fought_over=False)
 TOLD = LeaseOverview(9, 1204, 310, 1, 5000, 0.0008, 0.0123, (FOUGHT,), (SHARED,))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """One of its own: clients also lease the names beside a directory, and only 100 are listed."""
+    yield from running_cluster(tmp_path_factory.mktemp("cluster"))
 
 
 def test_what_two_clients_share_is_listed(cluster: Path, dfs: Dfs) -> None:

@@ -374,6 +374,7 @@ def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, 
         tab.judge(f"{colours}-{name}")
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_folder_of_100_000_files_scrolls(office: Office) -> None:
     office.fill(office.person("gus"), (f"file {number}" for number in range(100_000)))

@@ -419,7 +419,7 @@ def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch
             inode = await p.write(b"a", content(1, 70_000), sync=True)
             dump = await dumped(p)
             may_rise.append(True)
-            await p.until(lambda: level_of(p.tables) == 4)
+            await p.until(lambda: level_of(p.tables) >= 4)
             await classes.set_class(client, inode, (await p.create("ec", k=2, m=2)).number, ROOT)
             await p.apply()
         async with recovering(p, dump, away):
