@@ -11,8 +11,9 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from dfs.drive.nodes import Spot
 from dfs.drive.seams import Clock
-from dfs.drive.steps import Step, Wait
+from dfs.drive.steps import MoveFile, Step, Wait
 
 FIRST_DELAY_S, DELAY_MAX_S = 0.5, 300.0
 ATTEMPTS_IF_STALE = 3  # of a step whose files may just have changed, before it is reported
@@ -32,6 +33,12 @@ class _Failed(NamedTuple):
     attempts: int
     is_lasting: bool
     due_s: float
+
+
+def _spots_of(step: Step) -> tuple[Spot, ...]:
+    """A file that both sides have moved waits where it was synced, at neither of its new names."""
+    spots = step.at.spot, getattr(step, "to", step.at).spot
+    return (*spots, step.home) if isinstance(step, MoveFile) else spots
 
 
 class Outcomes:
@@ -65,11 +72,14 @@ class Outcomes:
     def keep_only(self, steps: Sequence[Step]) -> None:
         """After a failure the name is looked at again, and its step waits meanwhile."""
         if self._failed:
-            planned, waiting = set(steps), {step.at for step in steps if isinstance(step, Wait)}
+            planned, waiting = (
+                set(steps),
+                {step.at.spot for step in steps if isinstance(step, Wait)},
+            )
             self._failed = {
                 s: f
                 for s, f in self._failed.items()
-                if s in planned or not waiting.isdisjoint((s.at, getattr(s, "to", s.at)))
+                if s in planned or not waiting.isdisjoint(_spots_of(s))
             }
 
     def retry_all(self) -> None:

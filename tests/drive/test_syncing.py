@@ -252,6 +252,20 @@ def test_a_name_makes_way_for_the_other_spelling_that_it_moves_into(tmp_path, mo
 
 
 @on_drives
+async def test_a_file_that_both_have_moved_is_reported_if_its_name_collides(drives):
+    one, two = await two_devices(drives, {"a": b"a", "f": b"f"}, "apfs")
+    one.move("f", "A")
+    two.move("f", "g")
+    await in_turn(one)
+    with drives.clock.fail_after(60):
+        status = await two.sync("incomplete")
+    assert [file.reason for file in status.unsynced] == [
+        "this file system takes its name for another one"
+    ]
+    assert two.files() == {"a": b"a", "g": b"f"}
+
+
+@on_drives
 async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
     one, two = await two_devices(drives, {"a/f": b"f", "old.log": b"log"})
     two.ignored = b"*.log\nbuild/\n"
