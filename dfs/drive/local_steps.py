@@ -177,7 +177,7 @@ class LocalSteps:
                     self._folder.rename(staged.name, name)
                 else:
                     self.present(at, old)
-                    self._replace(staged.name, name, trashed)
+                    self._replace(at, staged.name, name, trashed)
                     self.trash.allow(trashed, full, old.size_bytes)
             except OSError:
                 self._transfers.discard(staged.name)
@@ -187,7 +187,7 @@ class LocalSteps:
 
         return place
 
-    def _replace(self, new: Name, name: Name, trashed: Name) -> None:
+    def _replace(self, at: At, new: Name, name: Name, trashed: Name) -> None:
         self._folder.rename(new, trashed)
         try:
             self._folder.exchange(trashed, name)
@@ -197,7 +197,11 @@ class LocalSteps:
             if error.errno != errno.ENOTSUP:
                 raise
         self._folder.rename(name, trashed)
-        self._folder.rename(new, name)
+        try:
+            self._folder.rename(new, name)
+        except FileExistsError:  # saved while the name was free, so it is no edit of the old file
+            agree(self._state, at, None)
+            raise
 
     def _note_fetched(self, place: Place, sum: bytes, synced: Synced) -> None:
         note = self._state.note(place)

@@ -266,6 +266,21 @@ async def test_a_file_that_both_have_moved_is_reported_if_its_name_collides(driv
 
 
 @on_drives
+async def test_a_save_between_the_two_renames_of_a_download_is_not_merged(drives):
+    one, two = await two_devices(drives, {"f.txt": b"old\n-\n-\n"}, "ntfs")
+    one.write("f.txt", b"old\n-\n-\nmore\n")
+
+    def save_if_free() -> None:
+        if "f.txt" not in two.files():
+            two.write("f.txt", b"new\n-\n-\n")
+            two.meanwhile = lambda: None
+
+    two.meanwhile = save_if_free
+    await in_turn(one, two, one)
+    assert sorted(one.files().values()) == [b"new\n-\n-\n", b"old\n-\n-\nmore\n"]
+
+
+@on_drives
 async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
     one, two = await two_devices(drives, {"a/f": b"f", "old.log": b"log"})
     two.ignored = b"*.log\nbuild/\n"
