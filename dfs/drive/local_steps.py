@@ -142,7 +142,8 @@ class LocalSteps:
         at, base = step.at, self._state.base(step.synced.local.sum)
         ours, _ = reading.read_small(self._folder, self._state.name(at.local), step.local)
         text = None
-        if base is not None:
+        # After an interrupted download, the file may be no edit of the base.
+        if base is not None and not self._state.note(at.local).fetched:
             text = await self._env.run_blocking(partial(merged, base, ours, theirs))
         if text is None:
             return step, self._prepare(steps.KeepBoth(at, step.local, remote.permissions))

@@ -281,6 +281,19 @@ async def test_a_save_between_the_two_renames_of_a_download_is_not_merged(drives
 
 
 @on_drives
+async def test_a_save_after_a_kill_between_those_renames_is_not_merged(drives):
+    one, two = await two_devices(drives, {"f.txt": b"old\n-\n-\n"}, "ntfs")
+    one.write("f.txt", b"old\n-\n-\nmore\n")
+    await one.sync()
+    two.meanwhile = lambda: "f.txt" in two.files() or two.kill()
+    assert await two.run(once=True) is None
+    two.meanwhile = lambda: None
+    two.write("f.txt", b"new\n-\n-\n")
+    await in_turn(two, one)
+    assert sorted(one.files().values()) == [b"new\n-\n-\n", b"old\n-\n-\nmore\n"]
+
+
+@on_drives
 async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
     one, two = await two_devices(drives, {"a/f": b"f", "old.log": b"log"})
     two.ignored = b"*.log\nbuild/\n"
