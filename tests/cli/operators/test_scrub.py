@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from dfs.cli.operators.chunkserver_queries import ServerReply
 from dfs.cli.operators.scrub import duration, last_pass, quarantine_report, status_report
 from dfs.messages.scrubbing import DiskScrub, QuarantinedFile, ScrubPass, ScrubStatus
-from tests.cli.conftest import Dfs, Json
+from tests.cli.conftest import Dfs, Json, running_cluster
 from tests.waiting import until
 
 NONE = ScrubPass()
@@ -73,6 +74,12 @@ def test_the_quarantine_names_files_and_reasons() -> None:
 
 
 # -- on a cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """A new one: after a minute servers begin a pass by themselves, and ignore an order then."""
+    yield from running_cluster(tmp_path_factory.mktemp("cluster"))
 
 
 def disks(dfs: Dfs) -> list[Json]:
