@@ -39,6 +39,7 @@ class Code(enum.IntEnum):
 
 
 LEADS = "leads"  # as `detail`: the peer is the leader, so do not ask other masters
+REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
 
 RETRYABLE = frozenset(
     {

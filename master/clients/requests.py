@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from typing import NoReturn
 
-from dfs.errors import Code, Failure, os_failure
+from dfs.errors import REPORT_AGAIN, Code, Failure, os_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import (
@@ -27,12 +28,13 @@ from dfs.messages.metadata import (
     SessionOpened,
     StatFs,
 )
+from dfs.messages.rows import Recall
 from dfs.namespace import queries as namespace
-from dfs.rpc import Handlers, Request
+from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
-from master.clients.sessions import LiveSessions
+from master.clients.sessions import LiveSession, LiveSessions
 from master.history.snapshots.taking import admit_old_client
 from master.history.snapshots.view import showing
 from master.leases.leases import Leases
@@ -70,7 +72,7 @@ class Clients:
         return {
             OpenSession: self._open_session,
             CloseSession: self._close_session,
-            RegisterOpens: self._register_opens,
+            RegisterOpens: self._register_if_current,
             OpenInode: self._open_inode,
             CloseInode: self._close_inode,
             GetChunks: self._get_chunks,
@@ -106,6 +108,28 @@ class Clients:
         extra = {"session": f"{message.session:x}"}
         log.info("%s: session %#x closed", self._env.name, message.session, extra=extra)
         return Done()
+
+    def _register_if_current(self, request: Request) -> Awaitable[Registered]:
+        """Refuse a report of leases that may have been sent before this leadership began.
+
+        An earlier leader may have granted and recalled leases since. Not a coroutine: this is
+        decided in the order of the connection's messages.
+        """
+        message: RegisterOpens = request.message
+        live, connection = self._sessions.find(message.session), request.connection
+        if message.introduces and live and not live.confirmed and live.probed_on is not connection:
+            return self._probe(live, connection)
+        return self._register_opens(request)
+
+    async def _probe(self, live: LiveSession, connection: Connection) -> NoReturn:
+        """Send an empty recall, which every release answers. What follows its answer is current."""
+
+        def arrived(_: object) -> None:
+            live.probed_on = connection
+
+        await connection.call(Recall(()), timeout_s=self._limits.lease_ttl_s, arrived=arrived)
+        text = "this leader is new, and the report of leases may be older: send it again"
+        raise Failure(Code.OVERLOADED, text, detail=REPORT_AGAIN)
 
     async def _register_opens(self, request: Request) -> Registered:
         """Take a heartbeat. The first one on a connection reports the session's leases."""

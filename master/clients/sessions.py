@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.rpc import Connection
 from dfs.upgrade.levels import UNREPORTED, Release
 
 
@@ -37,6 +38,7 @@ class LiveSession:
     gone: trio.Event | None = None  # set when its connection ends; None before the first connection
     follows_sizes: bool = False  # it wants new sizes of its open files
     confirmed: bool = False  # it has sent a report since this leader first answered it
+    probed_on: Connection | None = None  # where its client has answered a request of this leader
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:

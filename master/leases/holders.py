@@ -61,8 +61,12 @@ class LeaseHolders:
             self._reported_on[session] = None
 
     def end(self, session: int) -> None:
-        """Remove a session that is over, or has lost its leases."""
+        """Remove a session that is over."""
         self._numbers.pop(session, None)
+        self.lapse(session)
+
+    def lapse(self, session: int) -> None:
+        """The session has lost its leases. Its earlier reports stay refused."""
         self._heard.pop(session, None)
         self._reported_on.pop(session, None)
 

@@ -449,7 +449,7 @@ class Leases:
             for inode in self.table.held_by(session):
                 self._sessions.open(session, inode)
             self.table.end(session)
-            self.holders.end(session)
+            self.holders.lapse(session)
             self.on_ended(session)
 
     def note_silent(self) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import trio
 
+from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from dfs.messages.metadata import RegisterOpens
+from dfs.messages.metadata import Registered, RegisterOpens
 from dfs.messages.operations import Create, MakeDirectory, Unlink
 from dfs.upgrade.levels import OURS
 from master.state import queries
@@ -112,3 +114,27 @@ def test_a_delayed_report_of_open_files_frees_none_that_was_opened_since(
             assert queries.orphans(cluster.leading().tables, 10) == ()
 
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+
+
+def test_a_delayed_report_of_leases_lets_nobody_change_what_was_cached_since(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client, cluster.client("link") as link:
+            root, leases = client.root_inode, client.shared.leases
+            await client.attributes(root)
+            assert leases.attributes(root) is not None
+            cluster.world.isolate("client")
+            cluster.world.crash(cluster.leader())
+            await link.shared.leader.learn_masters()
+            delayed = RegisterOpens(client.shared.sessions.id, (), introduces=1, release=OURS)
+            with suppress(Failure):
+                await link.shared.leader.ask(lambda: delayed, Registered, retry_for_s=0)
+            assert leases.attributes(root) is not None
+            await link.perform(MakeDirectory(root, b"d", 0o755, ROOT))
+            assert leases.attributes(root) is None
+            cluster.world.heal()
+
+    simulate(tmp_path, scenario, knobs=SYNC)

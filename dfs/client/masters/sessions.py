@@ -33,7 +33,7 @@ from dfs.client.rows.dependent_caches import Attempt
 from dfs.client.rows.leases import Leases
 from dfs.client.snapshot_pause import Pause
 from dfs.config import ClientLimits, Rpc
-from dfs.errors import Code, Failure
+from dfs.errors import REPORT_AGAIN, Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.locks import FileLocks
@@ -421,7 +421,7 @@ class Sessions:
         session, timeout_s = self.current, self._limits.metadata_timeout_s
         if session.number:
             try:
-                await self._register(connection, introduces=True)
+                await self._report(connection)
                 return
             except Failure as failure:
                 if failure.code is not Code.NO_SESSION:
@@ -436,7 +436,16 @@ class Sessions:
         self.current.number, self.root_inode = opened.session, opened.root_inode
         master, extra = connection.peer.address, _extra(self.current)
         log.info("%s: session %#x with %s", self._env.name, self.id, master, extra=extra)
-        await self._register(connection, introduces=True)
+        await self._report(connection)
+
+    async def _report(self, connection: Connection) -> None:
+        """Report the leases. A new leader refuses the first report, which may have been delayed."""
+        try:
+            await self._register(connection, introduces=True)
+        except Failure as failure:
+            if failure.detail != REPORT_AGAIN:
+                raise
+            await self._register(connection, introduces=True)
 
     async def _register(self, connection: Connection, *, introduces: bool = False) -> Registered:
         """Send a heartbeat, with the open inodes."""

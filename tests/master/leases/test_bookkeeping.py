@@ -6,8 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dfs.errors import Failure
 from master.leases import contention as limits
 from master.leases.contention import Contention
+from master.leases.holders import LeaseHolders
 from master.leases.overdue import OverdueRecall, OverdueRecalls
 from master.leases.table import LeaseTable
 
@@ -106,3 +108,12 @@ def test_the_book_is_a_table_of_sessions_and_inodes(steps: list[tuple[int, int, 
         assert table.count == len(pairs)
         shared = [i for i in (1, 2) if len(holders[i]) > 1]
         assert sorted(table.most_shared(9)) == shared
+
+
+def test_a_late_report_is_refused_after_the_leases_have_lapsed() -> None:
+    holders, connection = LeaseHolders(5.0, [7], now=0.0), object()
+    assert holders.introduce(7, connection, 3, now=1.0)
+    holders.lapse(7)
+    with pytest.raises(Failure, match="newer report"):
+        holders.introduce(7, connection, 2, now=9.0)
+    assert not holders.introduce(7, connection, 4, now=9.0)
