@@ -135,9 +135,14 @@ class Clients:
         """Take a heartbeat. The first one on a connection reports the session's leases."""
         message: RegisterOpens = request.message
         session, connection = message.session, request.connection
-        self._sessions.connected(session, connection.closed)
-        live = self._sessions.register(session, message.inodes, self._now(), message.release)
-        live.follows_sizes = message.follows_sizes
+        live, holders = self._sessions.touch(session, self._now()), self._leases.holders
+        if message.introduces:
+            holders.check_newest(session, message.introduces)
+        # A heartbeat on any other connection may be old, and lack files that were opened since.
+        if message.introduces or holders.connection(session) is connection:
+            self._sessions.connected(session, connection.closed)
+            self._sessions.register(session, message.inodes, self._now(), message.release)
+            live.follows_sizes = message.follows_sizes
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)

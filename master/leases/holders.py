@@ -27,16 +27,20 @@ class LeaseHolders:
     def introduce(self, session: int, connection: Connection, number: int, now: float) -> bool:
         """The session reports its leases. Returns False if it has lost them.
 
-        Raises Failure(BAD_MESSAGE) if a newer report has already arrived.
+        Raises as `check_newest`.
         """
-        if number <= self._numbers.get(session, 0):
-            raise Failure(
-                Code.BAD_MESSAGE, f"session {session:#x} has sent a newer report of its leases"
-            )
+        self.check_newest(session, number)
         self._numbers[session] = number
         holds = session in self._heard
         self._heard[session], self._reported_on[session] = now, connection
         return holds
+
+    def check_newest(self, session: int, number: int) -> None:
+        """Raise Failure(BAD_MESSAGE) if a newer report has already arrived."""
+        if number <= self._numbers.get(session, 0):
+            raise Failure(
+                Code.BAD_MESSAGE, f"session {session:#x} has sent a newer report of its leases"
+            )
 
     def hear(self, session: int, connection: Connection, now: float) -> bool:
         """Take a heartbeat.

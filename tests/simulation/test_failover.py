@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
@@ -116,6 +117,11 @@ def test_a_delayed_report_of_open_files_frees_none_that_was_opened_since(
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
+async def send_once(link, message: RegisterOpens) -> None:
+    with suppress(Failure):
+        await link.shared.leader.ask(lambda: message, Registered, retry_for_s=0)
+
+
 def test_a_delayed_report_of_leases_lets_nobody_change_what_was_cached_since(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -130,11 +136,44 @@ def test_a_delayed_report_of_leases_lets_nobody_change_what_was_cached_since(
             cluster.world.crash(cluster.leader())
             await link.shared.leader.learn_masters()
             delayed = RegisterOpens(client.shared.sessions.id, (), introduces=1, release=OURS)
-            with suppress(Failure):
-                await link.shared.leader.ask(lambda: delayed, Registered, retry_for_s=0)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(send_once, link, delayed)
+                nursery.start_soon(send_once, link, replace(delayed, introduces=2))
             assert leases.attributes(root) is not None
             await link.perform(MakeDirectory(root, b"d", 0o755, ROOT))
             assert leases.attributes(root) is None
             cluster.world.heal()
 
     simulate(tmp_path, scenario, knobs=SYNC)
+
+
+def test_delayed_messages_of_an_earlier_connection_free_no_file_and_undo_no_silence(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        world = cluster.world
+        async with cluster.client() as client, cluster.client("link") as link:
+            root, session = client.root_inode, client.shared.sessions.id
+            await cluster.until_registered(client, 3)
+            await cluster.leading().raft.propose(KeepLost(root, 0))
+            file = await client.create_file(Create(root, b"f", 0o644, False, ROOT))
+            await file.write(0, b"data")
+            await file.sync()
+            await link.perform(Unlink(root, b"f", ROOT))
+            await link.attributes(file.inode)
+            world.isolate("client")
+            heartbeat = RegisterOpens(session, (), release=OURS)
+            for _ in range(2):
+                await send_once(link, heartbeat)
+            await world.clock.sleep(8.0)
+            tables = cluster.leading().tables
+            assert queries.orphans(tables, 10) == (file.inode,)
+            assert queries.is_silent(tables, session)
+            await send_once(link, replace(heartbeat, introduces=1))
+            assert queries.is_silent(tables, session)
+            world.heal()
+            await file.close()
+
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
