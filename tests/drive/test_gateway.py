@@ -11,12 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from dfs.client import snapshots
+from dfs.config import MasterLimits
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.saving import Destination
 from dfs.gateway.web.sync import batches
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
-from dfs.messages.operations import SetXattr
+from dfs.messages.operations import SetQuota, SetXattr
 from dfs.namespace import acls
 from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
@@ -95,6 +96,34 @@ def test_a_new_file_that_takes_one_operation_is_like_any_other(tmp_path) -> None
         with pytest.MonkeyPatch.context() as patch:
             patch.delattr(Destination, "begin_replacing")
             assert await saved(site, top, b"b") == in_steps
+
+    on_site(tmp_path, work)
+
+
+@pytest.mark.parametrize("limit", ["files", "bytes", "masters"])
+def test_a_small_file_beyond_a_limit_is_refused_and_leaves_nothing(tmp_path, limit) -> None:
+    async def work(site: Site) -> None:
+        cluster, user = site.scene.cluster, await site.user(ANN)
+        top, data = int(await site.folder(ANN, "/ann/a")), b"x" * 10_000
+        if limit != "masters":
+            most = (2, 0) if limit == "files" else (0, 15_000)
+            await site.mount.perform(SetQuota(top, *most, 0, ROOT))
+        sum, found = hashlib.sha256(data).digest(), {}
+        for name in b"a", b"b", b"c":
+            change = replace(save(top, name, sum=sum), data=data)
+            answer = await post(user, "batch", Batch(top, stamp(), [change]))
+            found[name] = answer.status
+            if answer.status == 200:
+                (result,) = msgspec.msgpack.decode(answer.data, type=list[messages.Result])
+                found[name] = result.error
+            for n in cluster.masters if limit == "masters" else ():
+                media = cluster.world.disk(f"master-{n}")
+                media.capacity_bytes += MasterLimits().names_reserve_bytes // 2 - media.free_bytes()
+            await site.scene.clock.sleep(2.0)
+        assert (found[b"a"], found[b"c"]) == ("", 507 if limit == "masters" else "quota")
+        page = await site.mount.read_directory(top, 0, 10)
+        names = {entry.name for entry in page.entries} - {b".", b".."}
+        assert names == {name for name, error in found.items() if not error}
 
     on_site(tmp_path, work)
 
