@@ -52,7 +52,7 @@ def damage(copies: list[Copy], how: Callable[[Path], None]) -> None:
         how(copy.path)
 
 
-@pytest.mark.parametrize("kind", always(DAMAGES, "flipped data", "vanished"))
+@pytest.mark.parametrize("kind", always(DAMAGES, "flipped data"))
 def test_two_damaged_replicas_of_three_are_read_around(rig: Rig, kind: str) -> None:
     write_three(rig)
     bad = rig.copies()[:2]

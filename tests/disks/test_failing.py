@@ -120,9 +120,7 @@ def test_new_files_go_to_the_disks_that_work(rig: Rig) -> None:
         assert rig.read(f"new-{number}") == NEW
 
 
-@pytest.mark.parametrize(
-    "error", always(("write EIO", "write ENOSPC", "sync EIO"), "write ENOSPC", "sync EIO")
-)
+@pytest.mark.parametrize("error", always(("write EIO", "write ENOSPC", "sync EIO"), "sync EIO"))
 def test_an_error_of_all_disks_reaches_the_application(impatient: Rig, error: str) -> None:
     call, reason = error.split()
     impatient.write(DATA)

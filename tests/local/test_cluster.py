@@ -125,6 +125,7 @@ def test_a_mount_in_use_stays_unless_forced(local: Local) -> None:
             os.close(user)
 
 
+@pytest.mark.long
 def test_down_tells_when_something_written_is_lost(local: Local) -> None:
     local.ok("up", "--masters", 1, "--chunkservers", 1)
     with (local.root / "client.toml").open("a") as config:

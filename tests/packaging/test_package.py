@@ -14,6 +14,7 @@ from tests.support.packages import ROOT, is_possible, pins
 
 pytestmark = [
     pytest.mark.mount,
+    pytest.mark.long,
     pytest.mark.timeout(1200),
     pytest.mark.xdist_group("package"),  # it is built once
 ]
@@ -82,13 +83,11 @@ def test_it_has_exactly_the_pinned_libraries(package: Path) -> None:
 needs_systemd = pytest.mark.skipif(not machines.can_boot(), reason="needs systemd, ip and cgroup2")
 
 
-@pytest.mark.long
 @needs_systemd
 def test_the_installation_page_leads_to_a_cluster_whose_units_work(package: Path) -> None:
     machines.play("tests.packaging.services", package)
 
 
-@pytest.mark.long
 @needs_systemd
 @pytest.mark.parametrize("networking", [machines.IFUPDOWN, machines.NETWORKD])
 def test_reboots_and_power_offs_lose_nothing(package: Path, networking: str) -> None:

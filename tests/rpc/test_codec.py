@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 import msgspec
 import pytest
-from hypothesis import example, given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import dfs.messages
@@ -75,6 +75,7 @@ ANY_MESSAGE = st.sampled_from(CLASSES).flatmap(messages)
 
 @pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: cls.__name__)
 def test_every_message_survives_the_wire(cls: type[Message]) -> None:
+    @settings(max_examples=settings().max_examples // 4)  # there are hundreds of classes
     @given(messages(cls))
     def check(value: Message) -> None:
         encoded = codec.encode(value)

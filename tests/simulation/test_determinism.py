@@ -15,13 +15,13 @@ from tests.marks import always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
 from tests.simulation.world import World
-from tests.support.daily_profiles import DUE
+from tests.support.daily_profiles import DUE, NOW
 
 SECONDS = 5.0
 SEED = 1
 
 
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), *DUE))
+@pytest.mark.parametrize("profile", always(sorted(PROFILES), DUE[NOW.toordinal() % len(DUE)]))
 def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -> None:
     """Here, where others ran before, and in a process of its own that hashes in its own way."""
     expected_logs("")

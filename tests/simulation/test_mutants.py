@@ -1,6 +1,6 @@
 """Every planted fault is found within the given number of seeds, by the rule that it breaks.
 
-Quick ones run with every test run, the others with the long tests (`scripts/test --long`).
+Half of the quick ones run with each day's test runs, the others with `scripts/test --long`.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from tests.marks import always
 from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.table import table
 from tests.simulation.runner import Job, Result, run_here
+from tests.support.daily_profiles import half_of
 
 DOCUMENT = Path(__file__).parents[2] / "docs/internals/mutants.md"
 AT_LEAST = 25
@@ -50,7 +51,7 @@ def test_the_table_in_the_documentation_is_that_of_the_catalogue() -> None:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", always(CATALOGUE, *QUICK))
+@pytest.mark.parametrize("name", always(CATALOGUE, *half_of(QUICK)))
 def test_a_mutant_is_found(name: str, expected_logs: ExpectedLogs) -> None:
     expected_logs("")  # it is broken, and says so
     mutant = CATALOGUE[name]

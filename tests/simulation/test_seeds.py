@@ -17,7 +17,7 @@ from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES, draw
 from tests.simulation.regressions import REGRESSIONS, Regression
 from tests.simulation.runner import Job, run_here, run_plan
-from tests.support.daily_profiles import DUE, NOW
+from tests.support.daily_profiles import DUE, NOW, half_of
 
 pytestmark = pytest.mark.timeout(600)  # a run bounds itself, by processor time
 
@@ -33,7 +33,7 @@ def _hold(job: Job) -> None:
 
 
 @pytest.mark.parametrize("seed", always(map(str, range(FIXED)), "0"))
-@pytest.mark.parametrize("profile", sorted(PROFILES))
+@pytest.mark.parametrize("profile", always(sorted(PROFILES), *half_of(PROFILES)))
 def test_a_fixed_seed_holds(profile: str, seed: str, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
     expected_logs("")  # the monitor of logs is stricter

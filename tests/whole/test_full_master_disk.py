@@ -74,6 +74,7 @@ def test_a_disk_that_is_filling_up_takes_no_more_names(small: Local) -> None:
     assert ("master", 1) in small.pids()
 
 
+@pytest.mark.long
 def test_a_full_disk_ends_the_master_and_loses_nothing(small: Local, tmp_path: Path) -> None:
     local = small
     local.ok("up", "--masters", 1)

@@ -351,7 +351,9 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office, tmp_path: Pa
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
-@pytest.mark.parametrize(("colours", "width"), [("light", 1100), ("dark", 390)])
+@pytest.mark.parametrize(
+    ("colours", "width"), [pytest.param("light", 1100, marks=pytest.mark.long), ("dark", 390)]
+)
 def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, width: int) -> None:
     home = office.person(colours)
     make_kinds(home)

@@ -165,6 +165,7 @@ def large(tmp_path: Path) -> Iterator[Store]:
     store.close()
 
 
+@pytest.mark.long
 def test_a_large_state_is_dumped_and_read_in_little_memory(large: Store, tmp_path: Path) -> None:
     disk, path = RealEnv("test").disk, str(tmp_path / "dump")
 

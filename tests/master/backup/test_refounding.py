@@ -234,6 +234,7 @@ def test_an_empty_state_can_be_loaded(tmp_path: Path) -> None:
     assert applied_index(store) == 3
 
 
+@pytest.mark.long
 def test_a_large_dump_is_loaded_in_little_memory(tmp_path: Path) -> None:
     tables = MemoryTables()
     _write(tables, many_inodes(1, 27_000))
