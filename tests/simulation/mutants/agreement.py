@@ -54,7 +54,7 @@ def answer_before_commit(taps: Taps) -> None:
     taps.around(RaftNode, "propose", propose)
 
 
-@mutant("namespace", "liveness", seeds=1, knobs=LAGGING, faults=("isolate_follower",))
+@mutant("namespace", "liveness", seeds=3, knobs=LAGGING, faults=("isolate_follower",))
 def offer_no_snapshots(taps: Taps) -> None:
     """H7: a leader never gets a copy of its state ready for a follower that needs one."""
     taps.replace(RaftNode, "offers_snapshot", lambda self: False)
