@@ -112,6 +112,7 @@ def test_readers_see_no_error_while_one_disk_works(rig: Rig, call: str) -> None:
         assert rig.read() == DATA
 
 
+@pytest.mark.long
 def test_new_files_go_to_the_disks_that_work(rig: Rig) -> None:
     rig.write(DATA)
     rig.fail(rig.copies()[:2], "write", errno.EIO)

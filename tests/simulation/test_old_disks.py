@@ -112,7 +112,7 @@ def test_an_old_copy_of_a_disk_is_never_read_from(
     simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
-@pytest.mark.parametrize("for_good", [False, True])
+@pytest.mark.parametrize("for_good", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_an_old_copy_is_no_source_while_the_others_may_return(
     tmp_path: Path, expected_logs: ExpectedLogs, *, for_good: bool
 ) -> None:

@@ -27,6 +27,7 @@ def mount_point() -> Iterator[Path]:
         yield Path(name)
 
 
+@pytest.mark.long
 def test_the_mount_behaves_on_a_cluster_as_it_does_alone(mount_point: Path, local: Local) -> None:
     local.ok("up", "--mount", mount_point)
     command = [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider"]

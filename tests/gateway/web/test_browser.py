@@ -58,6 +58,7 @@ def closing(office: Office) -> Iterator[None]:
         context.close()
 
 
+@pytest.mark.long
 def test_a_login_needs_the_second_factor(office: Office) -> None:
     office.person("ada")
     tab = office.tab("ada")

@@ -43,6 +43,7 @@ def has_ended(process: int) -> bool:
     return bool(select.select([process], [], [], 0)[0])
 
 
+@pytest.mark.long
 def test_a_mount_says_what_it_waits_for_and_a_second_signal_gives_it_up(stalled: Local) -> None:
     pid, process = mount_of(stalled)
     log = stalled.root / "logs" / "mount-1.log"
