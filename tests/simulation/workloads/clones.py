@@ -142,6 +142,8 @@ class Clones:
             # Reading waits for the end of a dead client's session, which loses its last changes.
             is_lost = self._stage.commits.is_lost(known.session)
             if is_exact and not is_lost and found != expected:
+                known.is_known = False
+                await file.sync()  # fails if servers have refused a write: that is no silent loss
                 text = f"inode {known.inode} at {at}: {found!r}, not {expected!r}"
                 self._stage.broken("files hold what was written", text, [op])
             if not any(one.startswith(found.rstrip(b"\0")) for one in (NOTHING, *known.ever[at])):
