@@ -146,6 +146,25 @@ def test_the_level_waits_for_an_older_mount_and_then_refuses_it(
     assert (cluster.mount / "file").read_bytes() == bytes(100_000)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("commit", ["af3eaa97", "5ecd03a9"])
+def test_mounts_that_know_packs_go_on_at_the_highest_level(
+    cluster: Cluster, tmp_path: Path, commit: str
+) -> None:
+    cluster.source = earlier = source_of(commit, tmp_path / commit)
+    cluster.ok("up", "--masters", 1, "--chunkservers", 2, "--mount", cluster.mount)
+    with Writer(cluster.mount / "work") as writer:
+        for role, id in (("chunkserver", 1), ("master", 1), ("chunkserver", 2)):
+            cluster.replace(role, id, None)
+        cluster.until(lambda: has_risen(cluster))
+        rounds = writer.rounds
+        cluster.until(lambda: writer.rounds > rounds)
+    cluster.replace("mount", 1, earlier)
+    writer.check_all()
+    the_earlier_release_refuses_the_data(cluster, earlier)
+
+
 async def token_of_device(cluster: Cluster, uid: int) -> str:
     env, settings = RealEnv("test"), config.load(config.Client, str(cluster.root / "client.toml"))
     async with open_client(env, settings, "test") as client:
