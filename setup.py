@@ -1,4 +1,4 @@
-"""The one part that is compiled: see fuse/_calls.c. All else is in pyproject.toml."""
+"""The compiled parts, each described at the top of its source. All else is in pyproject.toml."""
 
 from setuptools import Extension, setup
 
@@ -10,4 +10,12 @@ CALLS = Extension(
     optional=True,  # a mount says what it lacks without it; masters and chunkservers need none
 )
 
-setup(ext_modules=[CALLS])
+TLS = Extension(
+    "dfs.runtime.real._tls",
+    ["dfs/runtime/real/_tls.c"],
+    libraries=["ssl", "crypto"],
+    extra_compile_args=CALLS.extra_compile_args,
+    optional=True,  # its twin in Python is slower
+)
+
+setup(ext_modules=[CALLS, TLS])

@@ -30,8 +30,8 @@ from dfs.rpc.liveness import Liveness, Verdict
 from dfs.rpc.outbox import Outbox, Outgoing
 from dfs.rpc.problem import Problem, to_failure, to_problem
 from dfs.rpc.service import NOTICE_ID, Handlers, Service
+from dfs.rpc.tls_contexts import EncryptedStream
 from dfs.runtime.network import Buffer
-from dfs.runtime.tls import TlsStream
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ class Connection:
         self.begun_at = endpoint.env.clock.boottime()
         self.address = stream.peer
         self.key = introduction.key
-        self.is_encrypted = isinstance(stream, TlsStream)
+        self.is_encrypted = isinstance(stream, EncryptedStream)
         self.is_worn = False  # new calls should use another connection
         self._dialled = dialled
         self.name = f"{introduction.identity} at {stream.peer}"  # for log lines
@@ -196,6 +196,7 @@ class Connection:
 
     def _withdraw(self, call: Call, request_id: int) -> None:
         """The caller has stopped waiting: unqueue the request, or cancel it at the peer."""
+        self._inbox.interrupt()  # a thread may be writing to the caller's buffer
         unsent = call.outgoing is not None and self._outbox.release(call.outgoing)
         if not unsent and not self._is_closed:
             self._post(Kind.CANCEL, request_id, b"")
@@ -362,7 +363,7 @@ class Connection:
         if not self._dialled:
             return
         stream = self._stream
-        carried_bytes = stream.carried_bytes if isinstance(stream, TlsStream) else 0
+        carried_bytes = stream.carried_bytes if isinstance(stream, EncryptedStream) else 0
         too_much = carried_bytes >= self._endpoint.limits.max_connection_bytes
         self.is_worn = too_much or self.key != keyring.first
         if self.is_worn and not (self.is_awaited or self._service.is_busy):

@@ -8,7 +8,6 @@ caller sets one.
 from __future__ import annotations
 
 import logging
-import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -20,9 +19,8 @@ from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
 from dfs.rpc.inbox import Inbox
 from dfs.rpc.problem import Problem, to_problem
-from dfs.rpc.tls_contexts import fingerprint_of
+from dfs.rpc.tls_contexts import EncryptedStream, fingerprint_of
 from dfs.runtime.network import Stream, send_all
-from dfs.runtime.tls import TlsStream
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +55,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
     if endpoint.encrypts(stream):
         _note_ability(endpoint, stream, identity, is_able=bool(dialer.certificate))
     if dialer.certificate:
-        stream = tls = await _encrypted(stream, inbox, endpoint.encryption.dialling, accepts=False)
+        stream = tls = await _encrypted(endpoint, stream, inbox, accepts=False)
         if fingerprint_of(tls.peer_certificate()) != dialer.certificate:
             raise unproven("it shows another certificate than the one that was proven")
         await _send(stream, Kind.PROOF, dialer.inside())
@@ -101,18 +99,18 @@ async def admit(
     check(identity)
     await _send(stream, Kind.PROOF, proof)
     if acceptor.encrypts:
-        stream = await _encrypted(stream, inbox, endpoint.encryption.accepting, accepts=True)
+        stream = await _encrypted(endpoint, stream, inbox, accepts=True)
         inbox = Inbox(stream, inbox.capacity_bytes)
         acceptor.admit(await _receive(inbox, Kind.PROOF))
     return Introduction(identity, max_in_flight, acceptor.key, stream, inbox)
 
 
 async def _encrypted(
-    stream: Stream, inbox: Inbox, context: ssl.SSLContext, *, accepts: bool
-) -> TlsStream:
+    endpoint: Endpoint, stream: Stream, inbox: Inbox, *, accepts: bool
+) -> EncryptedStream:
     if inbox.end > inbox.start:
         raise unproven("it sent something in the clear where TLS was expected")
-    tls = TlsStream(stream, context, accepts=accepts)
+    tls = endpoint.encryption.wrap(stream, accepts=accepts)
     await tls.begin()
     return tls
 

@@ -4,6 +4,9 @@ One system call receives everything available, up to the buffer's size, so many 
 parsed at a time. The rest of a large payload is received directly into its destination. If a call
 returns less than the buffer could hold, the stream is empty. The inbox then waits for new data
 before the next call. Only one task reads at a time.
+
+A thread receives and decrypts large payloads, if the stream can do that. The event loop then spends
+the same time on a payload, whatever its size.
 """
 
 from __future__ import annotations
@@ -13,8 +16,10 @@ from collections.abc import Callable
 import trio
 
 from dfs.runtime.network import Stream
+from dfs.runtime.real.tls import CompiledTlsStream
 
 _BURST = 16  # receives in a row without waiting, before other tasks may run
+THREAD_BYTES = 256 << 10  # with less, waking a thread costs more than it saves
 
 
 class Inbox:
@@ -33,6 +38,7 @@ class Inbox:
         self.before_receive: Callable[[], None] = lambda: None
         self._view = memoryview(self.data)
         self._stream = stream
+        self._threaded = stream if isinstance(stream, CompiledTlsStream) else None
         self._burst = 0
         self._is_dry = False  # the last receive emptied the stream
 
@@ -61,19 +67,29 @@ class Inbox:
         """Fill the destination with the next bytes of the stream. Raises EOFError.
 
         If `wanted` returns False, the destination is no longer written, the remaining bytes are
-        skipped, and the result is False.
+        skipped, and the result is False. Whoever changes what it returns has to call `interrupt`.
         """
-        filled = min(self.end - self.start, len(destination))
+        filled = min(self.end - self.start, len(destination)) if wanted() else 0
         destination[:filled] = self.take(filled)
         while filled < len(destination):
             self.before_receive()
             if self._is_dry or self._burst == _BURST:
                 await self._wait()
+            rest = destination[filled:]
             if not wanted():
-                await self.skip(len(destination) - filled)
+                await self.skip(len(rest))
                 return False
-            filled += self._receive(destination[filled:])
+            if self._threaded is not None and len(rest) >= THREAD_BYTES:
+                filled += self._count(await self._threaded.recv_in_thread(rest), rest)
+                self._burst = 0
+            else:
+                filled += self._receive(rest)
         return True
+
+    def interrupt(self) -> None:
+        """Let `fill` write nothing more before it has called `wanted` again."""
+        if self._threaded is not None:
+            self._threaded.interrupt()
 
     async def skip(self, count: int) -> None:
         """Skip the next `count` bytes. Raises EOFError."""
@@ -90,7 +106,9 @@ class Inbox:
 
     def _receive(self, destination: memoryview) -> int:
         """Do one system call and return the number of bytes received. Raises EOFError."""
-        got = self._stream.recv_nowait(destination)
+        return self._count(self._stream.recv_nowait(destination), destination)
+
+    def _count(self, got: int | None, destination: memoryview) -> int:
         if got is None:
             self._is_dry = True
             return 0

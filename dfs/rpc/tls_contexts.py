@@ -2,17 +2,28 @@
 
 Each process that accepts connections makes its own certificate and keeps it only in memory.
 `dfs.rpc.auth` proves the certificate's fingerprint together with the cluster's key. So TLS itself
-need not verify the certificate: it needs no authority, no name and no dates. Both contexts are made
+need not verify the certificate: it needs no authority, no name and no dates. Each context is made
 when first needed.
 """
 
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 import ssl
 from datetime import datetime
 from functools import cached_property
+
+from dfs.runtime.network import Stream
+from dfs.runtime.real import tls as compiled
+from dfs.runtime.real.network import RealStream
+from dfs.runtime.real.tls import CompiledTlsStream
+from dfs.runtime.tls import TlsStream
+
+log = logging.getLogger(__name__)
+
+EncryptedStream = TlsStream | CompiledTlsStream
 
 _NAME = "dfs"
 _BEGIN, _END = datetime(2000, 1, 1), datetime(9999, 12, 31)
@@ -24,6 +35,22 @@ class Encryption:
 
     def __init__(self) -> None:
         self._unable: set[str] = set()  # addresses
+        self._compiled: dict[bool, object] = {}  # contexts, by whether they accept
+
+    def wrap(self, stream: Stream, *, accepts: bool) -> EncryptedStream:
+        """Return a TLS stream through that one, before its handshake; compiled if possible."""
+        if not (isinstance(stream, RealStream) and self._is_compiled):
+            return TlsStream(stream, self.accepting if accepts else self.dialling, accepts=accepts)
+        if accepts not in self._compiled:
+            identity = self._made[1] if accepts else b""
+            self._compiled[accepts] = compiled.make_context(_CURVE, identity)
+        return CompiledTlsStream(stream, self._compiled[accepts])
+
+    @cached_property
+    def _is_compiled(self) -> bool:
+        if compiled.WHY_NOT:
+            log.info("encryption is slower without its compiled part: %s", compiled.WHY_NOT)
+        return not compiled.WHY_NOT
 
     @cached_property
     def dialling(self) -> ssl.SSLContext:

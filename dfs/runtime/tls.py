@@ -12,6 +12,9 @@ It keeps the contract of `Stream`, so code for sockets works with it, too:
 
 Python cannot renew the keys of a connection. `carried_bytes` says when the connection should be
 replaced.
+
+HTTP and the simulator use this stream. RPC between real processes uses its compiled twin,
+`dfs.runtime.real.tls`, if that is built.
 """
 
 from __future__ import annotations

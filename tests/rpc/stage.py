@@ -43,6 +43,7 @@ class Stage:
     server: Env
     client: Env
     run_main: Callable[[Callable[[], Awaitable[None]]], object]
+    encrypts: bool = False
 
     def run(self, main: Main) -> None:
         self.run_main(partial(main, self))
@@ -51,6 +52,7 @@ class Stage:
         return Endpoint(self.server, key, Identity("master", 1, "master:1"), limits)
 
     def client_endpoint(self, limits: Rpc = LIMITS, key: bytes = KEY) -> Endpoint:
+        limits = replace(limits, encrypt_loopback=True) if self.encrypts else limits
         return Endpoint(self.client, key, Identity("client", 7, ""), limits)
 
 
@@ -87,8 +89,8 @@ class Meeting:
         """A stream whose far end is a connection: one that knows the key and may send anything."""
         stream = await self.dial()
         inbox = Inbox(stream, LIMITS.receive_buffer_bytes)
-        await greet(self.stage.client_endpoint(), stream, inbox)
-        return stream, inbox
+        introduction = await greet(self.stage.client_endpoint(), stream, inbox)
+        return introduction.stream, introduction.inbox
 
 
 @asynccontextmanager
@@ -107,9 +109,9 @@ async def puppet(
             dialling.start_soon(dial, nursery)
             stream = await listener.accept()
             inbox = Inbox(stream, LIMITS.receive_buffer_bytes)
-            await admit(stage.server_endpoint(), stream, inbox)
-        yield held[0], stream, inbox
-        stream.close()
+            introduction = await admit(stage.server_endpoint(), stream, inbox)
+        yield held[0], introduction.stream, introduction.inbox
+        introduction.stream.close()
         nursery.cancel_scope.cancel()
     listener.close()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -35,6 +36,11 @@ from tests.rpc.stage import (
 
 _ANY = frame.FrameLimits(1 << 20, 1 << 20)
 SIZES = [1, 100, 65_000, 65_536, 65_537, 200_000, 1 << 20, 3_000_001]
+
+
+@pytest.fixture(params=["clear", "encrypted"])
+def stage(stage: Stage, request: pytest.FixtureRequest) -> Stage:
+    return replace(stage, encrypts=request.param == "encrypted")
 
 
 def noise(length_bytes: int, seed: int = 0) -> bytes:
@@ -195,7 +201,7 @@ def test_the_buffer_of_a_cancelled_call_is_not_written_any_more(stage: Stage) ->
                 nursery.start_soon(call)
                 await read_frame(inbox)
                 begun = frame.pack(Kind.REPLY, 1, len(header), len(into)) + header
-                await send(stream, begun, b"x" * 100_000)
+                await send(stream, begun, b"x" * 100_000)  # a thread may wait for the rest
                 while into[99_999] == 0:
                     await stage.client.clock.sleep(0.001)
                 nursery.cancel_scope.cancel()

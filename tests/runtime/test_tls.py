@@ -1,19 +1,18 @@
-"""TLS inside another stream: it keeps the contract of a stream, however the bytes are cut."""
+"""Both TLS streams keep the contract of a stream, however the bytes are cut."""
 
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 
 import pytest
 import trio
 
-from dfs.rpc.tls_contexts import Encryption, fingerprint_of
+from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import recv_exactly, send_all
-from dfs.runtime.tls import RECORD_BYTES, TlsStream
-from tests.runtime.worlds import Place
+from tests.runtime.tls_ends import encrypted, receive_as_rpc_does, send_as_rpc_does, wrapped
+from tests.runtime.worlds import Place, real_place, simulated_place
 from tests.simulation.world import World
 
 SIZE = 3 << 20
@@ -39,48 +38,14 @@ class Odd:
         return self._stream.recv_nowait(buffer[:most]) if most else None
 
 
-@asynccontextmanager
-async def encrypted(env: Env, *, oddly: bool = False) -> AsyncIterator[tuple[TlsStream, TlsStream]]:
-    """Both ends of an encrypted stream."""
-    listener = await env.network.listen("127.0.0.1:0")
-    near: Stream = await env.network.connect(listener.address)
-    far = await listener.accept()
-    if oddly:
-        near, far = Odd(near, env), Odd(far, env)
-    contexts = Encryption()
-    dialler = TlsStream(near, contexts.dialling, accepts=False)
-    acceptor = TlsStream(far, contexts.accepting, accepts=True)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(dialler.begin)
-        nursery.start_soon(acceptor.begin)
-    assert fingerprint_of(dialler.peer_certificate()) == contexts.offer()
-    yield dialler, acceptor
-    for each in (dialler, acceptor, listener):
-        each.close()
+@pytest.fixture(params=["simulated", "python", "compiled", "to compiled", "from compiled"])
+def kind(request) -> str:
+    return request.param
 
 
-async def send_as_rpc_does(stream: Stream, content: bytes) -> None:
-    """Wait only after nothing was taken, and come back only for what was not reported as sent."""
-    rest = memoryview(content)
-    while rest:
-        sent = stream.send_nowait([rest[:5], rest[5:100_000]])
-        if not sent:
-            await stream.wait_writable()
-        rest = rest[sent:]
-
-
-async def receive_as_rpc_does(stream: Stream, length_bytes: int) -> bytes:
-    """A receive that brings less than asked for is followed by waiting, not by another one."""
-    data = memoryview(bytearray(length_bytes))
-    filled = 0
-    while filled < length_bytes:
-        wanted = data[filled : filled + 3 * RECORD_BYTES]
-        got = stream.recv_nowait(wanted)
-        assert got != 0
-        filled += got or 0
-        if (got or 0) < len(wanted) and filled < length_bytes:
-            await stream.wait_readable()
-    return bytes(data)
+@pytest.fixture
+def place(kind, tmp_path) -> Place:
+    return simulated_place() if kind == "simulated" else real_place(str(tmp_path))
 
 
 async def pass_both_ways(env: Env, ends: tuple[Stream, Stream]) -> None:
@@ -97,9 +62,9 @@ async def pass_both_ways(env: Env, ends: tuple[Stream, Stream]) -> None:
                 nursery.start_soon(check, stream, content)
 
 
-def test_everything_arrives_both_ways_at_once(place: Place) -> None:
+def test_everything_arrives_both_ways_at_once(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
-        async with encrypted(env) as ends:
+        async with encrypted(env, kind) as ends:
             await pass_both_ways(env, ends)
             assert ends[0].version == "1.3"
             assert SIZE <= ends[0].carried_bytes < 2 * SIZE
@@ -113,15 +78,15 @@ def test_it_does_not_matter_how_the_stream_below_cuts_the_bytes(seed: int) -> No
     env = world.env("node")
 
     async def main() -> None:
-        async with encrypted(env, oddly=True) as ends:
+        async with encrypted(env, "python", lambda stream: Odd(stream, env)) as ends:
             await pass_both_ways(env, ends)
 
     world.run(main)
 
 
-def test_nothing_waits_inside_once_all_is_reported_as_sent(place: Place) -> None:
+def test_nothing_waits_inside_once_all_is_reported_as_sent(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
-        async with encrypted(env) as (near, far), trio.open_nursery() as nursery:
+        async with encrypted(env, kind) as (near, far), trio.open_nursery() as nursery:
             content, sent = bytes(64 << 20), 0
             while got := near.send_nowait([memoryview(content)[sent:]]):
                 sent += got
@@ -134,9 +99,9 @@ def test_nothing_waits_inside_once_all_is_reported_as_sent(place: Place) -> None
     place.run(main)
 
 
-def test_the_end_comes_after_the_bytes(place: Place) -> None:
+def test_the_end_comes_after_the_bytes(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
-        async with encrypted(env) as (near, far):
+        async with encrypted(env, kind) as (near, far):
             await send_all(near, [b"last"])
             near.close()
             assert await receive_as_rpc_does(far, 4) == b"last"
@@ -146,9 +111,9 @@ def test_the_end_comes_after_the_bytes(place: Place) -> None:
     place.run(main)
 
 
-def test_bytes_in_the_clear_end_it(place: Place) -> None:
+def test_bytes_in_the_clear_end_it(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
-        async with encrypted(env) as (near, far):
+        async with encrypted(env, kind) as (near, far):
             await send_all(near._stream, [b"not a record of TLS"])
             await far.wait_readable()
             with pytest.raises(OSError, match=r"(?i)wrong version|record"):
@@ -157,11 +122,11 @@ def test_bytes_in_the_clear_end_it(place: Place) -> None:
     place.run(main)
 
 
-def test_a_peer_without_tls_is_refused(place: Place) -> None:
+def test_a_peer_without_tls_is_refused(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
         listener = await env.network.listen("127.0.0.1:0")
         near = await env.network.connect(listener.address)
-        far = TlsStream(await listener.accept(), Encryption().accepting, accepts=True)
+        far = wrapped(await listener.accept(), Encryption(), kind, accepts=True)
         await send_all(near, [b"GET / HTTP/1.1\r\n\r\n"])
         with pytest.raises(OSError, match=r"(?i)http request|wrong version"):
             await far.begin()
@@ -171,9 +136,10 @@ def test_a_peer_without_tls_is_refused(place: Place) -> None:
     place.run(main)
 
 
-def test_close_notify_is_the_end_and_is_answered(place: Place) -> None:
+@pytest.mark.parametrize("kind", ["simulated", "python", "to compiled"])
+def test_close_notify_is_the_end_and_is_answered(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
-        async with encrypted(env) as (near, far):
+        async with encrypted(env, kind) as (near, far):
             await send_all(near, [b"last"])
             with pytest.raises(ssl.SSLWantReadError):
                 near._tls.unwrap()

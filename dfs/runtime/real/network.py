@@ -76,6 +76,9 @@ class RealStream:
             return False
         return is_loopback(host)
 
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
     def send_nowait(self, buffers: Sequence[Buffer]) -> int:
         try:
             return self._socket.sendmsg(buffers if len(buffers) <= IOV_MAX else buffers[:IOV_MAX])
