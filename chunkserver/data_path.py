@@ -44,6 +44,7 @@ from dfs.messages.chunks import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Pool, Reply, Request
+from dfs.rpc.buffers import BufferPool
 from dfs.runtime import Buffer, Env
 
 log = logging.getLogger(__name__)
@@ -294,7 +295,7 @@ class DataPath:
         replica = entry.replica
         if replica is None or self._store.turns.busy(message.handle):
             return None
-        work = partial(_read_cached, message.offset, message.length_bytes)
+        work = partial(_read_cached, message, self._pool.buffers)
         answer = self._store.run_inline(entry, replica, work)
         if answer is None:
             return None
@@ -400,8 +401,8 @@ class _Here:
 Answer = tuple[memoryview, bytes]
 
 
-def _read_cached(offset: int, length_bytes: int, replica: Replica) -> Answer | None:
-    return replica.blocks.read(offset, length_bytes, cached=True)
+def _read_cached(read: ReadChunk, buffers: BufferPool, replica: Replica) -> Answer | None:
+    return replica.blocks.read(read.offset, read.length_bytes, cached=True, allocate=buffers.lend)
 
 
 def _read(offset: int, length_bytes: int, replica: Replica) -> Answer:

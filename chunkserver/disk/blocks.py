@@ -11,6 +11,7 @@ for damaged blocks, OSError from the file.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 
 from chunkserver.disk import format as layout
@@ -20,7 +21,7 @@ from chunkserver.disk.format import DATA_OFFSET, ENTRY_BYTES
 from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.runtime import File
+from dfs.runtime import Buffer, File
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +65,12 @@ class Blocks:
     # -- reading
 
     def read(
-        self, offset: int, length_bytes: int, *, cached: bool = False
+        self,
+        offset: int,
+        length_bytes: int,
+        *,
+        cached: bool = False,
+        allocate: Callable[[int], Buffer] = bytearray,
     ) -> tuple[memoryview, bytes] | None:
         """The bytes of a range, and their packed checksums. Shorter if the replica ends before.
 
@@ -78,7 +84,7 @@ class Blocks:
         self._refuse_damaged(first, last + 1)
         start = first * BLOCK_BYTES
         stop = min((last + 1) * BLOCK_BYTES, self.length_bytes)
-        view = memoryview(bytearray(stop - start))
+        view = memoryview(allocate(stop - start))
         if not self._fill(view, start, cached):
             return None
         packed = bytearray(self._packed(first, last + 1))

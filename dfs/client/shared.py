@@ -30,6 +30,7 @@ from dfs.client.rows.reader import RowReader
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
 from dfs.rpc import Endpoint, Pool
+from dfs.rpc.buffers import BufferPool
 from dfs.rpc.retry import Backoff, retry
 from dfs.runtime import Env
 
@@ -109,6 +110,7 @@ class Shared:
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)
+        self.buffers = BufferPool(min(rpc.buffer_pool_bytes, limits.read_ahead_bytes))
         self.grid = Grid(limits.packet_bytes)
 
     def backoff(self) -> Backoff:

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.rpc.buffers import BufferPool
 from dfs.rpc.calls import Received, copy_of
 from dfs.rpc.codec import Message
 from dfs.rpc.connection import Connection
@@ -48,6 +49,11 @@ class Pool:
         """The counters of all connections of this node's endpoint."""
         return self._endpoint.meter
 
+    @property
+    def buffers(self) -> BufferPool:
+        """The buffers of this node's endpoint."""
+        return self._endpoint.buffers
+
     async def get(self, address: str) -> Connection:
         """Return the open connection to an address. Raises like `connect`, and OVERLOADED."""
         connection = self._usable(address)
@@ -81,12 +87,16 @@ class Pool:
             patience_s = timeout_s if silence_s is None else min(timeout_s, silence_s)
             connection = await self.get_within(address, patience_s)
             timeout_s -= self._endpoint.env.clock.monotonic() - begun
-        if silence_s is None:
-            return await connection.call(message, payload, timeout_s=timeout_s, into=into)
-        with self.doubting(address):
-            return await connection.call(
+        heard = connection.heard
+        try:
+            call = await connection.begin(
                 message, payload, timeout_s=timeout_s, silence_s=silence_s, into=into
             )
+            return await connection.answer(call)
+        except Failure as failure:
+            if silence_s is not None and failure.code is Code.TIMEOUT:
+                self._leave_silent(address, connection, heard)
+            raise
 
     @contextmanager
     def doubting(self, address: str) -> Iterator[None]:

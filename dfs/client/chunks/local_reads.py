@@ -111,6 +111,10 @@ class LocalReplicas:
     def open_count(self) -> int:
         return len(self._open)
 
+    def may_have(self, location: ChunkLocation) -> bool:
+        """Whether a replica of the chunk may be on this machine, for all that is known."""
+        return self.usable and any(one.address not in self._elsewhere for one in location.replicas)
+
     async def find(self, location: ChunkLocation) -> LocalReplica | None:
         """Open the file of a replica that is on this machine."""
         self._boot = self._boot or self._env.disk.boot()

@@ -86,7 +86,9 @@ class ChunkReader:
         start, stop, number, source = part
         if self._locations.is_fresh(source):
             return bytes(stop - start)
-        found = await self._local[number].read(source, start, stop - start)
+        found = None
+        if self.is_cached or self._shared.local_replicas.may_have(source):
+            found = await self._local[number].read(source, start, stop - start)
         self.is_cached = found is not None
         return await self._from_any(source, start, stop - start) if found is None else found
 
@@ -128,7 +130,7 @@ class ChunkReader:
         )
         failures: list[Failure] = []
         for replica in replicas:
-            buffer = memoryview(bytearray(length_bytes))
+            buffer = self._shared.buffers.lend(length_bytes)
             try:
                 is_last = replica is replicas[-1]
                 await self._fill(buffer, replica, message, is_last=is_last)
@@ -162,6 +164,8 @@ class ChunkReader:
             if message.recipe is None:
                 await self._report_damage(replica, message)
             raise
+        if len(received.payload) < len(buffer):
+            _clear(buffer[len(received.payload) :])
         shared.servers.gave_data(replica.server)
 
     async def _report_damage(self, replica: Replica, read: ReadChunk) -> None:
@@ -197,6 +201,11 @@ class ChunkReader:
         )
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
         return Failure(last.code, text, errno=errno.EIO)
+
+
+def _clear(rest: memoryview) -> None:
+    """Beyond a replica's end are zeros, but a pooled buffer has the bytes of an earlier read."""
+    rest[:] = bytes(len(rest))
 
 
 def _form(location: ChunkLocation) -> list[tuple[int, tuple[int, int] | None]]:

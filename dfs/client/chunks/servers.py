@@ -68,9 +68,13 @@ class Servers:
         """
         reachable = [r for r in replicas if r.address]
         at = (salt + self._spread * (not is_packed)) % max(1, len(reachable))
-        failed = self._recent(self._failed_at)
-        return sorted(reachable[at:] + reachable[:at], key=lambda r: r.server in failed)
+        rotated = reachable[at:] + reachable[:at]
+        if failed := self._recent(self._failed_at):
+            rotated.sort(key=lambda r: r.server in failed)
+        return rotated
 
     def _recent(self, failures: dict[int, float]) -> tuple[int, ...]:
+        if not failures:
+            return ()
         since = self._env.clock.monotonic() - self._avoid_s
         return tuple(sorted(s for s, at in failures.items() if at > since))

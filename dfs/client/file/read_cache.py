@@ -81,6 +81,9 @@ class ReadCache:
         else:
             self._remove((inode, slot))
 
+    def drop_slot(self, inode: int, slot: int) -> None:
+        self._remove((inode, slot))
+
     def drop(self, inode: int) -> None:
         for slot in list(self._by_inode.get(inode, ())):
             self._remove((inode, slot))

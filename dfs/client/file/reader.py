@@ -24,6 +24,7 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.runtime.network import Buffer
 
 MOST_EVICTED = 64  # slots of the cache, beyond which all of the file is evicted
+NEAR_SLOTS = 2  # by how much the reads of a stream may be out of order
 
 
 class ReadAhead:
@@ -40,7 +41,7 @@ class ReadAhead:
 
     def note(self, start: int, stop: int) -> int:
         """Note a read of [start, stop). Returns how many bytes beyond `stop` to fetch."""
-        if abs(start - self._expected) > 2 * self._limits.packet_bytes:
+        if abs(start - self._expected) > NEAR_SLOTS * self._limits.packet_bytes:
             self._expected, self._window_bytes, self.loaded = stop, 0, 0
             return 0
         if stop > self._expected or not self._window_bytes:
@@ -177,6 +178,7 @@ class FileReader:
         if not window:
             return
         if not self._chunks.is_cached:
+            self._drop_behind(start, stop, size_bytes)
             self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
         elif stop + window > ahead.loaded < size_bytes:
             first = max(stop, ahead.loaded)
@@ -185,6 +187,16 @@ class FileReader:
             ahead.loaded = first + length
             if length > 0:
                 self._shared.nursery.start_soon(self._load, index, within, length)
+
+    def _drop_behind(self, start: int, stop: int, size_bytes: int) -> None:
+        """Evict what a stream has passed, so that its buffers serve the next fetches.
+
+        A file that fits into the cache stays, except in a mount, whose kernel caches it as well.
+        """
+        shared, grid = self._shared, self._shared.grid
+        if shared.hard or size_bytes > shared.limits.cache_bytes:
+            for slot in range(grid.slot_at(start), grid.slot_at(stop)):
+                shared.cache.drop_slot(self._inode, slot - NEAR_SLOTS)
 
     async def _load(self, index: int, offset: int, length_bytes: int) -> None:
         """A replica on this machine is read ahead into the page cache, not into this process."""
@@ -195,11 +207,12 @@ class FileReader:
     def _fetch_ahead(self, start: int, stop: int, size_bytes: int) -> None:
         grid, cache = self._shared.grid, self._shared.cache
         for slot in range(grid.slot_at(start), grid.slot_at(stop - 1) + 1):
+            if slot in self._fetches:
+                continue
             first, end = grid.bounds(slot)
             low = max(first, start - start % BLOCK_BYTES)
             high = min(end, size_bytes)
-            cached = cache.get(self._inode, slot, max(low, start), high)
-            if slot in self._fetches or cached is not None:
+            if cache.get(self._inode, slot, max(low, start), high) is not None:
                 continue
             if not cache.reserve(high - low):
                 return

@@ -1,0 +1,80 @@
+"""Readers use buffers again, and never see what these held before."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from dfs.client.chunks import reader
+from dfs.config import ClientLimits
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
+from dfs.rpc.buffers import BufferPool
+from tests.client.scene import MIB, Scene, create, play
+from tests.simulation.taps import Taps
+
+PACKET = MIB // 4
+LIMITS = ClientLimits(local_replicas=0, packet_bytes=PACKET, read_ahead_bytes=2 * PACKET)
+DATA = Random(1).randbytes(3 * MIB + 100).ljust(4 * MIB, b"\0")
+
+
+async def stream(s: Scene, opened) -> int:
+    """Read a file that is longer than its replicas. Returns the bytes left in the cache."""
+    async with s.command("writer") as writer:
+        file = await create(writer)
+        await file.write(0, DATA.rstrip(b"\0"))
+        await file.close()
+        await writer.perform(SetAttributes(file.inode, ROOT, size_bytes=len(DATA)))
+        file = await writer.open_file(file.inode, ROOT, write=True)
+        await file.write(0, DATA[:1])  # after this no truncation is pending
+        await file.close()
+    async with opened("reader", LIMITS) as client:
+        again = await client.open_file(file.inode, ROOT, write=False)
+        kept = await again.read(0, PACKET)
+        rest = [bytes(await again.read(at, PACKET)) for at in range(PACKET, len(DATA), PACKET)]
+        is_right = b"".join([kept, *rest]) == DATA
+        assert is_right, "wrong bytes"
+        await again.close()
+        return client.shared.cache.used_bytes
+
+
+async def mount_streams(s: Scene) -> None:
+    assert await stream(s, s.mount) <= 2 * PACKET
+
+
+def test_a_mount_drops_what_a_stream_has_passed(tmp_path) -> None:
+    play(tmp_path, mount_streams)
+
+
+def test_a_client_without_a_kernel_keeps_a_file_that_fits(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        assert await stream(s, s.command) == len(DATA)
+
+    play(tmp_path, main)
+
+
+def lend_for_ever(pool: BufferPool, length_bytes: int) -> memoryview:
+    pool.give_back(buffer := pool.take(length_bytes))
+    return memoryview(buffer)[:length_bytes]
+
+
+@pytest.mark.parametrize(
+    "mutant",
+    [(reader, "_clear", lambda rest: None), (BufferPool, "lend", lend_for_ever)],
+    ids=["rest not cleared", "used again too early"],
+)
+def test_the_mutants_of_pooled_buffers_are_found(tmp_path, mutant, expected_logs) -> None:
+    expected_logs("checksum mismatch")
+
+    async def main(s: Scene) -> None:
+        with pytest.RaisesGroup(
+            pytest.RaisesExc(AssertionError, match="wrong bytes"),
+            flatten_subgroups=True,
+            allow_unwrapped=True,
+        ):
+            await mount_streams(s)
+
+    with Taps() as taps:
+        taps.replace(*mutant)
+        play(tmp_path, main)
