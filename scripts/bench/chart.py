@@ -18,9 +18,8 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
-from table import MOOSEFS, TARGETS, Ratio, times_as_fast
+from table import GLUSTERFS, MOOSEFS, Ratio, targets, times_as_fast
 
-GLUSTERFS = "glusterfs"
 WIDTH, LEFT, RIGHT, TOP, ROW, BOTTOM = 920, 340, 850, 84, 20, 32  # pixels
 PAPER, STRIPE, GRID, INK = "#ffffff", "#f3f5f7", "#d0d7de", "#1f2328"
 FASTER, SLOWER, MUST, PEER = "#7db7e8", "#f2b56b", "#c4161c", "#6f42c1"
@@ -74,7 +73,7 @@ def lines_of(summary: dict[str, Any]) -> list[Line]:
 
 def line_of(what: str, found: dict[str, float], summary: dict[str, Any]) -> Line:
     ours = Ratio(found["median"], found["min"], found["max"])
-    must = TARGETS[what][0] if what in TARGETS else None
+    must, _ = targets(MOOSEFS, summary.get("rtt ms", 0)).get(what, (None, None))
     peer = times_as_fast(what, [summary.get(GLUSTERFS, {})], [summary[MOOSEFS]])  # of the medians
     return Line(what, ours, must, peer.median if peer else None)
 

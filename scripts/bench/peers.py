@@ -3,6 +3,7 @@
     peers.py --with dfs,moosefs [--quick] [--workloads commits,stream] [--work DIR]
     peers.py --with dfs,dfs@COMMIT --runs 5           this checkout beside another commit of it
     peers.py --with dfs,dfs@COMMIT --runs 10 --only "git add,fsync"       these lines again
+    peers.py --with dfs,moosefs,glusterfs --hosts --rtt-ms 0.7 --headlines       between hosts
     peers.py NAME=DIRECTORY[,SECOND_MOUNT] ...        what is mounted already
 
 `--with` sets up and takes down what `systems.py` knows, with the scripts of --peers-dir. All are
@@ -11,8 +12,13 @@ meanwhile hits all of them; before the next one begins, what was done is synced.
 medians of the runs, and of their ratios also the least and the greatest. An idle cluster of ours
 takes a few hundredths of a core from the others.
 
+With `--hosts` each system has three servers and two clients in network namespaces (`hosted.py`). As
+in a real cluster, dfs then encrypts and reads through its servers. This needs root and the peers'
+packages, but no scripts. `--rtt-ms` adds a delay; the round trip that results is printed.
+
 A second table has the processor time of an operation, by role. It hardly depends on what else the
-machine does, so `--quick --only NAME` compares two commits by it within a minute.
+machine does, so `--quick --only NAME` compares two commits by it within a minute. A third has the
+time that a MiB takes the event loops of dfs.
 
 `dfs@COMMIT` is installed in ~/.cache/dfs/bench when it is first used. A later run removes it from
 there when it was not used for a week. All else that a run makes is removed at its end.
@@ -34,12 +40,14 @@ from contextlib import ExitStack
 from dataclasses import fields, replace
 from pathlib import Path
 
+from builds import REPOSITORY
+from hosted import hosted
 from processes import Shares, idle_shares
-from processor_time import Spent, processor_summary, processor_table
+from processor_time import Spent, loop_summary, loop_table, processor_summary, processor_table
 from systems import System, system
 from table import Runs, summary, table
-from workloads import WORKLOADS, Workload
-from workloads.lines import Plan, plan
+from workloads import WORKLOADS
+from workloads.lines import HEADLINES, Plan, plan
 from workloads.place import QUICK, Costs, Place, Refused, Results, Sizes, sync
 
 
@@ -53,7 +61,7 @@ def measure(
     for number in range(runs):
         for workload, lines in wanted.items():
             for name in sorted(systems, reverse=bool(number % 2)):
-                results, costs = perform(WORKLOADS[workload], systems[name], sizes, idle[name])
+                results, costs = perform(workload, lines, systems[name], sizes, idle[name])
                 found[name][number] |= {what: results[what] for what in lines if what in results}
                 spent[name][number] |= {what: costs[what] for what in lines if what in costs}
                 print(f"  run {number + 1}: {workload} on {name}", file=sys.stderr, flush=True)
@@ -61,16 +69,17 @@ def measure(
 
 
 def perform(
-    workload: Workload, system: System, sizes: Sizes, idle: Shares
+    workload: str, lines: tuple[str, ...], system: System, sizes: Sizes, idle: Shares
 ) -> tuple[Results, Costs]:
     """One workload in a directory of its own, of which nothing is left afterwards."""
     second = system.second or system.first
     here = Path(tempfile.mkdtemp(prefix="bench-", dir=system.first))  # a name nobody has cached
-    place = Place(here, second / here.name, system.renew, system.remount, system.serving, idle)
+    there, wants = second / here.name, lines.__contains__
+    place = Place(here, there, system.renew, system.remount, system.serving, idle, wants)
     try:
         sync(system.first)
         os.sync()  # or the disk would still be busy with what another system has not synced
-        return workload(place, sizes), place.costs
+        return WORKLOADS[workload](place, sizes), place.costs
     finally:
         shutil.rmtree(here)
         sync(system.first)
@@ -91,6 +100,8 @@ def options() -> argparse.Namespace:
     parser.add_argument("mounted", nargs="*", type=mounted, metavar="NAME=DIRECTORY[,SECOND]")
     parser.add_argument("--with", dest="systems", default="", metavar="NAMES")
     parser.add_argument("--peers-dir", default=os.environ.get("PEERS_DIR", "."), type=Path)
+    parser.add_argument("--hosts", action="store_true", help="servers and clients on five hosts")
+    parser.add_argument("--rtt-ms", type=float, default=0, help="added to their round trips")
     parser.add_argument("--work", type=Path, help="where --with keeps its data")
     parser.add_argument("--workloads", default=",".join(WORKLOADS), help="default: %(default)s")
     parser.add_argument(
@@ -99,12 +110,24 @@ def options() -> argparse.Namespace:
         metavar="NAME[,NAME]",
         help="only lines of the table with this in their names, and the workloads they need",
     )
+    parser.add_argument(
+        "--headlines",
+        dest="only",
+        action="store_const",
+        const=",".join(HEADLINES),
+        help="only nine lines: streams, random blocks, fsync, sqlite and untar",
+    )
     parser.add_argument("--runs", type=int, help="default: 3, and 1 with --quick")
     parser.add_argument("--quick", action="store_true", help="all of it in under three minutes")
     for field in fields(Sizes):
         if isinstance(field.default, int | float):
             flag = f"--{field.name.replace('_', '-')}"
             parser.add_argument(flag, type=type(field.default), help=f"{field.default}")
+    parser.add_argument(
+        "--folders",
+        type=lambda names: tuple(names.split(",")),
+        help="of this repository, as the source tree; default: all",
+    )
     parser.add_argument("--json", type=Path, metavar="FILE")
     chosen = parser.parse_args()
     if not chosen.mounted and not chosen.systems:
@@ -123,6 +146,13 @@ def sizes_of(chosen: argparse.Namespace) -> Sizes:
 def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
     """Set up what is to be measured, measure it, and take it down. Raises Refused."""
     wanted = plan(chosen.workloads, chosen.only)
+    for folder in chosen.folders or ():
+        if not (folder and (REPOSITORY / folder).is_dir()):
+            raise Refused(f"--folders: {REPOSITORY} has no folder {folder!r}")
+    if not 0 <= chosen.rtt_ms <= 100:
+        raise Refused("--rtt-ms must be from 0 to 100")
+    if chosen.rtt_ms and not chosen.hosts:
+        raise Refused("--rtt-ms delays packets between hosts: add --hosts")
     if chosen.work:
         chosen.work.mkdir(parents=True, exist_ok=True)
     with (
@@ -134,7 +164,10 @@ def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
         for number, name in enumerate(dict.fromkeys(filter(None, chosen.systems.split(",")))):
             directory = Path(work).resolve() / str(number)
             directory.mkdir()
-            known[name] = system(name, directory, chosen.peers_dir.resolve())
+            if chosen.hosts:
+                known[name] = hosted(name, directory, chosen.rtt_ms)
+            else:
+                known[name] = system(name, directory, chosen.peers_dir.resolve())
         systems = dict(chosen.mounted)
         systems |= {name: up.enter_context(one) for name, one in known.items()}
         runs = chosen.runs or (1 if chosen.quick else 3)
@@ -149,9 +182,11 @@ def main() -> None:
     except Refused as refused:
         print(f"peers.py: {refused}", file=sys.stderr)
         sys.exit(2)
-    print(table(runs), processor_table(spent), sep="\n\n")
+    tables = table(runs, chosen.rtt_ms), processor_table(spent), loop_table(spent)
+    print(*filter(None, tables), sep="\n\n")
     if chosen.json:
         found = {**summary(runs), "processor ms": processor_summary(spent)}
+        found |= {"loop ms": loop_summary(spent), "hosts": chosen.hosts, "rtt ms": chosen.rtt_ms}
         chosen.json.write_text(json.dumps(found, indent=2) + "\n")
 
 

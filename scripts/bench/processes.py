@@ -13,6 +13,7 @@ from pathlib import Path
 Serving = dict[int, str]  # process -> role
 Shares = dict[str, float]  # role -> processor time, per second or altogether
 ROLES = ("client", "masters", "chunkservers")
+LOOPS = {"client": "mount's loop", "chunkservers": "chunkserver's loop"}  # by role
 IDLE_S = 4.0
 
 
@@ -83,6 +84,21 @@ def used(serving: Serving, before_s: dict[int, float]) -> Shares:
 
 def read(serving: Serving) -> dict[int, float]:
     return {process: processor_s(process) for process in serving}
+
+
+def read_loops(serving: Serving) -> dict[int, float]:
+    """The seconds of the first thread of each mount and chunkserver: in dfs, its event loop."""
+    files = {one: Path(f"/proc/{one}/schedstat") for one, role in serving.items() if role in LOOPS}
+    return {one: int(f.read_text().split()[0]) / 1e9 for one, f in files.items() if f.exists()}
+
+
+def used_by_loops(serving: Serving, before_s: dict[int, float]) -> Shares:
+    """Seconds of the busiest loop of each role since `before_s` was read."""
+    shares: Shares = {}
+    for process, now_s in read_loops(serving).items():
+        loop = LOOPS[serving[process]]
+        shares[loop] = max(shares.get(loop, 0.0), now_s - before_s[process])
+    return shares
 
 
 def idle_shares(systems: dict[str, Serving]) -> dict[str, Shares]:

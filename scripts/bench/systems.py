@@ -1,4 +1,4 @@
-"""File systems to compare, each with two mounts: set up afresh, and taken down again.
+"""File systems on one host, each with two mounts: set up afresh, and taken down again.
 
 `dfs` is this checkout as it lies here, `dfs@COMMIT` another commit of it (see `builds.py`); MooseFS
 and GlusterFS are started by scripts in a directory of peers; `local` is the file system that they
@@ -57,14 +57,20 @@ def system(name: str, work: Path, peers: Path) -> AbstractContextManager[System]
     raise Refused(f"{name} is none of dfs, dfs@COMMIT, moosefs, glusterfs, local")
 
 
+def dfs_command(commit: str | None) -> tuple[list[str], dict[str, str], Path]:
+    """The command `dfs` of a commit or of this checkout, with its environment and directory."""
+    code = built(commit) if commit else REPOSITORY
+    python = f"{code}/.venv/bin/python" if commit else sys.executable
+    environment = {**os.environ, "PYTHONPATH": str(code), "PYTHONDONTWRITEBYTECODE": ""}
+    return [python, "-m", "dfs.cli.main"], environment, code
+
+
 @contextmanager
 def dfs(work: Path, commit: str | None = None) -> Iterator[System]:
     """A cluster of three masters and three chunkservers: of this checkout, or of a commit."""
-    code = built(commit) if commit else REPOSITORY
-    python = code / ".venv/bin/python" if commit else sys.executable
+    words, environment, code = dfs_command(commit)
     first, second, root = work / "first", work / "second", f"--root={work}/cluster"
-    environment = {**os.environ, "PYTHONPATH": str(code)}
-    command = partial(run, python, "-m", "dfs.cli.main", environment=environment, cwd=code)
+    command = partial(run, *words, environment=environment, cwd=code)
 
     def remount() -> None:
         command("umount", first)

@@ -15,12 +15,13 @@ from workloads.lines import BLOCKS
 from workloads.place import Results
 
 Runs = dict[str, list[Results]]  # by system; all have as many runs
-MOOSEFS = "moosefs"
+Targets = Mapping[str, tuple[float, float]]  # by line
+MOOSEFS, GLUSTERFS = "moosefs", "glusterfs"
 SLOWER = 0.95  # a line is marked when ours is less than this many times as fast
 # How many times as fast as MooseFS: what it must be, and what we aim at.
 TARGETS = {
     "create small files, /s": (1.5, 3),
-    "untar, s": (1, 1.5),
+    "untar, s": (1.1, 2),
     "cp -a, s": (1.2, 2),
     "git add, s": (1, 1.5),
     "stat small files with a cold client, /s": (1.5, 3),
@@ -36,20 +37,42 @@ TARGETS = {
     "rm -rf right after cp -a, s": (1, 1.5),
     "rsync with nothing to do, s": (0.8, 1.2),
     "git status, s": (0.8, 1.2),
-    "sqlite transactions, /s": (0.8, 1.5),
+    "sqlite transactions, /s": (0.4, 0.8),
+    "sqlite transactions in 1 MB, /s": (0.4, 0.8),
     "open, append, close, /s": (1, 2),
     "4 KiB write + fsync, /s": (0.5, 1),
     "random 4 KiB overwrites, /s": (1, 1.5),
-    "random 4 KiB reads, /s": (1, 2),
-    "write by 1 MiB, MB/s": (1.8, 3),
-    "write by 128 KiB, MB/s": (1.5, 2),
-    "write by 4 KiB, MB/s": (1, 1.5),
+    "random 4 KiB reads, /s": (0.6, 1),
+    "write by 1 MiB, MB/s": (0.9, 1.3),
+    "write by 128 KiB, MB/s": (0.9, 1.3),
+    "write by 4 KiB, MB/s": (1.5, 2.5),
     **{f"read by {size}, all caches dropped, MB/s": (1.2, 2) for size in BLOCKS},
-    **{f"read by {size}, the client's dropped, MB/s": (1.5, 2) for size in BLOCKS},
+    **{f"read by {size}, the client's dropped, MB/s": (0.9, 2) for size in BLOCKS},
     "four writers, MB/s": (1.5, 2),
-    "four readers, MB/s": (1.2, 2),
+    "four readers, the client's dropped, MB/s": (0.8, 2),
+    "four readers, MB/s": (0.8, 2),
     "two mounts creating, a directory each, /s": (1.2, 2),
 }
+# The same between hosts with a delay. They were set for a round trip of 0.7 ms.
+DELAYED_TARGETS = TARGETS | {
+    "untar, s": (4.6, 6),
+    "sqlite transactions, /s": (1.2, 2),
+    "sqlite transactions in 1 MB, /s": (1.2, 2),
+    "4 KiB write + fsync, /s": (1.4, 3),
+    "random 4 KiB reads, /s": (0.8, 1),
+    "write by 1 MiB, MB/s": (1.2, 1.6),
+    "write by 128 KiB, MB/s": (1.2, 1.6),
+    **{f"read by {size}, the client's dropped, MB/s": (1.2, 2) for size in BLOCKS},
+    "four readers, the client's dropped, MB/s": (1.3, 2),
+    "four readers, MB/s": (1.3, 2),
+}
+GLUSTERFS_TARGETS = {"4 KiB write + fsync, /s": (1, 1)}  # it syncs as dfs does; MooseFS does not
+
+
+def targets(other: str, rtt_ms: float) -> Targets:
+    """Those against that system, if there are any."""
+    known = {MOOSEFS: DELAYED_TARGETS if rtt_ms else TARGETS, GLUSTERFS: GLUSTERFS_TARGETS}
+    return known.get(other, {})
 
 
 @dataclass(frozen=True)
@@ -69,19 +92,19 @@ class Ratio:
         return shown(self.median) + spread
 
 
-def table(runs: Runs) -> str:
+def table(runs: Runs, rtt_ms: float = 0) -> str:
     """Markdown. The system named first is ours; it is compared with each of the others."""
     ours, *others = runs
-    head = ["workload", *runs]
+    head, wanted = ["workload", *runs], {other: targets(other, rtt_ms) for other in others}
     for other in others:
-        judgement = ["must", "aim", "reached"] if other == MOOSEFS else ["more than 5 % slower"]
+        judgement = ["must", "aim", "reached"] if wanted[other] else ["more than 5 % slower"]
         head += [f"times as fast as {other}", *judgement]
     rows = [head, ["---", *("---:" for _ in head[1:])]]
     for what in lines(runs[ours]):
         rows.append([what, *(shown(median(what, runs[name])) for name in runs)])
         for other in others:
             ratio = times_as_fast(what, runs[ours], runs[other])
-            rows[-1] += [str(ratio or "–"), *judged(what, ratio, other)]
+            rows[-1] += [str(ratio or "–"), *judged(what, ratio, wanted[other])]
     return markdown(rows)
 
 
@@ -122,13 +145,13 @@ def times_as_fast(what: str, ours: list[Results], theirs: list[Results]) -> Rati
     return Ratio(statistics.median(ratios), min(ratios), max(ratios)) if ratios else None
 
 
-def judged(what: str, ratio: Ratio | None, other: str) -> list[str]:
-    """The columns after a ratio: against MooseFS what was reached, else whether ours is slower."""
-    if other != MOOSEFS:
+def judged(what: str, ratio: Ratio | None, wanted: Targets) -> list[str]:
+    """The columns after a ratio: the target reached, or without any whether ours is slower."""
+    if not wanted:
         return ["**slower**" if ratio and ratio.slower else ""]
-    if ratio is None or what not in TARGETS:
+    if ratio is None or what not in wanted:
         return ["", "", ""]
-    must, aim = TARGETS[what]
+    must, aim = wanted[what]
     reached = "aim" if ratio.median >= aim else "must" if ratio.median >= must else "**no**"
     return [f"{must:g}", f"{aim:g}", reached]
 

@@ -1,4 +1,4 @@
-"""What `scripts/bench/peers.py` accepts, chooses and marks. Nothing is timed, no cluster runs."""
+"""What `scripts/bench/peers.py` accepts, chooses and marks. Nothing is timed."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ builds = importlib.import_module("builds")
 table = importlib.import_module("table")
 place = importlib.import_module("workloads.place")
 processes = importlib.import_module("processes")
+processor_time = importlib.import_module("processor_time")
 lines = importlib.import_module("workloads.lines")
 WORKLOADS = importlib.import_module("workloads").WORKLOADS
 SMALLEST = place.Sizes(
@@ -88,6 +89,9 @@ def test_what_was_built_is_kept_while_it_is_used(tmp_path: Path) -> None:
     [
         (("--with", "moosefs@HEAD"), "moosefs@HEAD is none of"),
         (("--with", "dfs,dsf"), "dsf is none of"),
+        (("--with", "local", "--hosts"), "local is none of"),
+        (("--with", "dfs", "--rtt-ms", "1"), "--rtt-ms delays packets between hosts"),
+        (("--with", "dfs", "--hosts", "--rtt-ms", "nan"), "--rtt-ms must be"),
         (("--with", "local", "--workloads", "comits"), "no workload is called 'comits'"),
         (("--with", "local", "--only", "git add,fsnyc"), "no line of these workloads has 'fsnyc'"),
         (("--with", "local", "--only", "git add,"), "no line of these workloads has ''"),
@@ -150,4 +154,43 @@ def test_a_line_is_marked_when_it_is_slower(
 
 def test_moosefs_is_compared_with_the_targets() -> None:
     runs = {"dfs": [{"untar, s": 1.0}], "moosefs": [{"untar, s": 1.2}]}
-    assert table.table(runs).endswith("| untar, s | 1 | 1.2 | 1.2 | 1 | 1.5 | must |")
+    assert table.table(runs).endswith("| untar, s | 1 | 1.2 | 1.2 | 1.1 | 2 | must |")
+    assert table.table(runs, rtt_ms=0.7).endswith("| 1.2 | 4.6 | 6 | **no** |")
+
+
+def test_fsync_must_be_as_fast_as_that_of_glusterfs() -> None:
+    what = "4 KiB write + fsync, /s"
+    assert table.table({"dfs": [{what: 99.0}], "glusterfs": [{what: 100.0}]}).endswith("**no** |")
+
+
+def test_loops_of_dfs_are_shown_for_a_mib_whatever_the_blocks() -> None:
+    costs = {"client": 9.0, "mount's loop": 0.25, "chunkserver's loop": 0.125}
+    runs = [dict.fromkeys(("write by 4 KiB, MB/s", "four writers, MB/s", "untar, s"), costs)]
+    assert processor_time.loop_table({"dfs": runs, "moosefs": runs}).splitlines()[2:] == [
+        "| write by 4 KiB, MB/s | 64 | 32 |",
+        "| four writers, MB/s | 0.25 | 0.125 |",
+    ]
+
+
+def test_the_headlines_need_no_other_work(tmp_path: Path) -> None:
+    """But for the writing of what they read."""
+    found = []
+    for name, wanted in lines.plan(",".join(WORKLOADS), ",".join(lines.HEADLINES)).items():
+        (here := tmp_path / name).mkdir()
+        where = place.Place(here, here, lambda: None, wants=wanted.__contains__)
+        found += WORKLOADS[name](where, SMALLEST)
+    besides = "four writers, MB/s", "4 KiB write + fsync, p99 ms"
+    assert sorted(found) == sorted(lines.HEADLINES + besides)
+
+
+@pytest.mark.long
+@pytest.mark.mount
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("ip"), reason="needs root and iproute2")
+@pytest.mark.parametrize("rtt_ms", ["0", "0.7"])
+def test_a_run_between_hosts_leaves_nothing(tmp_path: Path, rtt_ms: str) -> None:
+    words = ["--with=dfs", "--hosts", f"--rtt-ms={rtt_ms}", f"--work={tmp_path}", "--quick"]
+    words += ["--mib=2", "--only=read by 1 MiB, the"]
+    shown = subprocess.check_output([sys.executable, ROOT / BENCH / "peers.py", *words], text=True)
+    assert shown.count("| read by 1 MiB") == 3
+    assert not list(tmp_path.iterdir())
+    assert str(tmp_path) not in subprocess.check_output(["ps", "axww"], text=True)

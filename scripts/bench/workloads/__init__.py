@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from workloads.at_random import at_random
-from workloads.commits import commits
+from workloads.commits import commits, database
 from workloads.idle import idle
 from workloads.large_directory import large_directory
 from workloads.lines import BLOCKS
@@ -24,6 +24,7 @@ WORKLOADS: dict[str, Workload] = {
     "source-tree": source_tree,
     "operations": operations,
     "commits": commits,
+    "database": database,
     **{f"stream-{size}".replace(" ", ""): partial(stream, size) for size in BLOCKS},
     "several": several,
     "random": at_random,

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sqlite3
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 from dfs.cli.workloads import synced_writes, transactions
 from workloads.place import Place, Results, Sizes, percentile
 
 LINE = b"x" * 99 + b"\n"
+SLOWEST = "4 KiB write + fsync, p99 ms"
 
 
 def commits(place: Place, sizes: Sizes) -> Results:
@@ -22,8 +25,21 @@ def commits(place: Place, sizes: Sizes) -> Results:
             place.here / "journal", laps(count, laps_s)
         ),
     }
-    results = {what: count / place.timed(what, do, count) for what, do in work.items()}
-    return {**results, "4 KiB write + fsync, p99 ms": percentile(laps_s, 0.99) * 1e3}
+    results = {
+        what: count / place.timed(what, do, count)
+        for what, do in work.items()
+        if place.wants(what) or ("fsync" in what and place.wants(SLOWEST))
+    }
+    return results | ({SLOWEST: percentile(laps_s, 0.99) * 1e3} if laps_s else {})
+
+
+def database(place: Place, sizes: Sizes) -> Results:
+    """Transactions in a database that is too large for the masters of dfs to keep."""
+    path, what = place.here / "database", "sqlite transactions in 1 MB, /s"
+    with closing(sqlite3.connect(path)) as filling:
+        filling.execute("create table ballast as select randomblob(1000000)")
+    took_s = place.timed(what, lambda: transactions(path, range(sizes.commits)), sizes.commits)
+    return {what: sizes.commits / took_s}
 
 
 def appends(path: Path, count: int) -> None:

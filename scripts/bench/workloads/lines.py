@@ -46,6 +46,7 @@ LINES: Plan = {
         "4 KiB write + fsync, /s",
         "4 KiB write + fsync, p99 ms",
     ),
+    "database": ("sqlite transactions in 1 MB, /s",),
     **{
         f"stream-{size}".replace(" ", ""): (
             f"write by {size}, MB/s",
@@ -54,7 +55,11 @@ LINES: Plan = {
         )
         for size in BLOCKS
     },
-    "several": ("four writers, MB/s", "four readers, MB/s"),
+    "several": (
+        "four writers, MB/s",
+        "four readers, the client's dropped, MB/s",
+        "four readers, MB/s",
+    ),
     "random": ("random 4 KiB reads, /s", "random 4 KiB overwrites, /s"),
     "creating": (
         "two mounts creating, a directory each, /s",
@@ -70,6 +75,17 @@ LINES: Plan = {
     ),
     "idle": ("idle mount, % of a core",),
 }
+HEADLINES = (  # what `--headlines` selects
+    "write by 1 MiB, MB/s",
+    "write by 4 KiB, MB/s",
+    "read by 1 MiB, the client's dropped, MB/s",
+    "four readers, the client's dropped, MB/s",
+    "random 4 KiB reads, /s",
+    "random 4 KiB overwrites, /s",
+    "4 KiB write + fsync, /s",
+    "sqlite transactions in 1 MB, /s",
+    "untar, s",
+)
 
 
 def plan(workloads: str, only: str = "") -> Plan:

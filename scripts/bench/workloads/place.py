@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from processes import Serving, Shares, read, used
+from processes import Serving, Shares, read, read_loops, used, used_by_loops
 
 Results = dict[str, float]
-Costs = dict[str, Shares]  # ms of processor time for an operation, by figure and role
+Costs = dict[str, Shares]  # ms of processor time for an operation, by figure and role or loop
 
 
 class Refused(Exception):
@@ -29,7 +29,8 @@ class Place:
     """An empty directory, as one mount shows it and as another one does.
 
     After `remount` the client of the first mount knows as little as can be brought about, and after
-    `renew` the machine has nothing in its caches either.
+    `renew` the machine has nothing in its caches either. A workload may leave out the lines that
+    nobody `wants`.
     """
 
     here: Path
@@ -38,6 +39,7 @@ class Place:
     remount: Callable[[], None] = lambda: None
     serving: Callable[[], Serving] = dict
     idle: Shares = field(default_factory=dict)
+    wants: Callable[[str], bool] = lambda _: True
     costs: Costs = field(default_factory=dict)
 
     def timed(self, what: str, work: Callable[[], object], operations: int = 1) -> float:
@@ -53,13 +55,14 @@ class Place:
         work takes longer, and has more of that beside it.
         """
         serving = self.serving()
-        before_s, began = read(serving), time.perf_counter()
+        before_s, loops_s, began = read(serving), read_loops(serving), time.perf_counter()
         yield
         sync(self.here)
         took_s = time.perf_counter() - began
+        shares = used(serving, before_s) | used_by_loops(serving, loops_s)
         self.costs[what] = {
             role: max(0.0, used_s - took_s * self.idle.get(role, 0.0)) * 1e3 / operations
-            for role, used_s in used(serving, before_s).items()
+            for role, used_s in shares.items()
         }
 
 

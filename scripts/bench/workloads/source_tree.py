@@ -6,6 +6,7 @@ import os
 import tempfile
 from pathlib import Path
 
+from workloads.lines import LINES
 from workloads.place import Place, Results, Sizes, run
 
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -23,6 +24,8 @@ def source_tree(place: Place, sizes: Sizes) -> Results:
     with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
         pack(Path(archive.name), sizes.folders)
         results = took("untar, s", "tar", "-xf", archive.name, "-C", tree)
+    if not any(map(place.wants, LINES["source-tree"][1:])):
+        return results
     results |= took("cp -a, s", "cp", "-a", tree, copy)
     results |= took("rsync with nothing to do, s", "rsync", "-a", f"{tree}/", copy)
     run("cp", "-a", tree, second)

@@ -29,14 +29,15 @@ def stream(size: str, place: Place, sizes: Sizes) -> Results:
         return {what: megabytes / took_s}
 
     results = rate(f"write by {size}, MB/s", write_blocks)
-    place.remount()
-    results |= rate(f"read by {size}, the client's dropped, MB/s", read_blocks)
-    place.renew()
-    return results | rate(f"read by {size}, all caches dropped, MB/s", read_blocks)
+    for dropped, drop in (("the client's", place.remount), ("all caches", place.renew)):
+        if place.wants(what := f"read by {size}, {dropped} dropped, MB/s"):
+            drop()
+            results |= rate(what, read_blocks)
+    return results
 
 
 def several(place: Place, sizes: Sizes) -> Results:
-    """A file for each program, in blocks of 1 MiB; read with all caches dropped."""
+    """A file for each program, in blocks of 1 MiB; read at last with all caches dropped."""
     block = BLOCKS["1 MiB"]
     count = max(1, sizes.mib // PROGRAMS)
     megabytes = PROGRAMS * count * block / 1e6
@@ -48,5 +49,8 @@ def several(place: Place, sizes: Sizes) -> Results:
             return {what: megabytes / place.timed(what, lambda: list(each()), PROGRAMS * count)}
 
     results = rate("four writers, MB/s", write_blocks)
-    place.renew()
-    return results | rate("four readers, MB/s", read_blocks)
+    for dropped, drop in ((", the client's dropped", place.remount), ("", place.renew)):
+        if place.wants(what := f"four readers{dropped}, MB/s"):
+            drop()
+            results |= rate(what, read_blocks)
+    return results

@@ -1,0 +1,204 @@
+"""File systems between hosts: three servers with a copy each, and two clients with a mount each.
+
+dfs has a master on each server and encrypts. The hosts share this machine's disk, so its mounts are
+told not to read replicas from their files. MooseFS has one master. It and GlusterFS have their
+default settings, and do not encrypt. All run at the same priority. GlusterFS leaves a few sockets
+in /run/gluster.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+from builds import commit_named
+from hosts import CLIENTS, SERVERS, Hosts, address, network, require
+from processes import Serving
+from systems import System, dfs_command
+from workloads.place import Refused, run
+
+# Starts the process of a mount, given its name, host and directory, and returns its number.
+Mounter = Callable[[str, int, Path], int]
+# The servers, how to mount, and whether a new file has got three copies.
+Started = tuple[Serving, Mounter, Callable[[Path], bool]]
+Starter = Callable[[Hosts, Path], Started]
+MOOSEFS_PORT, GLUSTERD_PORT = 9421, 24007
+
+
+def hosted(name: str, work: Path, rtt_ms: float) -> AbstractContextManager[System]:
+    """The one of that name, with its data in `work`. Raises Refused when there is none."""
+    match name.partition("@"):
+        case "dfs", at, commit:
+            start, programs = partial(dfs, commit_named(commit) if at else None), ()
+        case "moosefs", "", _:
+            start, programs = moosefs, ("mfsmaster", "mfschunkserver", "mfsmount")
+        case "glusterfs", "", _:
+            start, programs = glusterfs, ("glusterd", "gluster", "glusterfs")
+        case _:
+            raise Refused(f"{name} is none of dfs, dfs@COMMIT, moosefs, glusterfs")
+    require(*programs)
+    return running(name, start, work, rtt_ms)
+
+
+@contextmanager
+def running(name: str, start: Starter, work: Path, rtt_ms: float) -> Iterator[System]:
+    first, second = work / "first", work / "second"
+    host_of, clients = dict(zip((first, second), CLIENTS, strict=True)), dict[Path, int]()
+
+    def mount(*places: Path) -> None:
+        for place in places:
+            place.mkdir(exist_ok=True)
+            clients[place] = mounter(f"mount-{place.name}", host_of[place], place)
+        hosts.wait_for(f"a mount of {name}", lambda: all(map(os.path.ismount, places)))
+
+    def remount() -> None:
+        run("umount", "--internal-only", first)  # all is synced, so no helper needs to wait
+        hosts.stop("mount-first")
+        mount(first)
+
+    def is_whole() -> bool:
+        probe = first / f"probe-{secrets.token_hex(4)}"
+        with suppress(OSError):  # too few servers so far
+            probe.write_text("probe")
+            return has_all_copies(probe)
+        return False
+
+    def serving() -> Serving:
+        return servers | dict.fromkeys(clients.values(), "client")
+
+    try:
+        with network(work, rtt_ms) as hosts:
+            print(f"  {name}: a round trip takes {hosts.round_trip_ms():.2f} ms", file=sys.stderr)
+            servers, mounter, has_all_copies = start(hosts, work)
+            mount(first, second)
+            hosts.wait_for(f"three copies in {name}", is_whole)
+            yield System(first, second, remount, serving)
+    finally:
+        for place in clients:
+            subprocess.run(["umount", "--internal-only", "--lazy", "--quiet", place])
+
+
+def dfs(commit: str | None, hosts: Hosts, work: Path) -> Started:
+    command, environment, code = dfs_command(commit)
+    start = partial(hosts.start, env=environment, cwd=code)
+    key, masters = work / "key", [f"{address(host)}:7001" for host in SERVERS]
+    key.touch(0o600)
+    key.write_text(secrets.token_hex(32))
+
+    def configuration(name: str, settings: dict[str, object]) -> str:
+        settings = {"cluster": "bench", "key_file": str(key), **settings}
+        values = {one: json.dumps(value) for one, value in settings.items()}
+        return f"--config={written(work / f'{name}.toml', values)}"
+
+    def server(role: str, host: int, port: int, settings: dict[str, object]) -> Serving:
+        name = f"{role}-{host}"
+        (work / name).mkdir(0o700)
+        file = configuration(name, {"id": host, "listen": f"{address(host)}:{port}", **settings})
+        return {start(name, host, *command, role, "run", file): f"{role}s"}
+
+    servers, group = {}, {f"masters.{id}": one for id, one in enumerate(masters, 1)}
+    for host in SERVERS:
+        servers |= server("master", host, 7001, {"data_dir": f"{work}/master-{host}", **group})
+        disks = [f"{work}/chunkserver-{host}"]
+        servers |= server("chunkserver", host, 7002, {"data_dirs": disks, "masters": masters})
+    client = configuration("client", {"masters": masters, "limits.local_replicas": 0})
+    hosts.wait_for("dfs", lambda: all(hosts.listens(host, 7002) for host in SERVERS))
+
+    def mounter(name: str, host: int, place: Path) -> int:
+        return start(name, host, *command, "mount", "--foreground", client, place)
+
+    def has_all_copies(_: Path) -> bool:
+        words = (*command, client, "node", "list")
+        listed = hosts.ask(CLIENTS[0], *words, env=environment, cwd=code) or ""
+        return all(address(host) in listed for host in SERVERS)
+
+    return servers, mounter, has_all_copies
+
+
+def moosefs(hosts: Hosts, work: Path) -> Started:
+    master, nice = address(SERVERS[0]), os.environ.get("NICE", "0")
+
+    def server(role: str, host: int, home: Path, **settings: object) -> Serving:
+        settings |= {"WORKING_USER": "root", "WORKING_GROUP": "root", "NICE_LEVEL": nice}
+        file = written(home / "settings", {"DATA_PATH": home, **settings})
+        return {hosts.start(home.name, host, f"mfs{role}", "-f", "-c", file): f"{role}s"}
+
+    (home := work / "master").mkdir()
+    (home / "metadata.mfs").write_text("MFSM NEW")
+    (home / "exports").write_text("* / rw,alldirs,maproot=0\n")
+    servers = server("master", SERVERS[0], home, EXPORTS_FILENAME=home / "exports")
+    hosts.wait_for("the master of MooseFS", lambda: hosts.listens(SERVERS[0], MOOSEFS_PORT))
+    for host in SERVERS:
+        home = work / f"chunkserver-{host}"
+        (home / "disk").mkdir(parents=True)
+        (disks := home / "disks").write_text(f"{home}/disk\n")
+        servers |= server("chunkserver", host, home, HDD_CONF_FILENAME=disks, MASTER_HOST=master)
+
+    def mounter(name: str, host: int, place: Path) -> int:
+        options = ("-f", "-H", master, "-o", f"mfsnice={nice}")
+        return hosts.start(name, host, "mfsmount", *options, place)
+
+    def has_all_copies(probe: Path) -> bool:
+        hosts.ask(CLIENTS[0], "mfssetgoal", len(SERVERS), probe.parent)  # for the next probe
+        copies = hosts.ask(CLIENTS[0], "mfsfileinfo", probe) or ""
+        return all(address(host) in copies for host in SERVERS)
+
+    return servers, mounter, has_all_copies
+
+
+def glusterfs(hosts: Hosts, work: Path) -> Started:
+    first, homes = SERVERS[0], {host: work / f"glusterd-{host}" for host in SERVERS}
+
+    def gluster(*words: object) -> None:
+        """It refuses a step until the one before has reached all servers."""
+        own = (f"--glusterd-sock={homes[first]}/socket", f"--log-file={work}/gluster.log")
+        order = partial(hosts.ask, first, "gluster", "--mode=script", *own, *words)
+        hosts.wait_for(f"gluster {words[0]} {words[1]}", order)
+
+    for host, home in homes.items():
+        options = ("--no-daemon", "--log-file=-", f"--volfile={glusterd_volume(home)}")
+        hosts.start(home.name, host, "glusterd", *options)
+    hosts.wait_for("glusterd", lambda: all(hosts.listens(host, GLUSTERD_PORT) for host in SERVERS))
+    for host in SERVERS[1:]:
+        gluster("peer", "probe", address(host))
+    bricks = (f"{address(host)}:{home}/brick" for host, home in homes.items())
+    gluster("volume", "create", "bench", "replica", len(SERVERS), *bricks, "force")
+    gluster("volume", "set", "bench", "cluster.choose-local", "off")  # all hosts have one name
+    gluster("volume", "start", "bench")
+    roles = {"glusterd": "masters", "glusterfsd": "chunkservers"}
+    servers = {one: roles[name] for one, name in hosts.processes(*SERVERS).items() if name in roles}
+
+    def mounter(name: str, host: int, place: Path) -> int:
+        volume = (f"--volfile-server={address(first)}", "--volfile-id=bench")
+        return hosts.start(name, host, "glusterfs", "--no-daemon", "--log-file=-", *volume, place)
+
+    def has_all_copies(probe: Path) -> bool:
+        return all((home / "brick" / probe.name).exists() for home in homes.values())
+
+    return servers, mounter, has_all_copies
+
+
+def glusterd_volume(home: Path) -> Path:
+    """The settings of a glusterd that shares no directory with the others."""
+    folders = {"working-directory": "state", "run-directory": "run", "cluster-test-mode": "log"}
+    lines = ["volume management", "type mgmt/glusterd", "option transport-type socket"]
+    lines += ["option transport.address-family inet", f"option glusterd-sockfile {home}/socket"]
+    lines += [f"option transport.socket.listen-port {GLUSTERD_PORT}", "option ping-timeout 0"]
+    lines += [f"option transport.socket.keepalive-{one}" for one in ("time 10", "interval 2")]
+    for option, folder in folders.items():
+        (home / folder).mkdir(parents=True)
+        lines.append(f"option {option} {home / folder}")
+    (home / "glusterd.vol").write_text("\n".join([*lines, "end-volume\n"]))
+    return home / "glusterd.vol"
+
+
+def written(file: Path, settings: dict[str, object]) -> Path:
+    file.write_text("".join(f"{key} = {value}\n" for key, value in settings.items()))
+    return file
