@@ -4,6 +4,9 @@ Before it first waits, a handler checks the message and queues for the chunk's t
 in the order of arrival (`disk.chunk_queues`). The rest runs in a shielded task: a packet that has
 arrived is applied on every link, even if its sender is gone. `chain` checks versions and finds the
 failed link; `disk.store` accesses the files.
+
+A write that is not forwarded needs no task if its chunk is idle and its disk is fast. It is applied
+within one step of the event loop, so nothing can come between its checks and its effect.
 """
 
 from __future__ import annotations
@@ -83,7 +86,7 @@ class DataPath:
 
     # -- down the chain
 
-    def _write(self, request: Request) -> Coroutine[Any, Any, ChunkChanged]:
+    def _write(self, request: Request) -> ChunkChanged | Coroutine[Any, Any, ChunkChanged]:
         message: WriteChunk = request.message
         parts = chain.parts_of(message, request.payload, self._limits.max_chain)
         about = f"{self._address}: packet for chunk {message.handle:x}"
@@ -94,10 +97,40 @@ class DataPath:
             self._store.meter.damaged_packets += 1
             raise self._named(error) from None
         self.fence.enter(message.session, request.connection)
-        turn = self._store.turns.enter(message.handle)
-        return self._admitted(
-            request, turn, self._write_in_turn(message, request.payload, parts, turn)
-        )
+        try:
+            entry = None if message.chain else self._write_at_once(request, parts)
+        except BaseException:
+            self.fence.leave(message.session)
+            raise
+        if entry is None:
+            turn = self._store.turns.enter(message.handle)
+            change = self._write_in_turn(message, request.payload, parts, turn)
+            return self._admitted(request, turn, change)
+        self.fence.leave(message.session)
+        answer = ChunkChanged(_allocated_blocks(entry))
+        if message.sync and not self._store.sync_at_once(entry):
+            return self._after_sync(message.handle, answer)
+        return answer
+
+    def _write_at_once(self, request: Request, parts: list[Part]) -> ReplicaEntry | None:
+        """Return the replica that has taken the write; None if the write needs its turn."""
+        message, store = request.message, self._store
+        if store.turns.busy(message.handle) or not store.has(message.handle):
+            return None
+        entry = store.find(message.handle)
+        if entry.state is not ReplicaState.SETTLED:  # perhaps the fence of a fresh chunk
+            return None
+        self._check(partial(chain.check_write, entry, message))
+        if not store.write_at_once(entry, parts, End(message.note, message.end_bytes)):
+            return None
+        store.client_bytes += len(request.payload)
+        self.streams.written(entry, len(request.payload))
+        return entry
+
+    async def _after_sync(self, handle: int, answer: ChunkChanged) -> ChunkChanged:
+        with trio.CancelScope(shield=True):
+            await self._store.sync(handle)
+        return answer
 
     async def _admitted(self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
         self.waiting.begin(turn, request)
@@ -149,8 +182,7 @@ class DataPath:
         async def apply(entry: ReplicaEntry) -> None:
             nonlocal blocks
             await change(entry)
-            replica = entry.replica
-            blocks = 0 if replica is None else replica.blocks.written.bit_count()
+            blocks = _allocated_blocks(entry)
 
         await self._in_turn(message, payload, turn, admit, apply, changes=True, sync=sync)
         return ChunkChanged(blocks)
@@ -396,6 +428,10 @@ class _Here:
         failure = self.failure or self.link_failure
         if failure is not None:
             raise failure
+
+
+def _allocated_blocks(entry: ReplicaEntry) -> int:
+    return 0 if entry.replica is None else entry.replica.blocks.written.bit_count()
 
 
 Answer = tuple[memoryview, bytes]

@@ -4,7 +4,8 @@ Before another client may write to a file, its last owner must not be able to wr
 packets may be delayed, and its process may have slept. So the leader names the sessions that have
 ended (`FenceSession`). The answer comes when all their earlier packets have been handled. Packets
 are refused only where they enter a chain, never between its links, or replicas would differ. Only
-a snapshot shuts out a link that counts as dead: its late packets would change frozen chunks.
+a snapshot shuts out a link that counts as dead: its late packets would change frozen chunks. A
+write that fans out enters at every replica, and its client has them resynced if one refuses it.
 
 If the leader cannot reach a server, it waits until that server refuses all writes by itself. The
 server does not learn which sessions have ended meanwhile. So after it is confirmed again, it takes

@@ -215,6 +215,11 @@ class Headers:
         return self._dirty or bool(self._syncs)
 
     @property
+    def changed_blocks(self) -> int:
+        """How many blocks the next sync will cover."""
+        return self._touched.bit_count()
+
+    @property
     def syncing_blocks(self) -> int:
         """How many blocks the sync covers that has begun last; 0 if none is in progress."""
         return self._syncs[-1].blocks.bit_count() if self._syncs else 0

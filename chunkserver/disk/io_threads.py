@@ -82,11 +82,21 @@ class Lane:
 
     async def sync(self, work: Callable[[], object], *, is_small: bool) -> float:
         """Make data durable. `is_small`: there is little of it. Returns the seconds it took."""
-        timed = partial(self._timed, work)
-        if not is_small:
-            return await self.run(timed, waits=True)
-        is_inline = self.is_fast and self._recent_sync_s < self._inline_sync_below_s
-        took_s = await self.run(timed, waits=not is_inline)
+        if is_small and self.syncs_fast:
+            return self.sync_inline(work)
+        took_s = await self.run(partial(self._timed, work), waits=True)
+        return self._averaged(took_s) if is_small else took_s
+
+    @property
+    def syncs_fast(self) -> bool:
+        """Whether a sync of little data may run in the event loop now."""
+        return self._recent_sync_s < self._inline_sync_below_s and self.is_fast
+
+    def sync_inline(self, work: Callable[[], object]) -> float:
+        """As `sync`, in the event loop. The caller has checked `syncs_fast`."""
+        return self._averaged(self.run_inline(partial(self._timed, work)))
+
+    def _averaged(self, took_s: float) -> float:
         self._recent_sync_s += _SMOOTHING * (took_s - self._recent_sync_s)
         return took_s
 

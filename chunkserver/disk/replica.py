@@ -392,6 +392,11 @@ class Replica:
             return self._headers.begin_sync(self.length_bytes)
 
     @property
+    def changed_blocks(self) -> int:
+        """How many blocks have changed since the last sync began."""
+        return self._headers.changed_blocks
+
+    @property
     def syncing_blocks(self) -> int:
         """How many blocks had changed when the last sync began."""
         return self._headers.syncing_blocks

@@ -23,18 +23,20 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import groupby, islice
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
 
+from chunkserver.disk import changes
+from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
-from chunkserver.disk.format import Header, block_bits, block_count, blocks_in
+from chunkserver.disk.format import Header, block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
@@ -54,14 +56,6 @@ T = TypeVar("T")
 _FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
 ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
-
-
-class Part(NamedTuple):
-    """Data for one range of a chunk. `checksums` are packed as in `dfs.chunk.checksums`."""
-
-    offset: int
-    data: memoryview
-    checksums: bytes
 
 
 class Store:
@@ -301,14 +295,15 @@ class Store:
             self._note(entry, replica)
 
     def run_inline(self, entry: ReplicaEntry, replica: Replica, work: Callable[[Replica], T]) -> T:
-        """The same, in the event loop, for work that never waits for the disk.
+        """The same, in the event loop, for work that never waits for the disk or uses its lane.
 
-        So it needs no lane. The replica must be open, and nobody may have its turn.
+        The replica must be open, and nobody may have its turn.
         """
         self._open.move_to_end(entry.handle)
         try:
             return work(replica)
         except OSError as error:
+            self._note(entry, replica)
             raise entry.directory.failure(error) from None
         except Failure as error:
             self._note(entry, replica)
@@ -351,17 +346,28 @@ class Store:
 
         `end` is the file's end, if the writer sends it.
         """
-        replica, offset = entry.replica, parts[0].offset
-        length_bytes = parts[-1].offset + len(parts[-1].data) - offset
+        replica, (offset, length_bytes) = entry.replica, changes.span(parts)
         if replica is None or replica.must_announce(offset, length_bytes):
             # This is rare and needs a datasync, for which the event loop must not wait.
             entry.directory.must_be_writable()
             await self.run(entry, lambda r: r.announce(offset, length_bytes), waits=True)
-        await self.change(entry, partial(_write, entry.directory, parts, end))
+        await self.change(entry, partial(changes.write, entry.directory, parts, end))
+
+    def write_at_once(self, entry: ReplicaEntry, parts: Sequence[Part], end: End) -> bool:
+        """Like `write_parts`, while nobody has the turn. False if that might have to wait."""
+        replica, directory = entry.replica, entry.directory
+        if not (replica and directory.lane.is_fast) or replica.must_announce(*changes.span(parts)):
+            return False
+        directory.must_be_writable()
+        write = partial(changes.write, directory, parts, end, replica)
+        self.run_inline(entry, replica, lambda _: directory.lane.run_inline(write))
+        self._note(entry, replica)
+        self._uses(entry.handle)
+        return True
 
     async def truncate(self, entry: ReplicaEntry, generation: int, length_bytes: int) -> None:
         """Truncate, once for each generation. Durable, including the name of the file."""
-        work = partial(_truncate, entry.directory, generation, length_bytes)
+        work = partial(changes.truncate, entry.directory, generation, length_bytes)
         await self.change(entry, work, waits=True)
 
     async def clear(self, entry: ReplicaEntry, first: int, count: int, clearing: Clearing) -> None:
@@ -373,7 +379,7 @@ class Store:
         if clearing is Clearing.ROOM:
             wanted &= ~await self.run(entry, lambda r: r.blocks.written)
         for start, stop in runs_in(wanted):
-            work = partial(_put_zeros, entry.directory, start, stop)
+            work = partial(changes.put_zeros, entry.directory, start, stop)
             await self.change(entry, work, waits=True)
 
     async def overwrite(
@@ -387,7 +393,7 @@ class Store:
             blocks = entry.damaged & block_bits(
                 offset // BLOCK_BYTES, block_count(offset + len(data))
             )
-            work = partial(_set_blocks_aside, entry.directory, blocks)
+            work = partial(changes.set_blocks_aside, entry.directory, blocks)
             await self.run(entry, work, waits=True)
         await self.write(entry, offset, data, packed)
         size, block = len(ZEROS_CHECKSUM), offset // BLOCK_BYTES
@@ -605,7 +611,7 @@ class Store:
             return
         is_small = replica.syncing_blocks <= _FEW_BLOCKS
         try:
-            work = partial(_datasync, entry.directory, handle, replica, number)
+            work = partial(changes.datasync, entry.directory, handle, replica, number)
             took_s = await entry.directory.sync(work, is_small=is_small)
             # The kernel reports a failure to only one sync, so check the disk's state, too.
             entry.directory.must_be_writable()
@@ -614,6 +620,19 @@ class Store:
         self.meter.syncs[entry.directory.path].observe(took_s)
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
+
+    def sync_at_once(self, entry: ReplicaEntry) -> bool:
+        """Like `sync`, while nobody has the turn. False if that might take long."""
+        replica, directory = entry.replica, entry.directory
+        if replica is None or replica.pins or replica.changed_blocks > _FEW_BLOCKS:
+            return False
+        if not (directory.lane.syncs_fast and directory.has_durable_name(entry.handle)):
+            return False
+        entry.unsynced_bytes = 0
+        took_s = self.run_inline(entry, replica, lambda r: directory.lane.sync_inline(r.sync))
+        directory.must_be_writable()
+        self.meter.syncs[directory.path].observe(took_s)
+        return True
 
     async def _begin_sync(self, handle: int, *, clean: bool) -> tuple[ReplicaEntry, Replica, int]:
         async with self.turns.enter(handle):
@@ -761,36 +780,3 @@ def _is_lost(entry: ReplicaEntry) -> bool:
 def _distrust(entry: ReplicaEntry) -> None:
     if entry.state is not ReplicaState.JOINING:
         entry.state, entry.distrusted = ReplicaState.LOST, True
-
-
-def _datasync(directory: DataDir, handle: int, replica: Replica, number: int) -> None:
-    if number:
-        replica.datasync()
-    directory.sync_entry(handle)
-
-
-def _truncate(directory: DataDir, generation: int, length_bytes: int, replica: Replica) -> None:
-    replica.truncate(generation, length_bytes)
-    directory.sync_entry(replica.handle)
-
-
-def _set_blocks_aside(directory: DataDir, blocks: int, replica: Replica) -> None:
-    for block in blocks_in(blocks):
-        directory.quarantine_block(replica.handle, block, replica.blocks.salvage(block))
-
-
-def _put_zeros(directory: DataDir, first: int, stop: int, replica: Replica) -> None:
-    more = stop * BLOCK_BYTES - replica.length_bytes
-    if more > 0:
-        directory.take(min(more, (stop - first) * BLOCK_BYTES))
-    replica.put_zeros(first, stop)
-
-
-def _write(directory: DataDir, parts: Sequence[Part], end: End, replica: Replica) -> None:
-    for offset, data, checksums in parts:
-        more = offset + len(data) - replica.length_bytes
-        if more > 0:
-            directory.take(min(more, len(data)), replica.handle)
-        replica.write(offset, data, checksums)
-    if end.note:
-        replica.store_deferred_size(end)

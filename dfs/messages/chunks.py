@@ -37,7 +37,8 @@ class WriteChunk(Message, tag=110):
     trip). `session` is the client's session, and 0 between chunkservers.
 
     From level 2 on (`dfs.upgrade.levels`): with a `note` other than 0, `end_bytes` says where the
-    file ends in this chunk. `dfs.client.file.deferred_size` explains this.
+    file ends in this chunk. `dfs.client.file.deferred_size` explains this. From level 6 on, a
+    client may send such a message to each replica, without a chain (`dfs.client.chunks.fan_out`).
 
     With `runs` the payload has several parts of the chunk: `runs` are the offset and the length of
     each in turn, rising and apart from each other. `offset` is that of the first one, and

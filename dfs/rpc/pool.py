@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import trio
 
@@ -65,6 +65,14 @@ class Pool:
             return dial.result
         assert dial.result is not None
         raise copy_of(dial.result)
+
+    def get_at_once(self, address: str) -> Connection | None:
+        """Return the open connection. If there is none, begin to connect, and return None."""
+        connection = self._usable(address)
+        if connection is None and address not in self._dials:
+            with suppress(Failure):  # too many are open
+                self._start(address)
+        return connection
 
     async def call(
         self,

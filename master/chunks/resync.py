@@ -144,6 +144,24 @@ class Resync:
             entry.scope.cancel()  # the present attempt is about an old version
         self._schedule(entry)
 
+    async def retire_version(self, handle: int) -> None:
+        """Raise the chunk's version, even if it cannot be resynced now. Raises Failure.
+
+        Then nobody is sent to its replicas before they are equal.
+        """
+        chunk = queries.chunk_by_handle(self._tables, handle)
+        if chunk is None or chunk.fresh or chunk.packing is not None:
+            return
+        if self._enter(handle).unserved == chunk.version:
+            return
+        self.doubt(handle, chunk.version)
+        change = ReplicaChange(handle, chunk.version, chunk.servers, False)
+        with trio.CancelScope(shield=True):  # a version that is committed has to be resynced
+            answer = await self._raft.propose(ChangeReplicas((change,)))
+        if isinstance(answer, Refused):
+            raise Failure(Code(answer.code), answer.message)
+        self.changed(handle, next_version(self._tables, chunk.version), urgent=True)
+
     async def until_resynced(self, handles: Iterable[int], timeout_s: float) -> bool:
         """Wait until the present versions of these chunks are served.
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -27,7 +27,7 @@ import trio
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import Settled
 from dfs.namespace import extents
-from dfs.namespace.records import Inode, key
+from dfs.namespace.records import Extent, Inode, key
 from dfs.namespace.tables import INODES
 from dfs.runtime.broadcast import Broadcast
 from master.leases.table import LeaseTable
@@ -95,6 +95,19 @@ class SizeRecovery:
         kept = self._kept.get(inode)
         return kept is not None and self._env.clock.boottime() - kept.since > STUCK_S
 
+    def stuck_chunks(self) -> Iterator[int]:
+        """Yield the handles of the chunks in which these files end."""
+        for inode in self.stuck():
+            yield from (extent.handle for _, extent in self._last_extent(inode))
+
+    def _last_extent(self, inode: int) -> Iterable[tuple[int, Extent]]:
+        """Return the extent in which the file ends with its index, or nothing."""
+        row = self._tables.get(INODES, key(inode))
+        if row is None:
+            return ()
+        index = deferred_sizes.end_chunk(Inode.decode(inode, row).size_bytes)
+        return extents.between(self._tables, inode, index, 1)
+
     # -- getting and losing files
 
     def owned_by(self, session: int) -> list[int]:
@@ -158,11 +171,8 @@ class SizeRecovery:
                 await self._env.clock.sleep(AGAIN_S)
 
     async def _closing(self, inode: int, kept: _Kept, resyncer: Resyncer) -> CloseEnd:
-        note, row = deferred_sizes.find(self._tables, inode), self._tables.get(INODES, key(inode))
-        if not note or row is None:
-            return CloseEnd(inode, note)
-        index = deferred_sizes.end_chunk(Inode.decode(inode, row).size_bytes)
-        for _, extent in extents.between(self._tables, inode, index, 1):
+        note = deferred_sizes.find(self._tables, inode)
+        for index, extent in self._last_extent(inode) if note else ():
             answer = await self._ask(extent.handle, kept, resyncer)
             if answer.note == note:
                 return CloseEnd(inode, note, index, answer.end_bytes, answer.blocks)

@@ -71,8 +71,8 @@ class Doors:
         answer = handler(request)
         return self._lose(answer, request) if isinstance(request.message, self.losing) else answer
 
-    async def _lose(self, answer: Awaitable[object], request: Request) -> object:
-        found = await answer
+    async def _lose(self, answer: object, request: Request) -> object:
+        found = await answer if isinstance(answer, Awaitable) else answer
         if self.lost:
             failure = self.lost.popleft()
             if failure is not None:

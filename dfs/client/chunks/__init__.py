@@ -5,5 +5,5 @@
 directly. `preallocation` reserves new chunks, and `copy_on_write` replaces shared ones by
 overlays. `overlays` interprets their maps, and `first_writes` prepares changes of borrowed blocks.
 `holes` finds the holes, and `tables` the checksums. `servers`, `probes` and `stalls` keep track of
-failing servers.
+failing servers. `fan_out` sends small synced writes to all replicas at once.
 """

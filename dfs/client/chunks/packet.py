@@ -6,8 +6,9 @@ border.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from dfs.chunk.checksums import piece_checksums
 from dfs.layout import CHUNK_BYTES
@@ -46,6 +47,21 @@ class Packet:
             found += piece_checksums(buffer, at)
             at += len(buffer)
         return found
+
+
+def fields_of(packets: Sequence[Packet]) -> dict[str, Any]:
+    """Return what a `WriteChunk` says about these packets of one chunk."""
+    first = packets[0]
+    fields = {
+        "offset": first.chunk_offset,
+        "checksums": b"".join(map(Packet.checksums, packets)),
+        "sync": first.sync,
+        "note": first.note,
+        "end_bytes": first.end_bytes,
+    }
+    if len(packets) > 1:
+        fields["runs"] = tuple(n for p in packets for n in (p.chunk_offset, p.length_bytes))
+    return fields
 
 
 class Grid:

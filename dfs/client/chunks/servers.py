@@ -45,7 +45,7 @@ class Servers:
 
     def is_suspect(self, server: int) -> bool:
         """Whether the server has lately left a write unanswered, and has not answered since."""
-        return server in self._recent(self._silent_at)
+        return server in self._silent_at and server in self._recent(self._silent_at)
 
     def has_failed(self, server: int) -> bool:
         """Whether the server has lately failed any request, and succeeded in none since."""

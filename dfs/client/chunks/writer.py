@@ -38,7 +38,7 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
 from dfs.client.chunks.first_writes import PIECE_BYTES, Change, FirstWrites, split_block
 from dfs.client.chunks.locations import ChunkLocations
-from dfs.client.chunks.packet import Packet
+from dfs.client.chunks.packet import Packet, fields_of
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
@@ -134,22 +134,14 @@ class ChunkWriter:
         Returns the location that was written to. Raises Failure: ENOSPC, or EIO.
         """
         packets = (first, *others)
-        what: dict[str, Any] = {
-            "offset": first.chunk_offset,
-            "checksums": b"".join(packet.checksums() for packet in packets),
-            "sync": first.sync,
-            "note": first.note,
-            "end_bytes": first.end_bytes,
-        }
-        if others:
-            what["runs"] = tuple(n for p in packets for n in (p.chunk_offset, p.length_bytes))
+        what = fields_of(packets)
         payload = [buffer for packet in packets for buffer in packet.buffers]
 
         async def send(location: ChunkLocation) -> None:
             # The file's end must not count before the commit that the taken blocks need.
             fields = what | {"sync": True, "note": 0, "end_bytes": 0} if request.taken else what
             message = WriteChunk(**self._about(location), **fields)
-            self._changed(location, await self._call(location, message, payload))
+            self.changed(location, await self._call(location, message, payload))
 
         def describe() -> Change:
             change = Change(first.index, 0, 0)
@@ -176,7 +168,7 @@ class ChunkWriter:
             answer = await self._call(location, message)
             if request.taken:
                 await self._call(location, _sync_of(location))
-            self._changed(location, answer, clears=True)
+            self.changed(location, answer, clears=True)
 
         blocks = bitmaps.span(first, first + count)
         allocates, replaced = clearing is not Clearing.HOLE, clearing is not Clearing.ROOM
@@ -184,9 +176,10 @@ class ChunkWriter:
         request.describe = partial(Change, index, blocks, blocks * replaced)
         return await self._carry_out(request)
 
-    def _changed(
+    def changed(
         self, location: ChunkLocation, answer: ChunkChanged, *, clears: bool = False
     ) -> None:
+        """All replicas have taken a change, and this is the primary's answer."""
         borrowed = self._first_writes.untouched(location) if location.bases else 0
         self._locations.changed(location, answer.blocks + borrowed, clears=clears)
 
@@ -369,7 +362,7 @@ class ChunkWriter:
             copy = WriteChunk(**about, **where, checksums=piece_checksums(rest, 0))
             answer = await self._call(location, copy, (rest,))
             location = self._locations.truncation_done(location)
-            self._changed(location, answer, clears=True)
+            self.changed(location, answer, clears=True)
             return location
 
     # -- recovery
@@ -432,7 +425,7 @@ class ChunkWriter:
         async with self._recovering:
             if not self._locations.is_current(location):
                 return True
-            self._note(location, failure)
+            self.note_failure(location, failure)
             clock, index = self._shared.env.clock, location.index
             if clock.monotonic() < self._hopeless.get(index, 0.0):
                 return False  # in a long outage packets do not each ask the masters
@@ -443,7 +436,8 @@ class ChunkWriter:
                 self._cancel_attempts(location)
             return repaired
 
-    def _note(self, location: ChunkLocation, failure: Failure) -> None:
+    def note_failure(self, location: ChunkLocation, failure: Failure) -> None:
+        """Count and log an attempt that has failed."""
         self._shared.meter.failed_writes += 1
         log.log(
             logging.DEBUG if self._shared.stalls.is_long else logging.WARNING,

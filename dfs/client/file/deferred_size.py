@@ -95,6 +95,10 @@ class DeferredSize:
         """Whether the masters have this file's size marked as deferred, or will."""
         return self._note > 0 and self._note == self._history.version
 
+    def is_noted_as(self, note: int) -> bool:
+        """Whether that is still the note."""
+        return note == self._note == self._history.version
+
     # -- sending the end
 
     def may_send_end(self) -> bool:

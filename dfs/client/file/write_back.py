@@ -18,10 +18,11 @@ import errno
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
-from functools import partial
+from functools import cached_property, partial
 
 import trio
 
+from dfs.client.chunks.fan_out import FanOut, Series
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.writer import ChunkWriter
@@ -67,7 +68,7 @@ class WriteBack:
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
         self._uncommitted = Uncommitted(self._dirty.oldest)
-        self.committing = Lock()  # by a commit, or by who changes what one would change
+        self.committing = Lock()  # by a commit, or by what must not run beside one
         self._committing_end: int | None = None  # of the file with the commit in progress, if any
         self._deferred_size = DeferredSize(shared, inode, locations, history)
         self._sends_end = False  # whether the next packet carries the file's end
@@ -306,8 +307,9 @@ class WriteBack:
         return RUNS_MAX if self._shared.sessions.level >= 2 else 1
 
     async def _send(self, message: list[Packet]) -> None:
+        write = self._write_with_end if message[0].note else self._writer.write
         try:
-            location = await self._writer.write(*message)
+            location = await write(*message)
         except Failure as failure:
             self._dirty.finished(message)
             self._failed(failure)
@@ -319,6 +321,21 @@ class WriteBack:
         self._shared.dirty_budget.give_back(sum(packet.charge_bytes for packet in message))
         self._pump()
         self._progress.notify_all()
+
+    async def _write_with_end(self, *message: Packet) -> ChunkLocation:
+        """Send the message to all replicas at once if that is possible, else down the chain."""
+        series, location = Series(message[0].note, self._errors.count), None
+        if self._deferred_size.is_noted_as(series.note) and not self.committing.locked():
+            async with self.committing:  # a commit would void the note
+                location = await self._fan_out.write(message, series)
+        if location is None:
+            location = await self._writer.write(*message)
+            self._fan_out.chain_took(location, series)
+        return location
+
+    @cached_property
+    def _fan_out(self) -> FanOut:
+        return FanOut(self._shared, self._locations, self._writer, self.session)
 
     def _count_in_flight(self, message: list[Packet], change: int) -> None:
         self._shared.meter.in_flight_packets += change

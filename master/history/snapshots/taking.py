@@ -18,7 +18,8 @@ of all clients:
    resynced. Otherwise a power loss or a broken chain could change the snapshot later. If a server
    has restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
    Servers that count as dead are left out; `chunkserver.snapshot_sync` explains why they can change
-   nothing.
+   nothing. Where a size could not be recovered, the chunk gets its next version: the dead client's
+   last write may be on only some replicas, and none of them knows that.
 
 The snapshot is hidden until then. A leader drops hidden ones that it is not working on.
 
@@ -278,6 +279,7 @@ class Taking:
         away = tuple(id for id in self._all_servers() if id not in servers)
         order = SyncFrozen(record.frontier, away)
         try:
+            await _for_each(self._resync.retire_version, self._leases.size_recovery.stuck_chunks())
             await _for_each(partial(self._sync, order, doubtful), servers)
         except Failure as failure:
             self._leases.check_leading()

@@ -18,7 +18,16 @@ from chunkserver.disk import format as layout
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
 from dfs.chunk.handles import is_of_pack
-from dfs.messages.chunks import CutChunk, ReadChunk, ReplicaState, SyncChunk, WriteChunk
+from dfs.client.chunks.fan_out import FanOut
+from dfs.messages.chunks import (
+    ChunkChanged,
+    CutChunk,
+    ReadChunk,
+    ReplicaState,
+    SyncChunk,
+    WriteChunk,
+)
+from dfs.messages.metadata import ChunkLocation
 from dfs.rpc import Reply, Request
 from dfs.runtime.current import current_env
 from master.packs.jobs import Job, Jobs
@@ -62,10 +71,13 @@ class ChunkMonitor:
         self._versions: dict[tuple[str, int], int] = {}  # node, chunk -> highest seen on its disk
         self._harmed: dict[int, Media] = {}  # by identity; held, so that it stays their own
         self._planned: set[tuple[int, int]] = set()  # server and handle, by jobs on packs
+        # By session and chunk: the nodes that have answered the last write that fanned out.
+        self._answered: dict[tuple[int, int], list[str]] = {}
 
     def attach(self, taps: Taps) -> None:
         taps.around(Jobs, "hold", self._hold)
         taps.around(DataPath, "_write", self._write)
+        taps.around(FanOut, "_send", self._fan_out)
         taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
         taps.around(DataPath, "_sync", self._sync)
@@ -104,7 +116,21 @@ class ChunkMonitor:
         if request.connection.peer.role != "client":
             return answer
         changes = [self._noted(data_path, message, *run) for run in _runs(request)]
+        if isinstance(answer, ChunkChanged):
+            self._acknowledged(data_path, message, changes)
+            return answer
         return self._written(data_path, answer, message, changes)
+
+    async def _fan_out(
+        self, original: Callable[..., Any], fan_out: FanOut, location: ChunkLocation, *rest: Any
+    ) -> Any:
+        """Each replica answers for itself, so the client needs the answers of all."""
+        answered = self._answered[fan_out._session.number, location.handle] = []
+        failed = await original(fan_out, location, *rest)
+        self._stage.reach["saw.failed_fan_out" if failed else "saw.fan_out"] += 1
+        if not failed:
+            self._check_links(location, tuple(answered))
+        return failed
 
     def _cut(self, original: Callable[..., Any], data_path: DataPath, request: Request) -> Any:
         answer = original(data_path, request)
@@ -128,15 +154,24 @@ class ChunkMonitor:
         changes: list[_Change],
     ) -> Any:
         done = await answer
+        self._acknowledged(data_path, message, changes)
+        return done
+
+    def _acknowledged(
+        self, data_path: DataPath, message: WriteChunk, changes: list[_Change]
+    ) -> None:
         self._stage.reach["saw.write_ack"] += 1
         self._stage.reach["saw.told_end"] += message.note > 0
         self._stage.reach["saw.runs_ack"] += len(changes) > 1
-        self._check_primary(data_path._env.name, message)
-        self._check_links(message, changes[0].links)
+        answered = self._answered.get((message.session, message.handle))
+        if answered is not None and message.note and not message.chain:
+            answered.append(data_path._env.name)
+        else:
+            self._check_primary(data_path._env.name, message)
+            self._check_links(message, changes[0].links)
         for change in changes:
             change.acknowledged = True
             self._check_change(message.handle, change, synced=message.sync)
-        return done
 
     def _sync(self, original: Callable[..., Any], data_path: DataPath, request: Request) -> Any:
         answer = original(data_path, request)
@@ -162,7 +197,7 @@ class ChunkMonitor:
             text = f"{first} and {name} order chunk {message.handle:x}, version {message.version}"
             self._stage.broken("chunks.primary", text)
 
-    def _check_links(self, message: WriteChunk, links: tuple[str, ...]) -> None:
+    def _check_links(self, message: WriteChunk | ChunkLocation, links: tuple[str, ...]) -> None:
         """The chain has every replica of that version, as the leader's state says."""
         leader = self._stage.cluster.leader()
         found = leader and queries.chunk_by_handle(

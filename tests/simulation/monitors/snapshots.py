@@ -48,6 +48,7 @@ class SnapshotMonitor:
         taps.around(DataPath, "_with_version", self._serve)
         for change in ("write_parts", "clear", "truncate"):
             taps.around(Store, change, self._change)
+        taps.around(Store, "write_at_once", self._change_at_once)
         for harm in ("wipe", "flip_bit", "spoil", "fail"):
             taps.around(Media, harm, self._harm)
 
@@ -113,6 +114,14 @@ class SnapshotMonitor:
         if entry.state is ReplicaState.SETTLED:
             self._compare(store._env.name, entry)
         return answer
+
+    def _change_at_once(
+        self, original: Callable[..., bool], store: Store, entry: ReplicaEntry, *arguments: Any
+    ) -> bool:
+        is_written = original(store, entry, *arguments)
+        if is_written:
+            self._compare(store._env.name, entry)
+        return is_written
 
     def _compare(self, name: str, entry: ReplicaEntry) -> None:
         for (number, token, _), frozen in self._frozen.get(_form(entry), {}).items():

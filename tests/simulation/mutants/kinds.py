@@ -88,7 +88,12 @@ class Directed:
     name: str
     breaks: str
     plant: Plant
-    test: str  # in `tests/simulation/test_pack_rules.py`
+    test: str  # in `tests/simulation/test_pack_rules.py` or `test_fan_out.py`
+
+    @property
+    def area(self) -> str:
+        """The name of its module here."""
+        return self.plant.__module__.rpartition(".")[2]
 
 
 DIRECTED: dict[str, Directed] = {}

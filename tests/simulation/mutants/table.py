@@ -12,7 +12,8 @@ from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.kinds import DIRECTED
 
 HEAD = "| mutant | what is broken | found by | profile (faults) | seeds |"
-DIRECTED_HEAD = """Only a directed test finds these, in `tests/simulation/test_pack_rules.py`:
+DIRECTED_HEAD = """Only a directed test finds these,
+in `tests/simulation/test_fan_out.py` and `test_pack_rules.py`:
 
 | mutant | what is broken | found by |"""
 

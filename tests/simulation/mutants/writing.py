@@ -54,6 +54,7 @@ def write_one_run_of_several(taps: Taps) -> None:
         return original(store, entry, parts[:1], *end)
 
     taps.around(Store, "write_parts", write_parts)
+    taps.around(Store, "write_at_once", write_parts)
 
 
 @mutant("losses", "stalls", seeds=12, faults=("lose_chunkserver",))

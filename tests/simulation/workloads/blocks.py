@@ -3,7 +3,8 @@
 Each block is a register (`registers`): a write opens the file, writes a value of its own all over
 the block (or over several), and syncs or closes; a read opens, reads, closes. So what one client
 was told is done must be seen by whoever opens the file afterwards. A block is never a mixture. Now
-and then somebody cuts a file, which is a write of zeros to all blocks behind the cut.
+and then somebody cuts a file, which is a write of zeros to all blocks behind the cut. Or
+somebody keeps a file open and syncs write after write near its end, so that these fan out.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from tests.simulation.workloads.common import loses_power, make_directory, pace,
 
 PER_SECOND = 3.0
 CUTS = 0.04  # of all operations
+SERIES = 0.03
 FILES = 3
 SIZE = 4096
 # Neighbours in one checksummed block, on both sides of its end, and around the end of a chunk.
@@ -63,8 +65,10 @@ class Blocks:
             what = chance.random()
             if what < CUTS:
                 await self._cut(name, client, chance)
+            elif what < CUTS + SERIES:
+                await self._series(name, client, chance)
             elif what < 0.5:
-                await self._write(name, client, chance)
+                await self._write_some(name, client, chance)
             else:
                 await self._read(name, client, chance.choice(self._files), chance.choice(OFFSETS))
             await pace(self._stage, chance, PER_SECOND)
@@ -95,10 +99,26 @@ class Blocks:
                 text = f"block {register} is a mixture, though all writes had ended: {read}"
                 self._stage.broken("blocks are whole", text, [read, *begun[-3:]])
 
-    async def _write(self, who: str, client: Client, chance: random.Random) -> None:
+    async def _series(self, who: str, client: Client, chance: random.Random) -> None:
+        inode = chance.choice(self._files)
+        async with recorded(self._stage, who, "keep open", inode):
+            file = await client.open_file(inode, ROOT, write=True)
+            near = OFFSETS[-1:] if file.size_bytes > CHUNK_BYTES else OFFSETS[:-1]
+            try:
+                for _ in range(chance.randint(5, 15)):
+                    await self._write(who, client, inode, [chance.choice(near)], sync=True)
+            finally:
+                await file.close()
+
+    async def _write_some(self, who: str, client: Client, chance: random.Random) -> None:
         inode, count = chance.choice(self._files), chance.choice((1, 1, 1, 3))
         offsets = sorted(chance.sample(OFFSETS, count))
         sync = self._powerless or chance.random() < 0.5
+        await self._write(who, client, inode, offsets, sync=sync)
+
+    async def _write(
+        self, who: str, client: Client, inode: int, offsets: list[int], *, sync: bool
+    ) -> None:
         self._written += 1
         value = b"%-16d" % self._written
         session = client.session
