@@ -86,12 +86,15 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
 
 
 def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
-    """Whether the operations concern neither chunks, quotas, versions, feed nor snapshots.
+    """Whether the operations concern neither chunks, quotas, versions nor snapshots.
 
-    Raises if the tables needed for that cannot be read.
+    If the feed is on, they also have to be new small files. Raises if the tables needed for that
+    cannot be read.
     """
     operations = [numbered.operation for numbered in command.operations]
-    if feed.find(tables) is not None or any(map(_concerns_chunks_or_trash, operations)):
+    if any(map(_concerns_chunks_or_trash, operations)):
+        return False
+    if feed.find(tables) is not None and not feed.are_new_files(tables, command.operations):
         return False
     Transaction(_Scratch(tables), 0).find_session(command.session)
     catalog = snapshots.catalog(tables)

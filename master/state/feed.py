@@ -26,11 +26,14 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
 from dfs.errors import Code, ignoring
 from dfs.messages.common import Done
+from dfs.messages.metadata import Numbered
+from dfs.messages.operations import CreateSmallFile
 from dfs.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
@@ -117,6 +120,24 @@ def repairs(tables: Tables) -> int:
     return 2**32
 
 
+def are_new_files(tables: Tables, operations: Iterable[Numbered]) -> bool:
+    """Whether all make small files, and `follow` cannot fail for them, whatever is damaged.
+
+    It fails only if a counter leaves its range. That of gone entries stays as it is here.
+    """
+    things = dict[bytes, None]()
+    for numbered in operations:
+        create = numbered.operation
+        if type(create) is not CreateSmallFile or not numbered.number:
+            return False
+        parent = key(create.parent)
+        things |= dict.fromkeys(
+            (INODE + parent, INODE + key(numbered.number), NAME + parent + create.name)
+        )
+    entries = (tables.get(SETTINGS, BY_THING + thing) or b"" for thing in things)
+    return latest(tables).last < 2**63 and all(len(one) <= _NUMBER.size for one in entries)
+
+
 # -- changes
 
 
@@ -128,30 +149,26 @@ def count_repair(tables: Tables) -> None:
 
 def follow(transaction: Transaction, changes: Changes) -> None:
     """Note what an operation changes. Its changes are not written yet."""
-    feed = find(transaction.tables)
+    tables = transaction.tables
+    feed = find(tables)
     if feed is None:
         return
-    for at, after in changes.get(INODES, {}).items():
-        feed = _note(transaction, feed, INODE + at, 0, is_gone=after is None)
+    things = [(INODE + at, _EMPTY, after is None) for at, after in changes.get(INODES, {}).items()]
     for at, after in changes.get(DENTRIES, {}).items():
-        before = transaction.tables.get(DENTRIES, at)
+        before = tables.get(DENTRIES, at)
         if before != after:
             inode = 0 if before is None or after is not None else decode_entry(before)[0]
-            feed = _note(transaction, feed, NAME + at, inode, is_gone=after is None)
-    _put(transaction.tables, ON, feed)
-
-
-def _note(transaction: Transaction, feed: Feed, thing: bytes, inode: int, *, is_gone: bool) -> Feed:
-    """Give a thing the next number. Returns the feed's new state."""
-    tables, number = transaction.tables, feed.last + 1
-    gone = feed.gone - _drop(tables, thing) + is_gone
-    went = key(max(0, transaction.now_ns)) if is_gone else b""
-    value = _NUMBER.pack(FORMAT, inode) if inode else _EMPTY
-    tables.put(SETTINGS, IN_ORDER + key(number) + thing, value)
-    tables.put(SETTINGS, BY_THING + thing, _NUMBER.pack(FORMAT, number) + went)
-    if is_gone:
-        tables.put(SETTINGS, GONE + went + key(number) + thing, _EMPTY)
-    return Feed(feed.begun_ns, number, feed.floor, gone)
+            value = _NUMBER.pack(FORMAT, inode) if inode else _EMPTY
+            things.append((NAME + at, value, after is None))
+    begun_ns, last, floor, gone = feed
+    for thing, value, is_gone in things:
+        gone += is_gone - _drop(tables, thing)
+        number, went = key(last := last + 1), key(max(0, transaction.now_ns)) if is_gone else b""
+        tables.put(SETTINGS, IN_ORDER + number + thing, value)
+        tables.put(SETTINGS, BY_THING + thing, _EMPTY + number + went)
+        if is_gone:
+            tables.put(SETTINGS, GONE + went + number + thing, _EMPTY)
+    tables.put(SETTINGS, ON, _STATE.pack(FORMAT, begun_ns, last, floor, gone))
 
 
 def _drop(tables: Tables, thing: bytes) -> bool:

@@ -102,8 +102,10 @@ class Node:
 
     def right_to(self, want: int) -> Right | None:
         """Return a right with these permissions (READ, WRITE, EXECUTE) on it, or None."""
-        usable = (right for right in self.rights if right.may_change or not want & WRITE)
-        return next((right for right in usable if may(self.attributes, right.caller, want)), None)
+        for right in self.rights:
+            if (right.may_change or not want & WRITE) and may(self.attributes, right.caller, want):
+                return right
+        return None
 
     def caller_for(self, want: int) -> Credentials:
         """Return on whose behalf to act with these permissions on it. Raises EACCES."""

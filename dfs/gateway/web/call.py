@@ -95,8 +95,10 @@ class Call:
 
     def note(self, id: str, name: bytes) -> None:
         """Add a file to the access log's line."""
-        line, file = self.request.operation, f"{quote(id, safe='')}:{quote(name, safe='')}"
-        if len(line) < OPERATION_MAX and file not in line.split():
+        if len(line := self.request.operation) >= OPERATION_MAX:
+            return
+        file = f"{quote(id, safe='')}:{quote(name, safe='')}"
+        if f" {file} " not in f" {line} ":
             self.request.operation = f"{line} {file}"
 
     def begin_line(self, operation: str) -> None:

@@ -137,12 +137,15 @@ class RealKeyValue:
         changes: dict[bytes, bytes | None],
     ) -> None:
         handle = self._tables[table]
+        pairs = []
         for key in sorted(changes):  # sorted, so that neighbouring pages are written together
             value = changes[key]
             if value is None:
                 transaction.delete(key, db=handle)
             else:
-                transaction.put(key, value, db=handle)
+                pairs.append((key, value))
+        with transaction.cursor(db=handle) as cursor:  # it mostly stays on its page
+            cursor.putmulti(pairs)
 
     def copy_to(self, path: str) -> None:
         if os.path.exists(path):

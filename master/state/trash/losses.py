@@ -27,7 +27,7 @@ from itertools import product, takewhile
 from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
-from dfs.messages.operations import Keep, QuotaState, RemoveDirectory, Unlink
+from dfs.messages.operations import CREATING, Keep, QuotaState, RemoveDirectory, Unlink
 from dfs.messages.trash import How
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_number, range_of
@@ -65,7 +65,7 @@ Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 
 def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
-    if transaction.level < LEVEL:
+    if transaction.level < LEVEL or type(transaction.operation) in CREATING:
         return
     gone, moved = _left_entries(transaction.tables, changes)
     emptied = _emptied(transaction, changes)

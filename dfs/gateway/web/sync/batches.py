@@ -47,13 +47,19 @@ from dfs.namespace.permissions import in_group, owns
 from dfs.sync import messages
 from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
 
+CHANGES_PER_YIELD = 32  # other requests wait some milliseconds, and the masters get fewer commits
+
 
 async def batch(call: Call) -> Response:
     wanted = await body_of(call, messages.Batch)
     scope, results, made = await Scope.of(call, wanted.top), [], list[int]()
     async with scope.stamped(wanted.stamp) as stamp:
         for kind, changes in groupby(wanted.changes, type):
-            some = [await _result(scope, change) for change in changes]
+            some = list[Result]()
+            for change in changes:
+                if not len(some) % CHANGES_PER_YIELD:
+                    await trio.lowlevel.checkpoint()
+                some.append(await _result(scope, change))
             results += some
             if kind is MakeFolder:
                 made += [one.node.id for one in some if one.node]
@@ -62,7 +68,6 @@ async def batch(call: Call) -> Response:
 
 
 async def _result(scope: Scope, change: messages.Change) -> Result:
-    await trio.lowlevel.checkpoint()
     try:
         return Result(await _carry_out(scope, change))
     except (Failure, WebError) as error:

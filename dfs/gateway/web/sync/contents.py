@@ -15,7 +15,6 @@ from dfs.client import OpenFile
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading
-from dfs.files.encrypted import record_if_encrypted
 from dfs.files.replacing import PRIVATE
 from dfs.files.user_files import pieces
 from dfs.gateway.web.api import uploads
@@ -59,10 +58,11 @@ async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, by
     node = await scope.child(wanted.folder, wanted.name)
     if not stat.S_ISREG(node.attributes.mode) or node.attributes.size_bytes >= SMALL_BYTES:
         raise os_failure(errno.ESTALE)
-    files, found = scope.call.files(node.caller_for(READ)), node.attributes
-    is_encrypted = await record_if_encrypted(files, found, None)
-    cached = files.client.known_contents(node.inode, found.data_version)  # as it was at that check
-    if cached is not None and not is_encrypted:
+    node.caller_for(READ)
+    client, found = scope.root.client, node.attributes
+    cached = client.known_contents(found.inode, found.data_version)
+    row = client.shared.leases.held.record(found.inode)
+    if cached is not None and row and not row.xattr_names_bytes:  # so S3 has not encrypted it
         return described(node), cached
     async with scope.reading(node) as file:
         return described(node), await _read(file, 0, found.size_bytes)
