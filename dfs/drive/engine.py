@@ -36,7 +36,8 @@ from dfs.drive.transfers import Transfers
 from dfs.errors import Code, Failure
 from dfs.sync.messages import Stamp
 
-ROUND_S = 1.0  # for which a round begins batches, or ten times as long as its planning took
+ROUND_S = 1.0  # for which a round begins batches, or twenty times as long as its planning took
+BACKLOG_STEPS = 50  # after a round with so many, more are likely to follow
 OFFLINE_S, OFFLINE_MAX_S = 0.5, 15.0
 SLEEP_MIN_S, TIDY_S = 0.002, 600.0
 TRANSFERS_AT_ONCE, SUMS_AT_ONCE = 4, 2
@@ -98,6 +99,7 @@ class Engine:
         self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
         self._removals = MassRemovals(env.clock, state)
         self._planned: list[Step] = []
+        self._has_backlog = False
         self._held: set[Step] = set()
         if state.setting(RULES, bytes, b"") != setup.rules.fingerprint:
             state.set_setting(RULES, setup.rules.fingerprint)
@@ -184,7 +186,7 @@ class Engine:
         self._local.trash.check()
         if not is_watched and state.local.detached:  # no event says where it went
             self._scanner.scan_all_soon()
-        await self._scanner.scan()
+        await self._scanner.scan(has_backlog=self._has_backlog)
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
@@ -196,8 +198,9 @@ class Engine:
         is_settled = not (self._scanner.is_busy or self._follower.is_due or self._is_undoing)
         if is_settled:
             await self._executor.tidy(self._planned)
-        tried = await self._executor.run(due, max(ROUND_S, 10 * planning_s))
+        tried = await self._executor.run(due, max(ROUND_S, 20 * planning_s))
         self._removals.count(tried)
+        self._has_backlog = len(tried) >= BACKLOG_STEPS
         if tried or self._follower.is_due:
             return "syncing", 0.0
         if due or self._scanner.is_busy:

@@ -29,8 +29,10 @@ from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES
 
 S = TypeVar("S", bound=Step)
 
-BATCH = 250  # steps; the next batch is prepared while other devices fetch this one
+BATCH = 500  # steps; the next batch is prepared while other devices fetch this one
 ENTRY_BYTES = 600  # of a change in a batch, besides its data
+_Fetching = Download | Merge | Compare
+_Record = steps.Agree | steps.Inherit | steps.SetPair  # these change only the database
 
 
 def changes_cluster(step: Step) -> bool:
@@ -41,7 +43,7 @@ def size_of(step: Step) -> int:
     """Return how many bytes of a file a step reads or transfers."""
     if isinstance(step, Upload):
         return step.local.size_bytes
-    return step.remote.size_bytes if isinstance(step, Download | Merge | Compare) else 0
+    return step.remote.size_bytes if isinstance(step, _Fetching) else 0
 
 
 class Executor:
@@ -68,14 +70,15 @@ class Executor:
     async def run(self, due: Sequence[Step], seconds: float) -> list[Step]:
         """Begin batches for so long. Returns the steps that were tried. Raises Failure."""
         until_s = self._clock.monotonic() + seconds
-        records = [s for s in due if isinstance(s, steps.Agree | steps.Inherit | steps.SetPair)]
+        records = [s for s in due if isinstance(s, _Record)]
         for record in records:
             self._local.record(record)
         if any(isinstance(one, steps.SetPair) for one in records):  # other steps name pairs
             due = [step for step in due if self._is_current(step)]
         tried: list[Step] = [*records, *await self._finish_large(due)]
-        recorded = set(records)
-        small = [step for step in due if size_of(step) < SMALL_BYTES and step not in recorded]
+        small = [
+            step for step in due if size_of(step) < SMALL_BYTES and not isinstance(step, _Record)
+        ]
         small.sort(key=_urgency)
         for batch in _batches(small):
             await self._run_batch(batch)
@@ -104,7 +107,7 @@ class Executor:
                     name = self._state.name(step.at.local)
                     data, _ = reading.read_small(self._folder, name, step.local)
                     requests.append(self._remote.prepare_upload(step, data, ""))
-                elif isinstance(step, Compare | Download | Merge) or not self._is_current(step):
+                elif isinstance(step, _Fetching) or not self._is_current(step):
                     pass
                 elif changes_cluster(step):
                     requests.append(self._remote.prepare(step))
@@ -148,7 +151,7 @@ class Executor:
             to.append(await self._local.prepare_merge(step, remote, fetched.data))
         else:
             self._transfers.require_space(len(fetched.data))
-            old = self._local.present(step.at, step.replaces)
+            old = step.replaces and self._local.present(step.at, step.replaces)
             staged = self._transfers.stage(fetched.data, fetched.sum, remote, old)
             to.append(self._local.prepare_download(step, staged, remote, fetched.data))
 
@@ -209,10 +212,10 @@ class Executor:
 
 def _urgency(step: Step) -> int:
     """New folders let other steps begin. An edit goes before a backlog of new files."""
+    if isinstance(step, (Upload, Download)):
+        return 2 if step.replaces is None else 1
     if isinstance(step, steps.MoveFolder) or (isinstance(step, steps.KeepBoth) and step.local.key):
         return 3
-    if isinstance(step, Upload | Download):
-        return 2 if step.replaces is None else 1
     return -1 if isinstance(step, steps.MakeFolder) else 0
 
 

@@ -104,5 +104,5 @@ class MassRemovals:
 
 
 def _removals(steps: Iterable[Step], side: int) -> list[RemoveFile | RemoveFolder]:
-    found = (step for step in steps if isinstance(step, RemoveFile | RemoveFolder))
+    found = (step for step in steps if isinstance(step, (RemoveFile, RemoveFolder)))
     return [step for step in found if step.side == side and not step.is_eviction]

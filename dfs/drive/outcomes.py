@@ -86,7 +86,8 @@ class Outcomes:
         self._failed.clear()
 
     def is_due(self, step: Step) -> bool:
-        return step not in self._failed or self._failed[step].due_s <= self._clock.monotonic()
+        failed = self._failed.get(step) if self._failed else None
+        return failed is None or failed.due_s <= self._clock.monotonic()
 
     def reason(self, step: Step) -> str:
         """Return why a step fails for good, or ""."""

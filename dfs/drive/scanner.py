@@ -29,6 +29,7 @@ from dfs.sync.messages import SMALL_BYTES
 QUIET_S, QUIET_MAX_S, POSTPONED_MAX_S = 0.1, 3.0, 10.0
 CONFIRM_S = 0.5
 RACY_S = 2.0
+BACKLOG_S = 30.0  # by which a backlog may delay the second sum of a file
 RETRY_S = 0.1
 EVERYTHING_S = 600.0
 SCAN_SHARE = 0.005  # of the time; full scans that take longer come less often, at least hourly
@@ -102,10 +103,10 @@ class Scanner:
         times = *events, *detached, *self._due.values(), *self._racy.values()
         return min(self._everything_s, self._retry_s, *times)
 
-    async def scan(self) -> None:
-        """Look at everything that is due."""
+    async def scan(self, *, has_backlog: bool = False) -> None:
+        """Look at everything that is due. A backlog of steps goes before summing files again."""
         tree, now = self._tree, self._env.clock.monotonic()
-        self._retry_s, wanted = math.inf, self._take_due(now)
+        self._retry_s, wanted = math.inf, self._take_due(now, has_backlog)
         failed, self._unsure = set[int](), {}
         for key, name in tree.unsure:
             self._unsure.setdefault(key, []).append(name)
@@ -133,7 +134,7 @@ class Scanner:
                 0.0, min(took_s / SCAN_SHARE, 6 * EVERYTHING_S) - EVERYTHING_S
             )
 
-    def _take_due(self, now: float) -> dict[int, dict[bytes, None]]:
+    def _take_due(self, now: float, has_backlog: bool) -> dict[int, dict[bytes, None]]:
         wanted = dict[int, dict[bytes, None]]()
         for path in [path for path, times in self._events.items() if _due(path, *times) <= now]:
             del self._events[path]
@@ -144,8 +145,8 @@ class Scanner:
         if self._everything_s <= now:
             self._everything_s, self._counted = now + EVERYTHING_S, 0
             self._tree.set_incomplete(TOP, True)
-        for times in (self._due, self._racy):
-            for place in [place for place, due in times.items() if due <= now]:
+        for times, until in ((self._due, now), (self._racy, now - has_backlog * BACKLOG_S)):
+            for place in [place for place, due in times.items() if due <= until]:
                 wanted.setdefault(place[0], {})[place[1]] = None
                 del times[place]
         return wanted

@@ -21,6 +21,7 @@ from msgspec.msgpack import encode
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
 from dfs.drive.seams import Directory, Name
+from dfs.drive.tables import Table
 from dfs.drive.tree import Tree
 from dfs.errors import unknown_format
 from dfs.sync.messages import Permissions
@@ -51,7 +52,6 @@ PRAGMA user_version = {VERSION};
 COMMIT;
 """
 MADE = "made"  # a setting: the ids of the folders that the last unanswered batch has made
-_SYNCED, _NOTE = msgspec.msgpack.Decoder(Synced), msgspec.msgpack.Decoder(Note)
 _NO_NOTE = Note()
 
 
@@ -61,6 +61,9 @@ class State:
     def __init__(self, database: sqlite3.Connection, sync: Callable[[], Awaitable[None]]) -> None:
         self.run, self._database, self._sync = database.execute, database, sync
         _prepare(database)
+        self._synced = Table(database, "synced", ("pair", "synced"), Synced, more=_base_of)
+        self._notes = Table(database, "notes", ("folder", "note"), Note)
+        self._newly_dirty: dict[Spot, None] = {}  # not in the database yet
         self.local = Tree(database, LOCAL, Local, self._changed, self._moved)
         self.remote = Tree(database, REMOTE, Remote, self._changed, self._moved)
         self.trees: tuple[Tree[Any], Tree[Any]] = self.local, self.remote
@@ -81,7 +84,21 @@ class State:
                 except BaseException:
                     self.needs_sync = True
                     raise
+            self._flush()
             self._database.commit()
+
+    def _flush(self) -> None:
+        for table in (self.local.nodes, self.remote.nodes, self._synced, self._notes):
+            table.flush()
+        if self._newly_dirty:
+            insert = "INSERT OR IGNORE INTO dirty VALUES (?, ?)"
+            self._database.executemany(insert, self._newly_dirty)
+            self._newly_dirty.clear()
+
+    def _query(self, statement: str, *values: object) -> sqlite3.Cursor:
+        """Like `run`, for the tables whose changes are written later."""
+        self._flush()
+        return self.run(statement, values)
 
     def setting(self, key: str, kind: type[T], default: T) -> T:
         row = self.run("SELECT value FROM settings WHERE key=?", (key,)).fetchone()
@@ -107,25 +124,19 @@ class State:
     # -- synced files
 
     def synced(self, spot: Spot) -> Synced | None:
-        row = self.run("SELECT synced FROM synced WHERE pair=? AND name=?", spot).fetchone()
-        return None if row is None else _SYNCED.decode(row[0])
+        return self._synced.get(spot)
 
     def synced_in(self, pair: int) -> dict[bytes, Synced]:
-        rows = self.run("SELECT name, synced FROM synced WHERE pair=?", (pair,))
-        return {name: _SYNCED.decode(synced) for name, synced in rows}
+        return self._synced.in_folder(pair)
 
     def count_synced(self) -> int:
-        return int(self.run("SELECT count(*) FROM synced").fetchone()[0])
+        return int(self._query("SELECT count(*) FROM synced").fetchone()[0])
 
     def set_synced(self, spot: Spot, synced: Synced | None) -> None:
-        old = self.run("SELECT base FROM synced WHERE pair=? AND name=?", spot).fetchone()
-        if synced is None:
-            self.run("DELETE FROM synced WHERE pair=? AND name=?", spot)
-        else:
-            base = synced.local.sum if is_text_name(spot[1]) else None
-            self.run("REPLACE INTO synced VALUES (?, ?, ?, ?)", (*spot, encode(synced), base))
-        if old and old[0] and not self.run("SELECT 1 FROM synced WHERE base=?", old).fetchone():
-            self.run("DELETE FROM bases WHERE sum=?", old)
+        (old,) = _base_of(spot[1], self._synced.get(spot))
+        self._synced.put(spot, synced)
+        if old and not self._query("SELECT 1 FROM synced WHERE base=?", old).fetchone():
+            self.run("DELETE FROM bases WHERE sum=?", (old,))
         self.set_dirty(spot)
 
     def base(self, sum: bytes) -> bytes | None:
@@ -136,14 +147,10 @@ class State:
         self.run("INSERT OR IGNORE INTO bases VALUES (?, ?)", (sum, data))
 
     def note(self, place: Place) -> Note:
-        row = self.run("SELECT note FROM notes WHERE folder=? AND name=?", place).fetchone()
-        return _NO_NOTE if row is None else _NOTE.decode(row[0])
+        return self._notes.get(place) or _NO_NOTE
 
     def set_note(self, place: Place, note: Note = _NO_NOTE) -> None:
-        if note == _NO_NOTE:
-            self.run("DELETE FROM notes WHERE folder=? AND name=?", place)
-        else:
-            self.run("REPLACE INTO notes VALUES (?, ?, ?)", (*place, encode(note)))
+        self._notes.put(place, None if note == _NO_NOTE else note)
 
     def set_made(self, side: int, model: int, spot: Spot | None) -> None:
         """Note where the client may have made a copy of a folder of the other side (D4)."""
@@ -167,14 +174,14 @@ class State:
 
     def reset_local(self) -> None:
         """Forget the local tree. Its folders get new keys, so notes go by their paths now."""
-        for place in self.run("SELECT folder, name FROM notes WHERE folder != 0").fetchall():
+        for place in self._query("SELECT folder, name FROM notes WHERE folder != 0").fetchall():
             self.set_note((0, self.local.path(place)), Note(permissions=self.permissions(place)))
             self.set_note(place)
         self.local.reset(Local(TOP, 0))
 
     def tidy_bases(self) -> None:
         """Remove the bases of uploads that have come to nothing."""
-        self.run("DELETE FROM bases WHERE sum NOT IN (SELECT base FROM synced WHERE base > '')")
+        self._query("DELETE FROM bases WHERE sum NOT IN (SELECT base FROM synced WHERE base > '')")
 
     def tidy_made(self) -> None:
         """Forget the new folders that have not turned up."""
@@ -183,7 +190,7 @@ class State:
 
     def tidy_notes(self) -> None:
         """Remove the notes of work that has come to nothing."""
-        for place in self.run("SELECT folder, name FROM notes").fetchall():
+        for place in self._query("SELECT folder, name FROM notes").fetchall():
             if self.local.get(place) is None:
                 self.set_note(place)
 
@@ -209,8 +216,8 @@ class State:
         folder = pair.keys[LOCAL]
         for name, synced in self.synced_in(key).items() if folder in self.local.folders else ():
             self.set_note((folder, name), Note(permissions=synced.remote.permissions))
-        for table in ("synced", "dirty"):
-            self.run(f"DELETE FROM {table} WHERE pair=?", (key,))
+        self._synced.remove_folder(key)
+        self._query("DELETE FROM dirty WHERE pair=?", key)
         self.run("DELETE FROM pairs WHERE key=?", (key,))
         for side in (LOCAL, REMOTE):
             self._unpair(side, pair)
@@ -226,14 +233,14 @@ class State:
     # -- what the planner has to look at
 
     def dirty(self) -> list[Spot]:
-        return self.run("SELECT pair, name FROM dirty").fetchall()
+        return self._query("SELECT pair, name FROM dirty").fetchall()
 
     def set_dirty(self, spot: Spot) -> None:
         if spot[0] in self.pairs:
-            self.run("INSERT OR IGNORE INTO dirty VALUES (?, ?)", spot)
-            self.dirty_pairs[spot[0]] = None
+            self._newly_dirty[spot] = self.dirty_pairs[spot[0]] = None
 
     def set_clean(self, spots: Iterable[Spot], pairs: Iterable[int]) -> None:
+        self._flush()
         self._database.executemany("DELETE FROM dirty WHERE pair=? AND name=?", spots)
         for key in pairs:
             del self.dirty_pairs[key]
@@ -241,7 +248,7 @@ class State:
     def _set_all_dirty(self, key: int) -> None:
         self.dirty_pairs[key] = None
         insert = "INSERT OR IGNORE INTO dirty SELECT ?, name FROM"
-        self.run(f"{insert} synced WHERE pair=?", (key, key))
+        self._query(f"{insert} synced WHERE pair=?", key, key)
         for side, folder in enumerate(self.pairs[key].keys):
             self.run(f"{insert} nodes WHERE side=? AND folder=?", (key, side, folder))
 
@@ -253,6 +260,10 @@ class State:
             self.dirty_pairs[key] = None
             if with_contents:
                 self._set_all_dirty(key)
+
+
+def _base_of(name: bytes, synced: Synced | None) -> tuple[bytes | None]:
+    return (synced.local.sum if synced is not None and is_text_name(name) else None,)
 
 
 def _prepare(database: sqlite3.Connection) -> None:

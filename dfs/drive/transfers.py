@@ -266,7 +266,10 @@ def upload_key(step: Upload) -> UploadKey:
 
 
 def _finish(file: File, sum: bytes, remote: Remote, old: Stat | None) -> Local:
-    file.set(remote.mtime_ns, with_bit((old or file.stat()).mode & 0o777, remote.is_executable))
+    mode = None  # a new file has the usual one
+    if old is not None or remote.is_executable:
+        mode = with_bit((old or file.stat()).mode & 0o777, remote.is_executable)
+    file.set(remote.mtime_ns, mode)
     return Local.of(file.stat(), sum)
 
 

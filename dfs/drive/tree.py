@@ -1,4 +1,4 @@
-"""The tree of one side, as the client has last seen it. Folders are cached; files are not.
+"""The tree of one side, as the client has last seen it. All its folders are in memory.
 
 Neither a scan nor the feed sees all names at one moment, so absence is not yet removal (D5):
 
@@ -17,6 +17,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from dfs.drive.nodes import Local, Place, Remote
+from dfs.drive.tables import Table
 
 N = TypeVar("N", Local, Remote)
 
@@ -40,7 +41,7 @@ class Tree(Generic[N]):
     ) -> None:
         self._run, self._side = database.execute, side
         self._changed, self._moved = changed, moved
-        self._decode: Callable[[bytes], N] = msgspec.msgpack.Decoder(kind).decode
+        self.nodes: Table[N] = Table(database, "nodes", ("folder", "node"), kind, side=side)
         self.top = 0
         self.folders: dict[int, N] = {}
         self.where: dict[int, Place] = {}
@@ -49,7 +50,7 @@ class Tree(Generic[N]):
         self.unsure: dict[Place, float] = {}
         query = "SELECT key, parent, name, node, incomplete FROM folders WHERE side=?"
         for key, parent, name, node, incomplete in self._run(query, (side,)):
-            self.folders[key] = self._decode(node)
+            self.folders[key] = msgspec.msgpack.decode(node, type=kind)
             if parent:
                 self.where[key] = parent, name
             elif parent is None:
@@ -60,17 +61,13 @@ class Tree(Generic[N]):
                 self.incomplete[key] = None
 
     def get(self, place: Place) -> N | None:
-        query = "SELECT node FROM nodes WHERE side=? AND folder=? AND name=?"
-        row = self._run(query, (self._side, *place)).fetchone()
-        return None if row is None else self._decode(row[0])
+        return self.nodes.get(place)
 
     def children(self, key: int) -> dict[bytes, N]:
-        query = "SELECT name, node FROM nodes WHERE side=? AND folder=?"
-        return {name: self._decode(node) for name, node in self._run(query, (self._side, key))}
+        return self.nodes.in_folder(key)
 
     def names(self, key: int, limit: int = -1) -> list[bytes]:
-        query = "SELECT name FROM nodes WHERE side=? AND folder=? LIMIT ?"
-        return [name for (name,) in self._run(query, (self._side, key, limit))]
+        return self.nodes.names(key, limit)
 
     def below(self, key: int) -> list[int]:
         """Return a folder and all folders in it."""
@@ -88,10 +85,11 @@ class Tree(Generic[N]):
 
     def path(self, place: Place) -> bytes:
         """Return the path from the top, or from a detached folder."""
-        names: list[bytes] = [
-            self.where[key][1] for key in self.above(place[0]) if key in self.where
-        ]
-        return b"/".join([*reversed(names), place[1]])
+        (key, path), where = place, self.where
+        while key in where:
+            key, name = where[key]
+            path = name + b"/" + path
+        return path
 
     def is_attached(self, key: int) -> bool:
         return self.top in self.above(key)
@@ -100,7 +98,7 @@ class Tree(Generic[N]):
 
     def reset(self, top: N) -> None:
         """Forget all, and begin with a top that has to be listed."""
-        self._run("DELETE FROM nodes WHERE side=?", (self._side,))
+        self.nodes.remove_all()
         self._run("DELETE FROM folders WHERE side=?", (self._side,))
         for known in (self.folders, self.where, self.incomplete, self.detached, self.unsure):
             known.clear()
@@ -135,7 +133,7 @@ class Tree(Generic[N]):
         del self.detached[key]
         for one in self.below(key):
             self._moved(self._side, one, True)
-            self._run("DELETE FROM nodes WHERE side=? AND folder=?", (self._side, one))
+            self.nodes.remove_folder(one)
             self._run("DELETE FROM folders WHERE side=? AND key=?", (self._side, one))
             del self.folders[one]
             self.where.pop(one, None)
@@ -170,13 +168,7 @@ class Tree(Generic[N]):
         self._moved(self._side, key, False)
 
     def _write(self, place: Place, node: N | None) -> None:
-        if node is None:
-            self._run(
-                "DELETE FROM nodes WHERE side=? AND folder=? AND name=?", (self._side, *place)
-            )
-        else:
-            row = self._side, *place, msgspec.msgpack.encode(node)
-            self._run("REPLACE INTO nodes VALUES (?, ?, ?, ?)", row)
+        self.nodes.put(place, node)
         self._changed(self._side, place)
 
     def _store(self, key: int) -> None:

@@ -25,7 +25,7 @@ from random import Random
 import msgspec
 import trio
 
-from dfs.drive import local_steps, mass_removals, merging, trash
+from dfs.drive import engine, local_steps, mass_removals, merging, tables, trash
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
@@ -278,6 +278,10 @@ def run(seed: int, story: bool = False) -> str:
     with Taps() as taps, tempfile.TemporaryDirectory() as directory:
         taps.replace(trash, "AGAIN_NS", int(1.2e9 * HELD_S))
         taps.replace(mass_removals, "FILES_MIN", 999)
+        if seed % 3 == 1:  # a few files then take the paths of thousands
+            taps.replace(tables, "CACHED_MAX", 6)
+            taps.replace(tables, "_WHOLE_UP_TO", {1: 3, 2: 8})
+            taps.replace(engine, "BACKLOG_STEPS", 1)
         try:
             with_drives(Path(directory), lambda d: Run(d, seed, story, taps).play(), seed=seed)
         except Exception as error:  # noqa: BLE001 -- whatever it is, it belongs to this seed

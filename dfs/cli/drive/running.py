@@ -6,6 +6,7 @@ and 1 if a folder is stopped or paused. `status` does so only with `--wait`.
 
 from __future__ import annotations
 
+import gc
 import logging
 import signal
 import sys
@@ -40,6 +41,7 @@ def _exit_for(statuses: Sequence[Status]) -> int:
 def run(once: bool, quiet: bool) -> None:
     """Sync all folders of this machine."""
     logging.basicConfig(format="dfs: %(message)s")
+    gc.set_threshold(20_000, 20, 20)  # a plan has several objects for each file, in no cycle
     show = reports.Progress(quiet=quiet, once=once)
     if not once:
         if not settings.read_machine().folders:

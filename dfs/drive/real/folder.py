@@ -14,8 +14,8 @@ import shutil
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 from dfs.drive.real import renames
@@ -34,6 +34,19 @@ _NOT_ON_WINDOWS = re.compile(
 )
 _OF_DEAD_MOUNTS = errno.ENOTCONN, errno.ESTALE, errno.EACCES, errno.EHOSTDOWN, errno.ETIMEDOUT
 _PROBE = "\N{LATIN SMALL LETTER E WITH ACUTE}".encode()
+
+
+class _Opened(Path):
+    """A context that closes the directory. One made by `contextlib` costs more than the calls."""
+
+    __slots__ = ()
+
+    def __enter__(self) -> Path:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.directory is not None:
+            os.close(self.directory)
 
 
 class RealFolder:
@@ -77,38 +90,32 @@ class RealFolder:
             return "this file system would change the accents in its name"
         return ""
 
-    @contextmanager
-    def _opened(
-        self, directory: Directory, how: int = _AS_PATH
-    ) -> Iterator[tuple[int | None, bytes]]:
-        """Yield a descriptor, or else the path with which names have to begin."""
-        path, descriptor = self._prefix + directory.path, None
+    def _opened(self, directory: Directory, how: int = _AS_PATH, name: bytes = b"") -> _Opened:
+        """Open a directory. Without a descriptor the name is a whole path."""
+        path, descriptor, is_expected = self._prefix + directory.path, None, False
         try:
-            try:
-                if _HAS_DESCRIPTORS:
-                    flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
-                    descriptor = os.open(path, how | flags)
-                found = os.stat(path if descriptor is None else descriptor)
-            except OSError as error:
-                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
-                    raise
-                found = None
-            is_expected = found and directory.inode in (0, found.st_ino & _NUMBER_MASK)
-            if found is None or not is_expected or self._kind(found) != "folder":
-                raise OSError(errno.ESTALE, "its folder has been moved")
-            yield descriptor, path if descriptor is None else b""
+            if _HAS_DESCRIPTORS:
+                flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
+                descriptor = os.open(path, how | flags)
+            found = os.stat(path if descriptor is None else descriptor)
+            is_same = directory.inode in (0, found.st_ino & _NUMBER_MASK)
+            is_expected = is_same and self._kind(found) == "folder"
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                raise
         finally:
-            if descriptor is not None:
+            if descriptor is not None and not is_expected:
                 os.close(descriptor)
+        if not is_expected:
+            raise OSError(errno.ESTALE, "its folder has been moved")
+        return _Opened(descriptor, os.path.join(path, name) if descriptor is None else name)
 
-    @contextmanager
-    def _at(self, name: Name) -> Iterator[Path]:
-        with self._opened(name.directory) as (descriptor, path):
-            yield Path(descriptor, os.path.join(path, name.name) if path else name.name)
+    def _at(self, name: Name) -> _Opened:
+        return self._opened(name.directory, _AS_PATH, name.name)
 
     def _kind(self, found: os.stat_result) -> Any:
         kind = _KINDS.get(stat.S_IFMT(found.st_mode), "special")
-        if getattr(found, "st_reparse_tag", 0) == 0xA0000003:  # a junction of Windows
+        if sys.platform == "win32" and found.st_reparse_tag == 0xA0000003:  # a junction
             return "link"
         return "mount" if kind == "folder" and found.st_dev != self._own.st_dev else kind
 
@@ -187,12 +194,19 @@ class _File:
 
     def __init__(self, folder: RealFolder, descriptor: int, path: bytes, *, is_new: bool) -> None:
         self._folder, self._descriptor, self._path, self._is_new = folder, descriptor, path, is_new
+        self._position = 0
+
+    def _seek(self, offset: int) -> None:
+        """A small file is read or written by one call, which needs no seek."""
+        if offset != self._position:
+            os.lseek(self._descriptor, offset, os.SEEK_SET)
+        self._position = -1
 
     def stat(self) -> Stat:
         return self._folder._stat(os.fstat(self._descriptor))
 
     def read(self, offset: int, length_bytes: int) -> bytes:
-        os.lseek(self._descriptor, offset, os.SEEK_SET)
+        self._seek(offset)
         data = os.read(self._descriptor, length_bytes)
         while len(data) < length_bytes and (
             more := os.read(self._descriptor, length_bytes - len(data))
@@ -201,7 +215,7 @@ class _File:
         return data
 
     def write(self, offset: int, data: bytes) -> None:
-        os.lseek(self._descriptor, offset, os.SEEK_SET)
+        self._seek(offset)
         rest = memoryview(data)
         while rest:
             rest = rest[os.write(self._descriptor, rest) :]

@@ -160,13 +160,13 @@ class Syncer:
         self._is_due.set()
 
     async def _keep_publishing(self) -> NoReturn:
-        """A long list of files takes at most a twentieth of the time."""
+        """A long list of files takes at most a fiftieth of the time."""
         while True:
             await self._is_due.wait()
             self._is_due, began_s = trio.Event(), trio.current_time()
             assert self._describe is not None
             self._publish(self._describe())
-            await trio.sleep(max(PUBLISH_S, 20 * (trio.current_time() - began_s)))
+            await trio.sleep(max(PUBLISH_S, 50 * (trio.current_time() - began_s)))
 
     def _publish(self, status: Status) -> None:
         report = Report(status, list(self._orders))

@@ -1,6 +1,6 @@
 """Passes the operating system's events for a folder on, as hints for the scanner (D9).
 
-The watcher does not report overflows, and fails for a name that is not UTF-8. After any failure it
+Events come from `inotify` on Linux, and from watchfiles elsewhere. After any failure the watcher
 asks for a full scan, and begins again. Where it cannot work at all, that amounts to polling.
 """
 
@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import logging
 import os
+import platform
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NoReturn
 
 import trio
 
+from dfs.drive.real import inotify
 from dfs.drive.seams import OWN
 
 log = logging.getLogger(__name__)
 
+# Under WSL the library polls, since changes by programs of Windows cause no events.
+USES_INOTIFY = platform.system() == "Linux" and "microsoft" not in platform.release().lower()
 STEP_MS, BATCH_MS = 50, 200
 START_MS = 300  # after which the watcher says that it has begun; less costs an idle client time
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
@@ -32,30 +36,16 @@ async def watch(
 ) -> NoReturn:
     """Watch a real path until cancelled. It has started once no later event can be missed."""
     stop, has_begun, ready = threading.Event(), threading.Event(), trio.Event()
-    prefix, pause_s = os.path.join(os.fsencode(path), b""), PAUSE_S
+    pause_s = PAUSE_S
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
 
     def follow(is_first: bool, skips: bool) -> None:
-        import watchfiles
-
-        events = watchfiles.watch(
-            path,
-            watch_filter=None,
-            debounce=BATCH_MS,
-            step=STEP_MS,
-            stop_event=stop,
-            rust_timeout=START_MS,
-            yield_on_timeout=True,
-            ignore_permission_denied=skips,
-        )
-        for number, changes in enumerate(events):
-            found = [os.path.split(os.fsencode(changed)) for _, changed in changes]
-            # The library follows symlinks, and may name a directory by one that leads to it.
-            real = {above: os.path.join(os.path.realpath(above), b"") for above in dict(found)}
-            inside = (one for one in found if real[one[0]].startswith(prefix))
-            paths = [real[above].removeprefix(prefix) + name for above, name in inside]
-            paths = [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]
+        if USES_INOTIFY:
+            events = inotify.changes(os.fsencode(path), stop, STEP_MS / 1000)
+        else:
+            events = _by_library(path, stop, skips)
+        for number, paths in enumerate(events):
             if not number:
                 has_begun.set()
                 token.run_sync_soon(ready.set)
@@ -87,3 +77,27 @@ async def watch(
             pause_s = PAUSE_S if has_begun.is_set() else min(2 * pause_s, PAUSE_MAX_S)
             await trio.sleep(pause_s)
     raise AssertionError("only cancelling ends it")
+
+
+def _by_library(path: str, stop: threading.Event, skips: bool) -> Iterator[list[bytes]]:
+    """Like `inotify.changes`. It reports no overflow, and fails for a name that is not UTF-8."""
+    import watchfiles
+
+    prefix = os.path.join(os.fsencode(path), b"")
+    events = watchfiles.watch(
+        path,
+        watch_filter=None,
+        debounce=BATCH_MS,
+        step=STEP_MS,
+        stop_event=stop,
+        rust_timeout=START_MS,
+        yield_on_timeout=True,
+        ignore_permission_denied=skips,
+    )
+    for changes in events:
+        found = [os.path.split(os.fsencode(changed)) for _, changed in changes]
+        # The library follows symlinks, and may name a directory by one that leads to it.
+        real = {above: os.path.join(os.path.realpath(above), b"") for above in dict(found)}
+        inside = (one for one in found if real[one[0]].startswith(prefix))
+        paths = [real[above].removeprefix(prefix) + name for above, name in inside]
+        yield [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]
