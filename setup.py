@@ -10,6 +10,10 @@ CALLS = Extension(
     optional=True,  # a mount says what it lacks without it; masters and chunkservers need none
 )
 
+RUNS = Extension(
+    "fuse._runs", ["fuse/_runs.c"], extra_compile_args=CALLS.extra_compile_args, optional=True
+)
+
 TLS = Extension(
     "dfs.runtime.real._tls",
     ["dfs/runtime/real/_tls.c"],
@@ -18,4 +22,4 @@ TLS = Extension(
     optional=True,  # its twin in Python is slower
 )
 
-setup(ext_modules=[CALLS, TLS])
+setup(ext_modules=[CALLS, RUNS, TLS])

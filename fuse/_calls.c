@@ -19,6 +19,7 @@
  *
  * pyfuse3 has hundreds of tasks, each with memory for the largest request, 1 MiB. But a request is read and
  * handed out in one step, and by then its data has been copied. So all tasks read into the same memory.
+ * A request that `_runs.c` has read and not answered is put back, and received before any other.
  *
  * A request comes to Python as a capsule, for one reply. Dropped without one it answers EIO; a second
  * reply raises. Handlers are called with the capsule and the request's arguments. They return an
@@ -233,6 +234,7 @@ static struct {
     unsigned want, spurn; /* FUSE_CAP_* */
 } flags;
 static struct fuse_conn_info connection;
+static const struct fuse_conn_info *agreed; /* the session's own, which libfuse changes after `on_init` */
 
 /* Large writes come through a pipe, so `process` has not seen their arguments. */
 static void on_write_buf(fuse_req_t request, fuse_ino_t inode, struct fuse_bufvec *data, off_t offset,
@@ -255,11 +257,13 @@ static void on_init(void *data, struct fuse_conn_info *info)
         theirs.init(data, info);
     info->want = (info->want | (flags.want & info->capable)) & ~flags.spurn;
     connection = *info;
+    agreed = info;
 }
 
 static void on_destroy(void *data)
 {
     alive = 0;
+    agreed = NULL;
     if (theirs.destroy)
         theirs.destroy(data);
 }
@@ -335,26 +339,38 @@ struct fuse_session *new_session_versioned(struct fuse_args *arguments, const vo
 }
 
 static void *spare; /* memory for a request, which nobody uses just now */
+static struct {
+    void *mem;
+    size_t size;
+} held; /* the request that was put back, until it is handed out */
 
 int receive(struct fuse_session *session, struct fuse_buf *buffer)
 {
     if (!real.receive && !find_libfuse(__builtin_return_address(0)))
         return -ENOSYS;
+    if (held.mem) {
+        free(buffer->mem);
+        buffer->mem = held.mem;
+        buffer->size = held.size;
+        buffer->flags = 0;
+        return held.size;
+    }
     if (!buffer->mem) {
         buffer->mem = spare; /* where there is none, libfuse makes it */
         spare = NULL;
     }
-    return real.receive(session, buffer);
+    int length = real.receive(session, buffer);
+    return length == -EAGAIN ? -EINTR : length; /* it was withdrawn: pyfuse3 waits for the next one */
 }
 
-/* The request has been handed out. What libfuse made before INIT may be too small for later ones. */
+/* The request has been handed out. Memory that was put back, or made before INIT, is too small for others. */
 static void keep_memory(struct fuse_buf *buffer)
 {
-    if (spare || current.header.opcode == FUSE_INIT)
+    if (spare || held.mem || current.header.opcode == FUSE_INIT)
         free(buffer->mem);
     else
         spare = buffer->mem;
-    buffer->mem = NULL;
+    buffer->mem = held.mem = NULL;
 }
 
 /* Hand on the kernel's INIT, and say in the answer that the kernel may ask for several things in a directory
@@ -506,6 +522,26 @@ static PyObject *reply_data(PyObject *module, PyObject *arguments)
     return request ? sent(real.reply_data(request, data, length)) : NULL;
 }
 
+static PyObject *put_back(PyObject *module, PyObject *arguments)
+{
+    const char *request;
+    Py_ssize_t length;
+    if (!PyArg_ParseTuple(arguments, "y#", &request, &length))
+        return NULL;
+    if (held.mem || (size_t)length < sizeof current.header)
+        return PyErr_Format(PyExc_ValueError, "only one whole request can be put back");
+    if (!(held.mem = malloc(length)))
+        return PyErr_NoMemory();
+    memcpy(held.mem, request, held.size = length);
+    Py_RETURN_NONE;
+}
+
+/* The kernel refuses to read into less memory than the largest write needs, with its headers. */
+static PyObject *request_bytes(PyObject *module, PyObject *nothing)
+{
+    return PyLong_FromSize_t((size_t)FUSE_MIN_READ_BUFFER + (agreed ? agreed->max_write : 0));
+}
+
 static PyObject *get_current(PyObject *module, PyObject *nothing)
 {
     return Py_BuildValue("(IKIy#KII)", current.header.opcode, (u64)current.header.unique,
@@ -536,12 +572,14 @@ static PyMethodDef methods[] = {
     {"reply_lock", reply_lock, METH_VARARGS, NULL},
     {"reply_ioctl", reply_ioctl, METH_VARARGS, NULL},
     {"reply_data", reply_data, METH_VARARGS, NULL},
+    {"put_back", put_back, METH_VARARGS, NULL},
+    {"request_bytes", request_bytes, METH_NOARGS, NULL},
     {"current", get_current, METH_NOARGS, NULL},
     {"state", get_state, METH_NOARGS, NULL},
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 4 /* of what is answered: calls.py has the same, and both rise with each change */
+#define FORM 5 /* of what is answered: calls.py and _runs.c have the same, and all rise with each change */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
 from dfs.client.access_times import Policy
+from dfs.client.file.runs import Run
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.locks import ENDLESS, Lock, LockKind
@@ -51,6 +52,10 @@ class BackendFile(Protocol):
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         """A fast path for `write`. False: `write` has to be called."""
+        ...
+
+    def write_run(self, run: Run, caller: Credentials) -> bool:
+        """Let `run` answer writes, and take their data. False: it was not called."""
         ...
 
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:

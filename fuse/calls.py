@@ -16,9 +16,10 @@ from __future__ import annotations
 import errno
 import fcntl
 import logging
+import os
 import sys
 from collections.abc import Callable, Coroutine, Mapping
-from functools import partial
+from functools import cache, partial
 from itertools import count
 from types import CoroutineType, ModuleType
 from typing import TYPE_CHECKING, Any
@@ -47,12 +48,12 @@ WRITE_CACHE = 1 << 0  # FUSE_WRITE_CACHE: pages that were changed through a mapp
 STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 4  # version of the interface to `_calls`, which has the same number
+FORM = 5  # version of the interface to `_calls` and `_runs`, which have the same number
 
 
-def fitting(compiled: ModuleType) -> tuple[ModuleType | None, str]:
-    """The compiled part if it fits this source. Otherwise None, and the reason."""
-    if getattr(compiled, "FORM", 0) == FORM:
+def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:
+    """The compiled part if it and the others fit this source. Otherwise None, and the reason."""
+    if all(getattr(part, "FORM", 0) == FORM for part in (compiled, *others)):
         return compiled, ""
     return None, "fuse/_calls was built from an older source: scripts/quickstart builds it anew"
 
@@ -60,10 +61,11 @@ def fitting(compiled: ModuleType) -> tuple[ModuleType | None, str]:
 _calls: ModuleType | None
 try:
     from fuse import _calls as _compiled
+    from fuse import _runs
 except ImportError as _error:
     _calls, WHY_NOT = None, f"{_error}; install gcc and libfuse3-dev, then dfs anew"
 else:
-    _calls, WHY_NOT = fitting(_compiled)
+    _calls, WHY_NOT = fitting(_compiled, _runs)
 
 
 class Calls:
@@ -169,6 +171,35 @@ def _waits_for_lock(name: str, arguments: tuple[Any, ...]) -> bool:
     if name == "flock":
         return not arguments[3] & fcntl.LOCK_UN
     return name == "setlk" and arguments[3] != fcntl.F_UNLCK
+
+
+def never_block(device: int) -> None:
+    """Let a read return at once if the kernel has withdrawn the request, whose caller was killed.
+
+    pyfuse3 would end the mount then, so this needs the compiled part.
+    """
+    if _calls is not None and _calls.state()[0]:
+        os.set_blocking(device, False)
+
+
+def answer_run(
+    device: int,
+    pause_s: float,
+    writer: tuple[int, int, int, int, int],
+    limits: tuple[int, int, int, float],
+) -> tuple[list[tuple[int, bytes]], float, int, int, bytes]:
+    """Answer a run of writes: see `fuse.runs`."""
+    return _runs.answer(device, _memory_for_request(), pause_s, writer, limits)
+
+
+@cache
+def _memory_for_request() -> bytearray:
+    return bytearray(_compiled.request_bytes())
+
+
+def put_back(request: bytes) -> None:
+    """Have libfuse receive this request next, which was read from the device."""
+    _compiled.put_back(request)
 
 
 def pid_of_caller() -> int:

@@ -35,6 +35,12 @@ class FuseMeter:
                 handler = getattr(operations, name)
                 setattr(operations, name, self._around(handler, self._timings[name]))
 
+    def count_run(self, writes: int, questions: int) -> None:
+        """Count what a run has answered (`fuse.runs`), as requests that took no time."""
+        self._timings["write"].buckets[0] += writes
+        self._timings["getxattr"].buckets[0] += questions
+        self._errors["ENODATA"] += questions
+
     def _around(self, handler: Handler, timings: Timings) -> Handler:
         now, errors = self._clock.monotonic, self._errors
 

@@ -40,7 +40,7 @@ from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
 from fuse.backend import Backend
-from fuse.calls import Calls
+from fuse.calls import Calls, never_block
 from fuse.invalidation import MountedKernel
 from fuse.kernel_cache import KernelCache
 from fuse.memory import trim_when_idle
@@ -200,6 +200,7 @@ class Mounting:
         backend.access_times.of_directories = "nodiratime" not in place.kernel_options
         self.meter = FuseMeter(env, self.kernel_cache.cached_names)
         self.meter.watch(self.operations)
+        self.operations.writes.runs.on_answered = self.meter.count_run
         self._env = env
         self._config = config
         self._place = place
@@ -222,7 +223,9 @@ class Mounting:
         descriptor = self._kernel.descriptor = self._mount()
         if known is not None:
             self.operations.root.begin_unknown()
-        with waiter.installed(descriptor) as fast:
+        if descriptor is not None:
+            never_block(descriptor)
+        with waiter.installed(descriptor, self.operations.writes.runs) as fast:
             if fast is not None:
                 self._backend.locking.up_to_date = fast.until_read
             async with trio.open_nursery() as nursery:

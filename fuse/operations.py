@@ -47,19 +47,12 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace import acls, read_only
-from dfs.namespace.flags import APPEND, check_open
+from dfs.namespace.flags import check_open
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.runtime import Buffer
 from fuse import callers
 from fuse.backend import Backend, BackendFile
-from fuse.calls import (
-    fills_pages,
-    how_written,
-    inode_of_request,
-    owner_of_locks,
-    times_are_now,
-    writes_back,
-)
+from fuse.calls import fills_pages, inode_of_request, owner_of_locks, times_are_now
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
 from fuse.errors import handler, refusal
@@ -74,6 +67,7 @@ from fuse.root import Root
 from fuse.set_id_credentials import SetIdCredentials
 from fuse.space import MountSpace
 from fuse.task_dump import describe_tasks
+from fuse.writes import Writes
 from fuse.xattrs import CAPABILITY, SYNC_NAME, Xattrs
 
 log = logging.getLogger(__name__)
@@ -107,7 +101,7 @@ class Operations(pyfuse3.Operations):
         snapshots: bytes = b"",
     ) -> None:
         super().__init__()
-        self._sync, self._snapshots = sync, snapshots
+        self._snapshots = snapshots
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache)
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
@@ -127,8 +121,17 @@ class Operations(pyfuse3.Operations):
         self.waiting = Waiting()
         kernel_cache.restarts.request = self.waiting.current
         self._nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
-        self.writes_begun = 0
-        self.writes_ended = 0
+        self.writes = Writes(
+            self._pages, self._sizes, self._xattrs, self._credentials, self.waiting, sync=sync
+        )
+
+    @property
+    def writes_begun(self) -> int:
+        return self.writes.begun
+
+    @property
+    def writes_ended(self) -> int:
+        return self.writes.ended
 
     def init(self) -> None:
         """The session with the kernel has begun. Requests follow."""
@@ -457,58 +460,7 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
-        handle = self._handles.get(fh)
-        flags, writer = how_written(handle.flags)
-        if handle.file.attributes.flags & APPEND:
-            flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
-        writer = self._credentials.whole(handle.file.inode, writer)
-        from_mapping = None
-        try:
-            if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
-                self.writes_begun += 1
-                self.writes_ended += 1
-            else:
-                from_mapping = writes_back()  # only a handler's first step can ask
-                await self._write(handle, off, buf, flags, writer)
-        except (Failure, pyfuse3.FUSEError):
-            if not (handle.is_direct or (writes_back() if from_mapping is None else from_mapping)):
-                await self._pages.refused(handle.file.inode, off, len(buf))
-            raise
-        return len(buf)
-
-    def _is_plain(self, handle: Handle, flags: int) -> bool:
-        """Whether a write needs nothing but to be passed to the client."""
-        if self._sync or flags & (os.O_APPEND | os.O_DSYNC):
-            return False
-        if handle.is_direct and not self._xattrs.lacks_capability(handle.file.inode):
-            return False
-        return self._pages.may_be_ignored(handle)
-
-    @killable
-    async def _write(
-        self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None
-    ) -> None:
-        from_mapping = writes_back()
-        self.writes_begun += 1
-        self._sizes.begin_write(handle.file.inode)
-        try:
-            if handle.is_direct:
-                await self._xattrs.lose_capability(handle.file.inode)
-            if from_mapping:
-                await self._pages.write_back(handle, off, buf, writer)
-            else:
-                appends = bool(flags & os.O_APPEND)
-                await self._pages.write(handle, off, buf, writer, appends=appends)
-            if self._must_sync(handle, flags):
-                await handle.file.sync()
-        finally:
-            self._sizes.end_write(handle.file.inode)
-            self.writes_ended += 1
-
-    def _must_sync(self, handle: Handle, flags: int) -> bool:
-        """Whether the write has to be made durable here, because the kernel will not ask for it."""
-        wanted = bool(flags & os.O_DSYNC)  # O_SYNC contains this bit
-        return self._sync or (wanted and handle.is_direct)
+        return await self.writes.write(fh, self._handles.get(fh), off, buf)
 
     @handler
     @killable

@@ -9,8 +9,8 @@ again as soon as it is awake, and to sleep and be woken costs as much.
 The waiter replaces a private function of pyfuse3, which pyfuse3 looks up by name for each request.
 If that name is missing, the mount runs with pyfuse3's waiter.
 
-The read that follows blocks the whole event loop if there is nothing to read. So these rules must
-hold:
+The read that follows may block the whole event loop if there is nothing to read. So these rules
+must hold:
 1. Between the look that has found a request and the return of `wait` nothing is awaited.
 2. If a task leaves with a request and nobody watches the descriptor, one parked task is woken to
    watch it. Otherwise new requests would wait for the first task's handler.
@@ -20,9 +20,10 @@ hold:
 5. When the connection has ended (error condition on the descriptor, `end`, or pyfuse3 closing it),
    all tasks return. Otherwise pyfuse3's main would never return.
 
-One case remains, for every waiter. If a caller dies between the look and the read, the kernel
-withdraws its request, and the read blocks the event loop until the next request. pyfuse3's waiter
-leaves more time for that.
+If a caller dies between the look and the read, the kernel withdraws its request. The read then
+returns at once (`fuse.calls.never_block`), unless the compiled part is missing.
+
+When a run of small writes is due, it gets the requests first (`fuse.runs`).
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ from contextlib import contextmanager
 
 import pyfuse3
 import trio
+
+from fuse.runs import Runs
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +54,8 @@ _ENDED = select.POLLERR | select.POLLHUP | select.POLLNVAL
 class Waiter:
     """Gives the requests that arrive at one descriptor to the tasks that call `wait`."""
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, runs: Runs | None = None) -> None:
+        self._runs = runs or Runs(lambda handle, flags: False)
         self._descriptor = descriptor
         self._poll = select.poll()
         self._poll.register(descriptor, select.POLLIN)
@@ -76,6 +80,9 @@ class Waiter:
                 await trio.lowlevel.cancel_shielded_checkpoint()
                 continue
             if self._is_readable():
+                if self._runs.is_due and not self._run():
+                    continue
+                self._runs.requests += 1
                 self._since_yield += 1
                 self._hand_over()
                 return True
@@ -111,6 +118,15 @@ class Waiter:
             self.end()
             return False
         return True
+
+    def _run(self) -> bool:
+        """Let a run take requests. Returns whether one is left for this task."""
+        before = self._runs.writes
+        is_left = self._runs.answer(self._descriptor)
+        self._since_yield += 1 + self._runs.writes - before
+        if not is_left:
+            self._looks_on = 0  # the run has looked
+        return is_left
 
     def _hand_over(self) -> None:
         """Have another task watch the descriptor while the current one is busy."""
@@ -148,7 +164,7 @@ class Waiter:
 
 
 @contextmanager
-def installed(descriptor: int | None) -> Iterator[Waiter | None]:
+def installed(descriptor: int | None, runs: Runs | None = None) -> Iterator[Waiter | None]:
     """Make pyfuse3 wait through a `Waiter` of its descriptor.
 
     Yields None if that is not possible.
@@ -160,7 +176,7 @@ def installed(descriptor: int | None) -> Iterator[Waiter | None]:
         )
         yield None
         return
-    waiter = Waiter(descriptor)
+    waiter = Waiter(descriptor, runs)
     setattr(pyfuse3, STOCK_NAME, waiter.wait)
     try:
         yield waiter

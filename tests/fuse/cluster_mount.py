@@ -5,7 +5,7 @@ chunkservers run in this very process. Says "ready", then obeys lines of JSON:
 {"refuse": ["WriteChunk", ...], "errno": N} has every chunkserver refuse these requests from now on;
 "synced" answers the sizes of what is durable on every replica, by chunk; "written" the same of what
 is there at all; "failed" how many writes have failed for good, which takes more than one refusal.
-At its end it says what "synced" would have.
+"runs" answers how many writes were answered in runs. At its end it says what "synced" would have.
 """
 
 from __future__ import annotations
@@ -91,6 +91,7 @@ class Orders:
         """Of a `Mounting` that is being made."""
         original(*arguments)
         self._client = arguments[2]
+        self._runs = arguments[0].operations.writes.runs
 
     async def obey(self) -> None:
         received = bytearray()
@@ -107,6 +108,8 @@ class Orders:
             failure = Failure(Code.DISK, "refused to order", errno=order["errno"])
             self._doors.refuse(failure, *(getattr(chunks, kind) for kind in order["refuse"]))
             return None
+        if order == "runs":
+            return self._runs.writes
         if order == "failed":
             return self._client.shared.meter.write_errors
         return self._disks.sizes(synced=order == "synced")

@@ -144,6 +144,9 @@ class MemoryFile:
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         return False
 
+    def write_run(self, run: object, caller: Credentials) -> bool:
+        return False
+
     async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
         offset = self._client.stat(self.inode).size_bytes
         await self.write(offset, data)

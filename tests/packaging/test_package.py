@@ -42,7 +42,7 @@ test -f /usr/share/doc/dfs/docs/operate/operations.md
 test -f /usr/share/man/man1/dfs-mount.1.gz
 test -x /sbin/umount.fuse.dfs
 test -f /usr/share/bash-completion/completions/dfs
-/usr/lib/dfs/bin/python3 -c 'import fuse._calls, master.server, chunkserver.server'
+/usr/lib/dfs/bin/python3 -c 'import fuse._calls, fuse._runs, master.server, chunkserver.server'
 /usr/lib/dfs/bin/python3 -c 'import dfs.gateway.s3.process, dfs.gateway.web.process'
 /usr/lib/dfs/bin/python3 -c 'import PIL.Image, PIL._webp'
 units="master chunkserver s3 web notify linger mount@mnt-dfs"

@@ -20,6 +20,11 @@ class ByteBudget:
         self._on_shortage = on_shortage
         self._waiting: deque[tuple[int, trio.Event]] = deque()
 
+    @property
+    def free_bytes(self) -> int:
+        """How many bytes can be taken without passing a task that waits."""
+        return 0 if self._waiting else max(0, self.limit_bytes - self.taken_bytes)
+
     def try_take(self, size_bytes: int) -> bool:
         """Take bytes if they are free and no task waits for some."""
         if self._waiting or not self._fits(size_bytes):

@@ -21,6 +21,7 @@ import msgspec
 
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.file.inline_data import Fallocate
+from dfs.client.file.runs import RUN_S, Run, RunLimits
 from dfs.client.rows.local_changes import Extents
 from dfs.errors import os_failure
 from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES
@@ -65,7 +66,10 @@ class ChangingFile(KnownFile):
             return False
         try:
             slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
-            if not self._is_simple(offset, stop) or stop > self._shared.grid.bounds(slot)[1]:
+            start_max, stop_max = self._simple_range(self._look_at_once())
+            if offset > start_max or not offset < stop <= stop_max:
+                return False
+            if stop > self._shared.grid.bounds(slot)[1]:
                 return False
             if not self._writes.put_at_once(slot, offset, data, caller):
                 return False
@@ -75,19 +79,51 @@ class ChangingFile(KnownFile):
         self._shared.meter.written_bytes += len(data)
         return True
 
-    def _is_simple(self, start: int, stop: int) -> bool:
-        """Whether a write goes to chunks, and needs no quota reservation and no check for a gap.
+    def write_run(self, run: Run, caller: Credentials) -> bool:
+        """See `OpenFile.write_run`."""
+        shared = self._shared
+        if not shared.leases.begin_write(self.inode):
+            return False
+        try:
+            limits = self._run_limits()
+            if limits is None:
+                return False
+            pieces, written_s = run(limits)
+            parts = []
+            for offset, data in pieces:
+                shared.meter.written_bytes += len(data)
+                for slot, start, stop in shared.grid.pieces(offset, offset + len(data)):
+                    parts.append((slot, start, data[start - offset : stop - offset]))
+                    self._reader.written(slot, start, stop)
+            if parts:
+                self._writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
+            return True
+        finally:
+            shared.leases.end_write(self.inode)
 
-        Nor does it give the file a size that has to be announced.
+    def _run_limits(self) -> RunLimits | None:
+        """None also with set-id bits: they depend on more than a run knows of callers."""
+        shared, row = self._shared, self._look_at_once()
+        if row is None or row.mode & SET_ID_BITS or self._writes.is_paused:
+            return None
+        start_max, stop_max = self._simple_range(row)
+        if not stop_max:
+            return None
+        until_s = shared.env.clock.boottime() + min(RUN_S, shared.leases.left_s())
+        return RunLimits(start_max, stop_max, shared.dirty_budget.free_bytes, until_s)
+
+    def _simple_range(self, row: Attributes | None) -> tuple[int, int]:
+        """Return where a simple write begins and ends at the latest; zeros if none is simple.
+
+        It goes to chunks, and needs no quota reservation and no check for a gap. Nor does it give
+        the file a size that has to be announced.
         """
-        row, end = self._look_at_once(), self._writes.end
+        end = self._writes.end
         if row is None or not end or row.flags or row.quota or self._writing_small.locked():
-            return False
+            return 0, 0
         size = max(row.size_bytes, end)
-        if stop > size and self._shared.sizes.is_needed(self.inode):
-            return False
-        leaves_gap = start > size and not self._tail_is_clean
-        return start < stop <= FILE_MAX_BYTES and not leaves_gap
+        start_max = FILE_MAX_BYTES if self._tail_is_clean else size
+        return start_max, size if self._shared.sizes.is_needed(self.inode) else FILE_MAX_BYTES
 
     async def append(self, data: Buffer, caller: Credentials) -> int:
         """See `OpenFile.append`."""

@@ -10,6 +10,7 @@ import errno
 
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
+from dfs.client.file.runs import Run
 from dfs.client.file.state import FileState
 from dfs.client.file.write_errors import ErrorCursor
 from dfs.errors import os_failure
@@ -79,6 +80,15 @@ class OpenFile:
         """Like `write`, if that is simple and needs no waiting. False: nothing is done."""
         self._must_take_changes()
         return self._state.write_at_once(offset, data, caller or self._caller)
+
+    def write_run(self, run: Run, caller: Credentials) -> bool:
+        """Let `run` answer writes, and take their data. False: it was not called.
+
+        Errors are left for `write` to report.
+        """
+        if self._closed or not self._write or self._state.lost or self._errors.fails_write:
+            return False
+        return self._state.write_run(run, caller)
 
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
         """Take the data, which goes out later. Waits while buffers are full.

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property, partial
 
@@ -97,6 +97,11 @@ class WriteBack:
         return not (self._dirty or self._uncommitted) and self._committing_end is None
 
     @property
+    def is_paused(self) -> bool:
+        """Whether writers have to wait: see `paused`."""
+        return self._pausing.locked()
+
+    @property
     def has_deferred_size(self) -> bool:
         """Whether the masters would ask a chunk for the file's end if this client died."""
         return self._deferred_size.is_noted
@@ -144,12 +149,20 @@ class WriteBack:
         return True
 
     def _take(self, slot: int, start: int, data: Buffer, caller: Credentials) -> None:
-        charge, budget = len(data) + PIECE_OVERHEAD_BYTES, self._shared.dirty_budget
+        self._shared.dirty_budget.taken_bytes -= len(data) + PIECE_OVERHEAD_BYTES  # an estimate
+        self.put_answered(((slot, start, data),), caller, self._shared.leases.now_ns())
+
+    def put_answered(
+        self, parts: Iterable[tuple[int, int, Buffer]], caller: Credentials, written_ns: int
+    ) -> None:
+        """Take data for which the budget has room, while not paused. Each part is as for `put`."""
+        budget = self._shared.dirty_budget
         self._begin_change(caller)
-        budget.taken_bytes += self._dirty.put(slot, start, data) - charge
-        self._end = max(self._end, start + len(data))
-        self._written_bytes += len(data)
-        self.mtime_ns = self.written_ns = self._shared.leases.now_ns()
+        for slot, start, data in parts:
+            budget.taken_bytes += self._dirty.put(slot, start, data)
+            self._end = max(self._end, start + len(data))
+            self._written_bytes += len(data)
+        self.mtime_ns = self.written_ns = written_ns
         if 2 * budget.taken_bytes > budget.limit_bytes:
             self._dirty.make_all_due()
         self._pump()

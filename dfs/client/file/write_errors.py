@@ -56,6 +56,11 @@ class ErrorCursor:
         self._by_write = self._by_any = errors.count
         self._by_sync = errors.reported
 
+    @property
+    def fails_write(self) -> bool:
+        """Whether the next write has to report an error."""
+        return self._by_write < self._errors.count
+
     def before_write(self) -> None:
         if self._by_write < self._errors.count:
             self._by_write = self._errors.count

@@ -294,12 +294,13 @@ class Leases:
         """All inodes with changes that are not committed."""
         return tuple(inode for inode, state in self._states.items() if state.uncommitted)
 
-    def now_ns(self) -> int:
+    def now_ns(self, at_s: float = 0.0) -> int:
         """The time for a change: the leader's, as far as this client knows it.
 
         It goes back only if the masters' clocks were set back by more than `SET_BACK_NS`.
+        `at_s` is the boottime of a change that was answered a moment ago.
         """
-        self._last_ns = max(self._last_ns + 1, _in_ns(self._boottime()) + self._ahead_ns)
+        self._last_ns = max(self._last_ns + 1, _in_ns(at_s or self._boottime()) + self._ahead_ns)
         return self._last_ns
 
     @contextmanager

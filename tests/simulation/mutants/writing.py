@@ -8,6 +8,7 @@ from chunkserver.disk.store import Store
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_versions import Unsynced
 from dfs.client.file.dirty import DirtyBuffer
+from dfs.client.file.modification import ChangingFile
 from dfs.client.file.write_back import WriteBack
 from dfs.rpc import Pool
 from tests.simulation.mutants.kinds import mutant
@@ -55,6 +56,12 @@ def write_one_run_of_several(taps: Taps) -> None:
 
     taps.around(Store, "write_parts", write_parts)
     taps.around(Store, "write_at_once", write_parts)
+
+
+@mutant("blocks", "reads")
+def lose_the_end_of_a_run(taps: Taps) -> None:
+    """The last write that a run has answered does not reach the client's buffers."""
+    taps.edit(ChangingFile.write_run, "in pieces:", "in pieces[:-1]:")
 
 
 @mutant("losses", "stalls", seeds=12, faults=("lose_chunkserver",))

@@ -19,7 +19,13 @@ from dfs.messages.operations import Create, SetAttributes
 from tests.simulation import registers
 from tests.simulation.history import Op
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import loses_power, make_directory, pace, recorded
+from tests.simulation.workloads.common import (
+    loses_power,
+    make_directory,
+    pace,
+    recorded,
+    write_like_a_mount,
+)
 
 PER_SECOND = 3.0
 CUTS = 0.04  # of all operations
@@ -125,8 +131,8 @@ class Blocks:
         async with recorded(self._stage, who, WRITE, inode, tuple(offsets), value) as op:
             file = await client.open_file(inode, ROOT, write=True)
             try:
-                for offset in offsets:
-                    await file.write(offset, value * (SIZE // len(value)))
+                block = value * (SIZE // len(value))
+                await write_like_a_mount(self._stage, file, *((at, block) for at in offsets))
                 if sync:
                     await file.sync()
                     self._synced(session, inode)

@@ -7,12 +7,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from dfs.client import Client
+from dfs.client import Client, OpenFile
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeDirectory
 from master.state import queries
 from tests.simulation.history import Op
+from tests.simulation.run_twin import offer
 from tests.simulation.stage import Stage
 
 EXPIRES_S = 15.0  # sessions that live shorter than this may expire while a fault lasts
@@ -41,6 +42,16 @@ async def make_directory(client: Client, parent: int, name: bytes) -> int:
     made = await client.perform(MakeDirectory(parent, name, 0o755, ROOT))
     assert isinstance(made, Attributes)
     return made.inode
+
+
+async def write_like_a_mount(stage: Stage, file: OpenFile, *writes: tuple[int, bytes]) -> None:
+    """Write data at these offsets, in runs wherever the client permits them."""
+    while writes:
+        answered = offer(file, *writes)
+        stage.reach["writes.in_runs"] += answered
+        if not answered:
+            await file.write(*writes[0])
+        writes = writes[answered or 1 :]
 
 
 async def until_clean(stage: Stage) -> None:

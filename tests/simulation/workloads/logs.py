@@ -19,7 +19,13 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from tests.simulation.history import Op
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import loses_power, make_directory, pace, recorded
+from tests.simulation.workloads.common import (
+    loses_power,
+    make_directory,
+    pace,
+    recorded,
+    write_like_a_mount,
+)
 
 PER_SECOND = 4.0
 SIZES = (1, 3, 16, 17, 64, 1000)  # of a record, in units of 24 bytes
@@ -100,7 +106,7 @@ class Logs:
         record = b"%-15s%8d\n" % (log.name[:15], number) * chance.choice(SIZES)
         at = sum(map(len, log.records))
         log.records.append(record)
-        await file.write(at, record)
+        await write_like_a_mount(self._stage, file, (at, record))
         if (how := chance.random()) < 0.3 or syncs:
             await file.sync()
             log.synced = max(log.synced, number + 1)

@@ -31,7 +31,14 @@ from dfs.messages.snapshots import RemoveSnapshot, Snapshot
 from dfs.runtime import Env
 from tests.client.sparse import SparseBytes
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import BLACKOUTS, FULL_DISKS, make_directory, pace, recorded
+from tests.simulation.workloads.common import (
+    BLACKOUTS,
+    FULL_DISKS,
+    make_directory,
+    pace,
+    recorded,
+    write_like_a_mount,
+)
 
 PER_SECOND, ORDERS_PER_SECOND = 6.0, 1.0
 NAMES = (b"a", b"b", b"c")
@@ -355,7 +362,7 @@ class _Writer:
         data = self._chance.randbytes(self._chance.choice((32, 32, 3000)))
         story.files[name].write(at, data)
         moment = self._begin(story)
-        await file.write(at, data)
+        await write_like_a_mount(self._stage, file, (at, data))
         moment.ended_s = self._stage.now_s()
         return f"write {len(data)} at {at} of {name!r}"
 

@@ -18,7 +18,7 @@ from dfs.messages.operations import Create, SetAttributes
 from tests.client.sparse import SparseBytes
 from tests.simulation.history import Op
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import make_directory, pace, recorded
+from tests.simulation.workloads.common import make_directory, pace, recorded, write_like_a_mount
 
 PER_SECOND = 3.0
 FILES = 3
@@ -117,7 +117,7 @@ class Turns:
             offset = min(self._place(content, chance), content.size + AROUND)
             for data in self._data(chance):
                 done.append(f"write {len(data)} at {offset}")
-                await file.write(offset, data)
+                await write_like_a_mount(self._stage, file, (offset, data))
                 content.write(offset, data)
                 offset += len(data)
         if chance.random() < 0.3:

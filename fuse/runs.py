@@ -1,0 +1,97 @@
+"""Decides when small writes are answered in runs, by `fuse/_runs.c`.
+
+A run is due once a handle has had `STREAK` small writes, with no other request between them. So
+lone writes, small files and writes that are synced never pay for one. A run takes the following
+writes of that handle, with the same flags and caller. It also answers the kernel's question for
+`security.capability`, which precedes each write through the page cache.
+
+Invariants:
+- The mount and the client permit each run anew, in the step of the event loop in which it happens.
+- The client has the data before any other request is handled (`dfs.client.file.runs`).
+- The request that ends a run goes to libfuse in that step, too. So requests keep their order.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from dfs.client.file.runs import RunLimits
+from dfs.messages.common import Credentials
+from fuse import calls
+from fuse.handles import Handle
+
+SMALL_BYTES = 1 << 16  # as in `_runs.c`
+STREAK = 8
+# A run ends after so long without a request. With a single processor the program needs that time.
+PAUSE_S = 50e-6 if len(os.sched_getaffinity(0)) > 1 else 0.0
+
+
+class Writer(NamedTuple):
+    """What all writes of a run have in common."""
+
+    inode: int
+    handle: int
+    flags: int
+    uid: int
+    gid: int
+
+
+class Answered(NamedTuple):
+    """The outcome of a run."""
+
+    pieces: list[tuple[int, bytes]]  # offset and data
+    written_s: float  # boottime of the last write
+    writes: int
+    questions: int  # for `security.capability`
+    left: bytes  # the request that has ended it, which is read and not answered; b"" for none
+
+
+class Runs:
+    """The runs of one mount. `permits(handle, flags)`: whether only the client has a say in one."""
+
+    def __init__(self, permits: Callable[[Handle, int], bool]) -> None:
+        self._permits = permits
+        self.requests = 0  # that handlers have got: the waiter counts them
+        self.writes = 0  # that runs have answered
+        self.is_due = False
+        self.on_answered: Callable[[int, int], None] = lambda writes, questions: None
+        self._last: tuple[int, Handle, int, Credentials] | None = None
+        self._last_request = self._streak = 0
+        self._is_left = False
+
+    def note(self, number: int, handle: Handle, flags: int, caller: Credentials) -> None:
+        """A program's small write has come to the handler. `number` is that of the handle."""
+        follows = self.requests - self._last_request <= (1 if handle.is_direct else 2)
+        is_same = self._last is not None and self._last[0] == number
+        self._streak = self._streak + 1 if follows and is_same else 1
+        self._last, self._last_request = (number, handle, flags, caller), self.requests
+        self.is_due = self._streak >= STREAK
+
+    def answer(self, device: int) -> bool:
+        """Carry out the run that is due, while a request waits at the device.
+
+        Returns whether libfuse has to receive a request now.
+        """
+        assert self._last is not None
+        number, handle, flags, caller = self._last
+        writer = Writer(handle.file.inode, number, flags, caller.uid, caller.gid)
+        run = partial(self._run, device, writer)
+        if self._permits(handle, flags) and handle.file.write_run(run, caller):
+            return self._is_left
+        self.is_due, self._streak = False, 0
+        return True
+
+    def _run(
+        self, device: int, writer: Writer, limits: RunLimits
+    ) -> tuple[list[tuple[int, bytes]], float]:
+        answered = Answered(*calls.answer_run(device, PAUSE_S, writer, limits))
+        self._is_left = bool(answered.left)
+        if answered.left:
+            calls.put_back(answered.left)
+        self.is_due = bool(answered.writes or answered.questions) and not answered.left
+        self.writes += answered.writes
+        self.on_answered(answered.writes, answered.questions)
+        return answered.pieces, answered.written_s

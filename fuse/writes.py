@@ -1,0 +1,101 @@
+"""Chooses the way of each write from the kernel to the client.
+
+A plain write is passed on at once, and many small ones in a row are left to `fuse.runs`. All others
+may wait: for the client, for the kernel's pages (`fuse.pages`), or for a sync.
+"""
+
+from __future__ import annotations
+
+import os
+
+import pyfuse3
+
+from dfs.errors import Failure
+from dfs.messages.common import ROOT, Credentials
+from dfs.namespace.flags import APPEND
+from fuse.calls import how_written, writes_back
+from fuse.handles import Handle
+from fuse.killed_callers import Waiting, killable
+from fuse.pages import Pages
+from fuse.runs import SMALL_BYTES, Runs
+from fuse.set_id_credentials import SetIdCredentials
+from fuse.sizes import Sizes
+from fuse.xattrs import Xattrs
+
+
+class Writes:
+    """The writes of one mount. With `sync` each is durable when it is answered."""
+
+    def __init__(
+        self,
+        pages: Pages,
+        sizes: Sizes,
+        xattrs: Xattrs,
+        credentials: SetIdCredentials,
+        waiting: Waiting,
+        *,
+        sync: bool,
+    ) -> None:
+        self._pages, self._sizes, self._xattrs = pages, sizes, xattrs
+        self._credentials, self.waiting, self._sync = credentials, waiting, sync
+        self.runs = Runs(self._permits_run)
+        self.begun = self.ended = 0  # outside of runs
+
+    async def write(self, number: int, handle: Handle, off: int, buf: bytes) -> int:
+        """Write to the handle with that number. Call it in the first step of the handler."""
+        flags, writer = how_written(handle.flags)
+        if handle.file.attributes.flags & APPEND:
+            flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
+        if len(buf) < SMALL_BYTES and writer is not None and writer is not ROOT:
+            self.runs.note(number, handle, flags, writer)
+        writer = self._credentials.whole(handle.file.inode, writer)
+        from_mapping = None
+        try:
+            if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
+                self.begun += 1
+                self.ended += 1
+            else:
+                from_mapping = writes_back()  # only a handler's first step can ask
+                await self._write(handle, off, buf, flags, writer)
+        except (Failure, pyfuse3.FUSEError):
+            if not (handle.is_direct or (writes_back() if from_mapping is None else from_mapping)):
+                await self._pages.refused(handle.file.inode, off, len(buf))
+            raise
+        return len(buf)
+
+    def _is_plain(self, handle: Handle, flags: int) -> bool:
+        """Whether a write needs nothing but to be passed to the client."""
+        if self._sync or flags & (os.O_APPEND | os.O_DSYNC):
+            return False
+        if handle.is_direct and not self._xattrs.lacks_capability(handle.file.inode):
+            return False
+        return self._pages.may_be_ignored(handle)
+
+    def _permits_run(self, handle: Handle, flags: int) -> bool:
+        return self._is_plain(handle, flags) and self._xattrs.lacks_capability(handle.file.inode)
+
+    @killable
+    async def _write(
+        self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None
+    ) -> None:
+        from_mapping = writes_back()
+        self.begun += 1
+        self._sizes.begin_write(handle.file.inode)
+        try:
+            if handle.is_direct:
+                await self._xattrs.lose_capability(handle.file.inode)
+            if from_mapping:
+                await self._pages.write_back(handle, off, buf, writer)
+            else:
+                appends = bool(flags & os.O_APPEND)
+                await self._pages.write(handle, off, buf, writer, appends=appends)
+            if self._must_sync(handle, flags):
+                await handle.file.sync()
+        finally:
+            self._sizes.end_write(handle.file.inode)
+            self.ended += 1
+
+    def _must_sync(self, handle: Handle, flags: int) -> bool:
+        """Whether the write has to be made durable here, because the kernel will not ask for it."""
+        wanted = bool(flags & os.O_DSYNC)  # O_SYNC contains this bit
+        return self._sync or (wanted and handle.is_direct)
