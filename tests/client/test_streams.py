@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import sys
 from pathlib import Path
 
 from dfs.config import ChunkserverLimits, ClientLimits
@@ -47,3 +49,21 @@ def test_only_simple_writes_are_taken_at_once(tmp_path: Path) -> None:
             assert await s.content(file) == pattern(100_000) + b"end"
 
     play(tmp_path, main)
+
+
+def test_data_that_was_sent_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
+    """It counts objects and not bytes, so a stream would leave hundreds of MiB to it."""
+
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            file, data = await create(client), pattern(MIB)
+            references = sys.getrefcount(data)
+            gc.disable()
+            try:
+                await file.write(0, data)
+                await file.sync()
+                assert sys.getrefcount(data) == references
+            finally:
+                gc.enable()
+
+    play(tmp_path, main, masters=1)

@@ -221,6 +221,7 @@ class ChunkWriter:
                     self._locations.took(location, request.taken)
             return location
         finally:
+            request.send = _nothing  # they refer to each other, which would keep the data alive
             self._shared.stalls.over(request)
             self._hopeless.pop(request.index, None)
             if request.change is not None:
