@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from random import Random
 
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.packet import Grid, Packet
 from dfs.client.file.dirty import PIECE_OVERHEAD_BYTES, DirtyBuffer
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -88,6 +90,27 @@ def test_large_bytes_are_sent_as_they_came() -> None:
     buffer.put(0, 0, whole)
     (packet,) = send(buffer)
     assert packet.buffers[0] is whole
+
+
+def test_only_the_block_that_two_writes_share_is_copied() -> None:
+    buffer, most = DirtyBuffer(GRID), bytes(2 * BLOCK_BYTES - 48)
+    buffer.put(0, 0, most)
+    buffer.put(0, len(most), bytes(48))
+    (packet,) = send(buffer)
+    assert [memoryview(part).obj is most for part in packet.buffers] == [True, False]
+
+
+@given(st.lists(st.sampled_from([1, 48, BLOCK_BYTES - 1, BLOCK_BYTES, 150_000]), min_size=2))
+def test_checksums_do_not_depend_on_how_the_data_was_written(lengths: list[int]) -> None:
+    buffer, start, whole = DirtyBuffer(Grid(CHUNK_BYTES)), lengths[0], b""
+    for number, length in enumerate(lengths[1:]):
+        data = Random(number).randbytes(length)
+        buffer.put(0, start + len(whole), data)
+        whole += data
+    buffer.make_all_due()
+    (packet,) = send(buffer)
+    assert payload(packet) == whole
+    assert packet.checksums() == piece_checksums(whole, start)
 
 
 def test_a_reader_of_unsent_data_does_not_stop_the_writer() -> None:

@@ -317,12 +317,31 @@ def _runs(pieces: list[Piece]) -> Iterator[list[Piece]]:
 
 def _packet(number: int, index: int, slot: _Slot, run: list[Piece]) -> Packet:
     length = run[-1].stop - run[0].start
-    buffers: tuple[Buffer, ...] = tuple(p.data for p in run)
-    if any(p.start % BLOCK_BYTES for p in run[1:]):
-        buffers = (b"".join(buffers),)  # so that every checksummed block lies in one buffer
+    buffers = (run[0].data,) if len(run) == 1 else tuple(_in_whole_blocks(run))
     charge = length + PIECE_OVERHEAD_BYTES * len(run)
     start, newest = run[0].start, slot.newest
     return Packet(number, index, start, length, buffers, slot.oldest, charge, newest=newest)
+
+
+def _in_whole_blocks(run: list[Piece]) -> Iterator[Buffer]:
+    """Yield the data so that each checksummed block lies in one buffer.
+
+    Only blocks that several pieces share are copied. There mostly is one: the kernel splits a write
+    of 1 MiB unless the program's memory begins with a page.
+    """
+    edges: list[memoryview] = []
+    for piece in run:
+        view = memoryview(piece.data)
+        first, last = -piece.start % BLOCK_BYTES, len(view) - piece.stop % BLOCK_BYTES
+        if first >= last:
+            edges.append(view)
+            continue
+        if joined := b"".join([*edges, view[:first]]):
+            yield joined
+        yield view[first:last]
+        edges = [view[last:]]
+    if joined := b"".join(edges):
+        yield joined
 
 
 def _clip(found: list[Piece], at: int, data: Buffer, low: int, high: int) -> None:
