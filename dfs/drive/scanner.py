@@ -62,7 +62,10 @@ class Scanner:
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
 
     def hint(self, paths: Iterable[bytes]) -> None:
-        """Take the paths of events. The path b"" means that any name may have changed."""
+        """Take the paths of events. The path b"" means that any name may have changed.
+
+        Any other path also has its folder listed, for new and missing names.
+        """
         now = self._env.clock.monotonic()
         for path in paths:
             node = self._tree.get(place := self._nearest(path))

@@ -59,7 +59,7 @@ def test_watches_follow_folders_that_change_between_two_reads(top, changed) -> N
     (top / "a").rename(top / "c")
     (top / "c/b/new/inner").mkdir(parents=True)
     (top / "a/b").mkdir(parents=True)
-    assert {b"a", b"c"} <= changed()
+    assert {b"a", b"c", b"a/b/.", b"c/b/new/inner/."} <= changed()
     paths = {b"a/b/one", b"c/b/two", b"c/b/new/inner/\xff"}
     for path in paths:
         (top / os.fsdecode(path)).touch()
@@ -72,7 +72,7 @@ def test_a_folder_is_watched_only_while_it_is_inside(top, changed) -> None:
     (away / "b/file").touch()
     assert changed() == set()
     away.rename(top / "back")
-    assert changed() == {b"back"}
+    assert changed() == {b"back", b"back/.", b"back/b/."}
     (top / "back/b/file").unlink()
     assert changed() == {b"back/b/file"}
 

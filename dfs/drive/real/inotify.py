@@ -4,8 +4,8 @@ watchfiles, which serves other systems, also subscribes to every open of a file,
 out the client's own directory. So the client's own work would wake its thread several times for
 each file. Here events collect in the kernel, and are read together.
 
-Invariant: a directory is watched before it is listed, and before its own event is passed on. So
-whatever appears in it is either found by the scan of that directory, or is an event.
+Invariant: once a new directory is watched, "DIRECTORY/." is passed on. The scanner may have listed
+it before, and then lists it again. So whatever appears in it is either listed, or is an event.
 """
 
 from __future__ import annotations
@@ -58,20 +58,22 @@ class _Watches:
         self._poll = select.poll()
         self._poll.register(self._descriptor, select.POLLIN)
         self._prefixes: dict[int, bytes] = {}  # each ends with a slash, except the top's
-        self.has_overflowed = False
+        self.has_overflowed = self._has_unreadable = False
 
-    def add(self, path: bytes) -> None:
-        """Watch a directory and all below it. Watches that exist get their present paths."""
-        waiting = [path]
-        while waiting:
+    def add(self, top: bytes) -> list[bytes]:
+        """Watch a directory and all below it, and return them. Old watches get their new paths."""
+        found = [top]
+        for path in found:
             try:
-                waiting += self._add_one(path := waiting.pop())
+                found += self._add_one(path)
             except OSError as error:
+                self._has_unreadable |= isinstance(error, PermissionError)
                 if error.errno == errno.ENOSPC:
                     raise OSError(errno.ENOSPC, _NO_WATCHES) from None
                 # Otherwise it is gone or unreadable, which the scanner finds out by itself.
                 if not path or error.errno in (errno.ENOMEM, errno.EMFILE, errno.ENFILE):
                     raise
+        return found
 
     def _add_one(self, path: bytes) -> list[bytes]:
         """Returns the subdirectories."""
@@ -96,23 +98,23 @@ class _Watches:
                 paths[path := self._prefixes[watch] + name] = None
                 if mask & _ISDIR and mask & _MOVED_FROM:
                     left.add(path)
-                elif mask & _ISDIR and not mask & _DELETE:  # or it may have become readable
+                elif mask & _ISDIR and mask & (_CREATE | _MOVED_TO | _ATTRIB * self._has_unreadable):
                     come[path] = None
-        self._follow(left, come)
-        return [path for path in paths if path != OWN]
+        added = [path + b"/." for path in self._follow(left, come)]
+        return [path for path in (*paths, *added) if path.partition(b"/")[0] != OWN]
 
-    def _follow(self, left: set[bytes], come: dict[bytes, None]) -> None:
-        """Adapt the watches to the directories that have lost, and got, these paths."""
+    def _follow(self, left: set[bytes], come: dict[bytes, None]) -> list[bytes]:
+        """Adapt to the directories that have lost, and got, these paths. Returns as `add`."""
         known = self._prefixes.items() if left else ()
         moved = [watch for watch, prefix in known if not left.isdisjoint(_above(prefix))]
         for watch in moved:
             del self._prefixes[watch]
-        for path in come:
-            if come.keys().isdisjoint(_above(path)):
-                self.add(path)
+        tops = (path for path in come if come.keys().isdisjoint(_above(path)))
+        added = [path for top in tops for path in self.add(top)]
         for watch in moved:
             if watch not in self._prefixes:
                 self._libc.inotify_rm_watch(self._descriptor, watch)
+        return added
 
     def close(self) -> None:
         os.close(self._descriptor)
