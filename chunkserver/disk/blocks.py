@@ -87,7 +87,8 @@ class Blocks:
         view = memoryview(allocate(stop - start))
         if not self._fill(view, start, cached):
             return None
-        packed = bytearray(self._packed(first, last + 1))
+        is_part_of_block = first == last and end - offset < stop - start  # `_edge` has its checksum
+        packed = bytearray(ENTRY_BYTES if is_part_of_block else self._packed(first, last + 1))
         if end < stop:
             self._edge(view, packed, start, last, max(offset, last * BLOCK_BYTES), end)
         if offset > start and not (first == last and end < stop):

@@ -34,7 +34,11 @@ class BufferPool:
         """Return a buffer of at least that length, with arbitrary contents."""
         size = max(_SMALLEST_BYTES, 1 << (length_bytes - 1).bit_length())
         idle = self._idle.get(size)
-        return idle.pop() if idle else bytearray(size)
+        if idle:
+            return idle.pop()
+        if self.idle_bytes + size > self._limit_bytes:  # other sizes must not keep this one out
+            self._idle = {}
+        return bytearray(size)
 
     def lend(self, length_bytes: int) -> memoryview:
         """Return a buffer of that length, with arbitrary contents, that comes back by itself.

@@ -400,7 +400,8 @@ class Connection:
             if inbox.end - inbox.start < PREFIX_BYTES:
                 await inbox.need(PREFIX_BYTES)
             prefix = frame.parse(inbox.data, inbox.start, limits)
-            outbox.corked = True
+            frame_bytes = PREFIX_BYTES + prefix.header_bytes + prefix.payload_bytes
+            outbox.corked |= inbox.end - inbox.start > frame_bytes  # more answers will follow
             kind = prefix.kind
             if kind is Kind.REPLY:
                 await self._receive_reply(prefix)
@@ -423,8 +424,8 @@ class Connection:
         return header
 
     async def _receive_reply(self, prefix: Prefix) -> None:
-        call = self._calls.find(prefix.request_id)
         header = await self._header(prefix)
+        call = self._calls.find(prefix.request_id)
         try:
             message = codec.decode(header)
         except codec.UnknownMessageError as failure:
@@ -455,6 +456,9 @@ class Connection:
             text = f"an answer of {count} bytes where {len(call.into)} were expected"
             await self._unusable(prefix, Failure(Code.BAD_MESSAGE, text))
             return None
+        if count <= self._inbox.end - self._inbox.start:
+            destination[:] = self._inbox.take(count)
+            return destination
 
         def is_wanted() -> bool:
             self._calls.receives(call, self._clock.monotonic())
@@ -494,7 +498,6 @@ class Connection:
             buffer = await self._service.borrow(count)
             payload = memoryview(buffer)[:count]
             await inbox.fill(payload, _always)
-            self._outbox.corked = True
         self._service.dispatch(prefix.request_id, message, payload, buffer)
 
     async def _receive_control(self, prefix: Prefix) -> None:

@@ -11,7 +11,7 @@ the same time on a payload, whatever its size.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -52,7 +52,8 @@ class Inbox:
             self.before_receive()
             if self._is_dry or self._burst == _BURST:
                 await self._wait()
-            self.end += self._receive(self._view[self.end :] if self.end else self._view)
+            free = self._view[self.end :] if self.end else self._view
+            self.end += self._count(self._stream.recv_nowait(free), free)
 
     def take(self, count: int) -> memoryview:
         """Take the next `count` available bytes.
@@ -69,7 +70,7 @@ class Inbox:
         If `wanted` returns False, the destination is no longer written, the remaining bytes are
         skipped, and the result is False. Whoever changes what it returns has to call `interrupt`.
         """
-        filled = min(self.end - self.start, len(destination)) if wanted() else 0
+        filled = min(self.end - self.start, len(destination))
         destination[:filled] = self.take(filled)
         while filled < len(destination):
             self.before_receive()
@@ -83,7 +84,7 @@ class Inbox:
                 filled += self._count(await self._threaded.recv_in_thread(rest), rest)
                 self._burst = 0
             else:
-                filled += self._receive(rest)
+                filled += self._count(self._stream.recv_nowait(rest), rest)
         return True
 
     def interrupt(self) -> None:
@@ -104,11 +105,8 @@ class Inbox:
         self.data[:count] = self.data[self.start : self.end]
         self.start, self.end = 0, count
 
-    def _receive(self, destination: memoryview) -> int:
-        """Do one system call and return the number of bytes received. Raises EOFError."""
-        return self._count(self._stream.recv_nowait(destination), destination)
-
     def _count(self, got: int | None, destination: memoryview) -> int:
+        """Return the number of bytes that a receive has brought. Raises EOFError."""
         if got is None:
             self._is_dry = True
             return 0
@@ -119,10 +117,7 @@ class Inbox:
         self._is_dry = got < len(destination)
         return got
 
-    async def _wait(self) -> None:
+    def _wait(self) -> Awaitable[None]:
         """Wait for more data, or after a burst only let other tasks run."""
-        if self._is_dry:
-            await self._stream.wait_readable()
-        else:
-            await trio.lowlevel.checkpoint()
         self._burst = 0
+        return self._stream.wait_readable() if self._is_dry else trio.lowlevel.checkpoint()

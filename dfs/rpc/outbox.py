@@ -22,6 +22,7 @@ import trio
 from dfs.runtime.network import Buffer, Stream, remaining
 
 _BATCH_BUFFERS = 256  # per vectored send
+_LARGE_BYTES = 128 << 10  # such a frame is not corked: it is in the processor's cache now
 _BURST = 16  # sends in a row without waiting, before other tasks may run
 
 
@@ -72,21 +73,19 @@ class Outbox:
         With `later` the writer task sends it, together with the frames of other tasks. Raises
         OSError when the stream is broken.
         """
-        outgoing = Outgoing(buffers, size_bytes, on_sent)
-        if self._closed:
-            _finish(outgoing)
+        sent = size_bytes  # a frame that will never be sent needs its buffers no longer, either
+        try:
+            if not self._closed:
+                waits = self._queue or later or (self.corked and size_bytes < _LARGE_BYTES)
+                sent = 0 if waits else self._stream.send_nowait(buffers)
+        finally:
+            if sent == size_bytes and on_sent is not None:
+                on_sent()
+        if sent == size_bytes:
             return None
-        if not (self._queue or self.corked or later):
-            try:
-                sent = self._stream.send_nowait(buffers)
-            except OSError:
-                _finish(outgoing)
-                raise
-            if sent == size_bytes:
-                _finish(outgoing)
-                return None
-            if sent:
-                _shorten(outgoing, sent)
+        outgoing = Outgoing(buffers, size_bytes, on_sent)
+        if sent:
+            _shorten(outgoing, sent)
         self._queue.append(outgoing)
         self.queued_bytes += outgoing.size_bytes
         if self._work and not self.corked:

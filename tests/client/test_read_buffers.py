@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from dfs.client.chunks import reader
 from dfs.config import ClientLimits
+from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.rpc.buffers import BufferPool
@@ -50,6 +52,21 @@ def test_a_mount_drops_what_a_stream_has_passed(tmp_path) -> None:
 def test_a_client_without_a_kernel_keeps_a_file_that_fits(tmp_path) -> None:
     async def main(s: Scene) -> None:
         assert await stream(s, s.command) == len(DATA)
+
+    play(tmp_path, main)
+
+
+def test_reads_of_many_packets_fetch_each_once(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.mount(limits=replace(LIMITS, read_ahead_bytes=MIB)) as client:
+            file = await create(client)
+            await file.write(0, DATA)
+            await file.flush()
+            for at in range(0, len(DATA), MIB):
+                await file.read(at, MIB)
+                await s.clock.sleep(0.1)
+            assert s.doors.count(ReadChunk) == len(DATA) // PACKET
+            await file.close()
 
     play(tmp_path, main)
 

@@ -35,3 +35,10 @@ def test_the_pool_keeps_no_more_than_its_limit_of_collected_buffers() -> None:
 def test_a_buffer_is_no_larger_than_its_view() -> None:
     for size in (0, 1, 4096, MIB - 1, MIB, MIB + 1):
         assert len(BufferPool(MIB).lend(size).obj) == size
+
+
+def test_idle_buffers_make_way_for_the_size_that_is_in_use() -> None:
+    pool = BufferPool(MIB)
+    pool.give_back(pool.take(MIB // 2))
+    pool.lend(MIB)[:4] = b"used"
+    assert pool.lend(MIB)[:4] == b"used"

@@ -47,7 +47,7 @@ class ChunkReader:
         """Return exactly that range of a chunk, which must lie within the file. Raises EIO."""
         backoff, lasting = None, 0
         while True:
-            location = await self._locations.for_read(index)
+            location = self._locations.known(index) or await self._locations.for_read(index)
             if location is None:
                 return bytes(length_bytes)
             answer = await self._read_once(location, offset, length_bytes)
@@ -74,16 +74,19 @@ class ChunkReader:
         stop = offset + length_bytes
         if location.cut_bytes is not None:
             stop = min(stop, location.cut_bytes)
+        elif length_bytes and not location.bases:
+            return await self._read_part(offset, stop, 0, location)
         found: list[Buffer] = []
         for part in overlays.parts(location, offset, stop) if offset < stop else ():
-            answer = await self._read_part(part)
+            answer = await self._read_part(*part)
             if isinstance(answer, Failure) or len(answer) == length_bytes:
                 return answer
             found.append(answer)
         return b"".join(found).ljust(length_bytes, b"\0")
 
-    async def _read_part(self, part: overlays.Part) -> Buffer | Failure:
-        start, stop, number, source = part
+    async def _read_part(
+        self, start: int, stop: int, number: int, source: ChunkLocation
+    ) -> Buffer | Failure:
         if self._locations.is_fresh(source):
             return bytes(stop - start)
         found = None

@@ -83,11 +83,10 @@ class FileReader:
     async def read(self, ahead: ReadAhead, start: int, stop: int, size_bytes: int) -> Buffer:
         """Return bytes [start, stop) of a file that has `size_bytes`. Raises Failure."""
         self._read_ahead(ahead, start, stop, size_bytes)
-        parts = [
-            await self._piece(slot, low, high)
-            for slot, low, high in self._shared.grid.pieces(start, stop)
-        ]
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        grid = self._shared.grid
+        if (slot := grid.slot_at(start)) == grid.slot_at(stop - 1):
+            return await self._piece(slot, start, stop)
+        return b"".join([await self._piece(*piece) for piece in grid.pieces(start, stop)])
 
     def read_at_once(
         self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
@@ -155,7 +154,7 @@ class FileReader:
         over = self._overlay(start, stop)
         if over and len(over[-1].data) == stop - start:
             return over[-1].data
-        if _covers(over, start, stop):
+        if over and _covers(over, start, stop):
             return _overlaid(bytearray(stop - start), over, start)
         fetch = self._fetches.get(slot)
         if fetch is not None and fetch.start <= start and stop <= fetch.stop:
@@ -195,8 +194,9 @@ class FileReader:
         """
         shared, grid = self._shared, self._shared.grid
         if shared.hard or size_bytes > shared.limits.cache_bytes:
-            for slot in range(grid.slot_at(start), grid.slot_at(stop)):
-                shared.cache.drop_slot(self._inode, slot - NEAR_SLOTS)
+            first = grid.slot_at(start)
+            for passed in range(grid.slot_at(stop) - first):  # as many as this read will pass
+                shared.cache.drop_slot(self._inode, first - NEAR_SLOTS - passed)
 
     async def _load(self, index: int, offset: int, length_bytes: int) -> None:
         """A replica on this machine is read ahead into the page cache, not into this process."""

@@ -58,13 +58,14 @@ class FileState(ChangingFile):
         there would be zeros that nobody has written: then it is read again.
         """
         for _ in range(READ_ROUNDS):
-            size_bytes = await self.size()
+            row = self._look_at_once() or await self._look()
+            size_bytes = max(row.size_bytes, self._writes.end)
             invalidations = self._invalidations
             self.must_not_be_lost()
             data = await self._read(
                 ahead, offset, min(offset + length_bytes, size_bytes), size_bytes
             )
-            if len(data):
+            if len(data) and self._look_at_once() is None:
                 await self._look()
             if invalidations == self._invalidations:
                 break
@@ -92,7 +93,7 @@ class FileState(ChangingFile):
         if small is not None:
             return small[start:stop].ljust(stop - start, b"\0")
         data = await self._reader.read(ahead, start, stop, size_bytes)
-        return data if isinstance(data, bytes | memoryview) else memoryview(data)
+        return memoryview(data) if isinstance(data, bytearray) else data
 
     async def clear(self, request: Fallocate) -> None:
         """fallocate(2): see `OpenFile.clear`.

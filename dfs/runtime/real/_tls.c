@@ -345,7 +345,7 @@ static PyObject *session_end_fill(Session *self, PyObject *nothing)
     stop_fill(self);
     if (self->socket >= 0)
         eventfd_read(self->fill.event, &ignored);
-    size_t count = self->fill.buffer.obj ? self->fill.done_bytes : 0;
+    size_t count = self->fill.buffer.obj && self->socket >= 0 ? self->fill.done_bytes : 0;
     PyBuffer_Release(&self->fill.buffer);
     return received(self, count);
 }
