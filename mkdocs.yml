@@ -33,6 +33,7 @@ nav:
       - use/sftp-smb-nfs.md
   - Operate:
       - operate/install.md
+      - operate/large-machines.md
       - operate/configuration.md
       - operate/web.md
       - operate/accounts.md

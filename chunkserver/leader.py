@@ -327,6 +327,7 @@ class ControlConnection:
             epochs,
             OURS,
             self._board.setup,
+            config.machine,
         )
         sent_at = self._env.clock.boottime()
         answer: Registered = await self._call(connection, message)

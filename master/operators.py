@@ -393,9 +393,10 @@ def why_stuck(assessment: Assessment, fleet: Fleet, stranded: int = 0) -> str:
         text = f"{waiting} chunks are on failed disks alone, from which nothing is copied"
         return f"{text}: start servers that have other copies, or try those disks with a new start"
     takers = sum(view.takes for view in fleet.values())
+    rule = ", and a machine gets one copy" * any(view.machine for view in fleet.values())
     return (
         f"{waiting or stranded} chunks wait, and no further chunkserver can take them:"
-        f" {takers} of {len(fleet)} take new replicas"
+        f" {takers} of {len(fleet)} take new replicas{rule}"
     )
 
 

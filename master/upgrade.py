@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -66,6 +67,8 @@ class Upgrade:
             log.info("%s: the level does not rise yet: %s", self._env.name, failure.message)
             return False
         log.info("%s: all nodes know level %d: the state has it now", self._env.name, level)
+        with suppress(Failure):  # then they are stored when their servers register again
+            await self._chunkservers.machines.store_names()
         return True
 
     # -- nodes that do not know the next level

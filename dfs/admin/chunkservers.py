@@ -7,7 +7,7 @@ periods). An older leader does not send the latter; then all servers count as in
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -193,6 +193,16 @@ def find_disk(server: Chunkserver, path: str) -> Disk:
     raise Failure(Code.CONFIG, f"{server.name} has no disk {path}; it has: {known}")
 
 
+def count_machines(servers: Iterable[ServerStatus]) -> int:
+    """Return how many copies of a chunk these servers can hold."""
+    return len({server.machine or server.id for server in servers})
+
+
+def unit_of(servers: Iterable[ServerStatus]) -> str:
+    """Return the word for what `count_machines` counts in this cluster."""
+    return "machine" if any(server.machine for server in servers) else "chunkserver"
+
+
 def server_table(servers: Sequence[Chunkserver]) -> list[str]:
     """Return a table with a line for each server."""
     rows = [["id", "address", "zone", "state", "chunks", "used", "free", "use", "disks", "version"]]
@@ -216,9 +226,11 @@ def server_table(servers: Sequence[Chunkserver]) -> list[str]:
                 printable(server.version or "-"),
             ]
         )
-    if any(server.tier for server in servers):
-        tiers = ["tier", *(printable(server.tier or "-") for server in servers)]
-        rows = [[*row, tier] for row, tier in zip(rows, tiers, strict=True)]
+    optional = {"tier": [s.tier for s in servers], "machine": [s.status.machine for s in servers]}
+    for head, names in optional.items():
+        if any(names):
+            column = [head, *(printable(name or "-") for name in names)]
+            rows = [[*row, cell] for row, cell in zip(rows, column, strict=True)]
     return formatting.table(rows, right=frozenset({4, 5, 6, 7}))
 
 
@@ -265,6 +277,7 @@ def as_dict(server: Chunkserver) -> dict[str, Any]:
         "address": server.status.address,
         "zone": server.status.zone,
         "tier": server.tier or None,
+        "machine": server.status.machine or None,
         "alive": server.alive,
         "problem": server.status.problem,
         "awaited": server.awaited,

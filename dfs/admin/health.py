@@ -77,12 +77,13 @@ def _writing(status: ClusterStatus) -> Iterator[Finding]:
             yield Finding(State.DEGRADED, "SERVER_REFUSED", text)
     if status.gathering or not status.min_copies:
         return
-    able = sum(any(d.healthy and d.free_bytes for d in s.disks) for s in status.servers)
+    with_space = (s for s in status.servers if any(d.healthy and d.free_bytes for d in s.disks))
+    able, unit = chunkservers.count_machines(with_space), chunkservers.unit_of(status.servers)
     if not status.servers:
         text = "no chunkserver has registered yet: only names and small files can be written"
         yield Finding(State.SAFE, "NO_CHUNKSERVERS", text)
     elif able < status.min_copies:
-        text = f"data cannot be written: it needs {counted(status.min_copies, 'chunkserver')} with"
+        text = f"data cannot be written: it needs {counted(status.min_copies, unit)} with"
         text += f" a working disk and free space (`limits.min_replicas`), and has {able}"
         yield Finding(State.DEGRADED, "CANNOT_WRITE", text)
 
@@ -104,6 +105,7 @@ def _chunks(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Find
     fewer = status.under_replicated - status.endangered - status.unreadable
     lacking = max(fewer, queued.get("under-replicated", 0))
     lacking -= packs.lacking - packs.endangered - packs.unreadable
+    twice = "with two copies in one zone" + " or machine" * any(s.machine for s in status.servers)
     for count, state, code, text in (
         (unreadable, State.ENDANGERED, "UNREADABLE", "cannot be read: no complete copy is up"),
         (endangered, State.ENDANGERED, "LAST_COPY", "down to the last copy"),
@@ -114,7 +116,7 @@ def _chunks(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Find
             "SETTLING",
             "whose copies are being made equal",
         ),
-        (queued.get("misplaced", 0), State.DEGRADED, "MISPLACED", "with two copies in one zone"),
+        (queued.get("misplaced", 0), State.DEGRADED, "MISPLACED", twice),
     ):
         if count > 0:
             yield Finding(state, code, f"{counted(count, 'chunk')} {text}")

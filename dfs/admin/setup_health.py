@@ -1,4 +1,4 @@
-"""The findings about how the servers are set up: their keys, and their addresses.
+"""The findings about how the servers are set up: their keys, addresses and machines.
 
 Masters report their `Setup` themselves, and the leader reports those of the live chunkservers. A
 server before 0.4.0 has none, and is not judged.
@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from dfs.admin.chunkservers import count_machines
 from dfs.admin.findings import Finding, State
+from dfs.admin.formatting import counted
 from dfs.client.masters.direct_queries import Answer, is_member
 from dfs.daemon.setup_report import names_loopback
-from dfs.messages.cluster import ClusterStatus, Setup
+from dfs.messages.cluster import ClusterStatus, ServerStatus, Setup
 
 
 class _Server(NamedTuple):
@@ -34,6 +36,7 @@ def of_servers(answers: Sequence[Answer], view: ClusterStatus) -> Iterator[Findi
     servers = [_Server(f"{who} at {at}", at, setup) for who, at, setup in found if setup]
     yield from _keys(servers)
     yield from _addresses(servers)
+    yield from _machines(view)
 
 
 def _is_of(answer: Answer, view: ClusterStatus) -> bool:
@@ -60,3 +63,19 @@ def _addresses(servers: Sequence[_Server]) -> Iterator[Finding]:
             text = f"{server.name}: that is a loopback address on its machine, so no other machine "
             text += "can connect to it; put the machine's IP address into `listen`"
             yield Finding(State.DEGRADED if is_spread else State.SAFE, "LOOPBACK", text)
+
+
+def _machines(view: ClusterStatus) -> Iterator[Finding]:
+    """Only notes: servers behind one address may be on different machines all the same."""
+    by_host: dict[str, list[ServerStatus]] = {}
+    for server in view.servers:
+        if server.setup and not server.setup.loopback and not names_loopback(server.address):
+            by_host.setdefault(server.address.rpartition(":")[0], []).append(server)
+    for host, servers in by_host.items():
+        if count_machines(servers) > 1:
+            text = f"the {len(servers)} chunkservers at {host} may get several copies of a chunk: "
+            yield Finding(State.SAFE, "SHARED_MACHINE", text + "give them all the same `machine`")
+    if (machines := count_machines(view.servers)) < min(view.copies, len(view.servers)):
+        text = f"{view.copies} copies need as many machines, and the chunkservers name "
+        text += f"{counted(machines, 'machine')}: add one, or correct their `machine`"
+        yield Finding(State.SAFE, "FEW_MACHINES", text)

@@ -348,6 +348,9 @@ class Chunkserver:
     keys_dir: str = ""  # directory of the keys of storage classes; "": `keys` beside `key_file`
     # Directory of the settings of outside buckets; "": `buckets` beside `key_file`.
     buckets_dir: str = ""
+    # A name that all chunkservers of one machine share. Together they get only one copy of a chunk
+    # and one piece of a pack; "": this server counts as a machine of its own.
+    machine: str = ""
 
 
 @dataclass(frozen=True)

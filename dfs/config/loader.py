@@ -33,7 +33,9 @@ _CALLED = {
     dict: "a [table]",
 }
 _PORT_MAX, _PORT_DIGITS = 65_535, 5
-_MAY_BE_EMPTY = frozenset({"advertise", "ca_file", "cluster", "metrics_listen", "prefix", "zone"})
+_MAY_BE_EMPTY = frozenset(
+    {"advertise", "ca_file", "cluster", "machine", "metrics_listen", "prefix", "zone"}
+)
 # Numbers that may be 0, which turns something off. All others must be greater than 0.
 _MAY_BE_ZERO = frozenset(
     {

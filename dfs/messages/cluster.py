@@ -92,6 +92,7 @@ class RegisterServer(Message, tag=141):
     epochs: tuple[tuple[str, int], ...] = ()  # of its data directories, with their identities
     release: Release = Release()
     setup: Setup | None = None
+    machine: str = ""  # as in its configuration
 
 
 class Registered(Message, tag=142):
@@ -348,6 +349,7 @@ class ServerStatus(Message, tag=172):
     stalled_s: float = 0.0  # as in Heartbeat
     clock_ahead_s: float = 0.0  # ahead of the masters' clocks
     unreached: str = ""  # why the leader cannot connect to it, though it counts as alive
+    machine: str = ""  # as in its configuration
 
 
 class History(Message, tag=316):

@@ -59,6 +59,7 @@ LEVELS = (
 AT_REST = 4  # the level of overlays, storage classes and packs
 SYNC = 5  # the level of sync clients, and of snapshots with cursors
 FAN_OUT = 6  # the level of small synced writes that go to all replicas at once
+MACHINES = 6  # the level from which masters store the machines of chunkservers
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

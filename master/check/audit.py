@@ -213,7 +213,8 @@ class Audit:
         stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
         next_handle = 1 if stored is None else records.Counters.decode(stored).next_handle
         tiers = {s.id: s.storage.tier for s in self._chunkservers.alive()}
-        return Servers(zones, next_handle, tiers)
+        machines = {s.id: s.machine for s in self._chunkservers.alive()}
+        return Servers(zones, next_handle, tiers, machines)
 
     async def _fill(
         self, copy: Tables, sources: Mapping[int, Pages[Item]], addresses: Mapping[int, str]

@@ -107,7 +107,11 @@ class Bodies:
 
     def _check_zones(self, body: Body) -> None:
         parts = (readable(find_chunk, self._tables, h) for h in body.handles if is_piece(h))
-        holders = (self._chunkservers.find(s) for part in parts if part for s in part.servers)
+        holders = [self._chunkservers.find(s) for part in parts if part for s in part.servers]
+        for machine, count in Counter(live.machine for live in holders if live).items():
+            if machine and count > 1:
+                text = f"pack {body.pack:x} has {count} pieces on machine {machine}"
+                self._collector.add(Found(Kind.SAME_ZONE, text, pack=body.pack))
         for zone, count in Counter(live.zone for live in holders if live).items():
             if count > body.m:
                 text = (

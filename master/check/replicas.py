@@ -52,6 +52,7 @@ class Servers:
     zones: Mapping[int, str]
     next_handle: int
     tiers: Mapping[int, str] = field(default_factory=dict)
+    machines: Mapping[int, str] = field(default_factory=dict)
 
 
 def compare(row: Row, servers: Servers) -> Iterator[Found]:
@@ -140,8 +141,10 @@ def _state(replica: ListedReplica) -> str:
 
 
 def _redundancy(chunk: Chunk, servers: Servers) -> Iterator[Found]:
-    if chunk.redundancy.lacks(len(chunk.servers)):
-        text = f"{len(chunk.servers)} replicas where {chunk.redundancy.copies} are wanted"
+    machines = len({servers.machines.get(s) or s for s in chunk.servers})
+    if chunk.redundancy.lacks(machines):
+        apart = " on different machines" * (machines < len(chunk.servers))
+        text = f"{machines} replicas{apart} where {chunk.redundancy.copies} are wanted"
         yield _about(chunk, Kind.TOO_FEW_COPIES, text)
     used = frozenset(servers.zones[s] for s in chunk.servers if s in servers.zones)
     living = sum(s in servers.zones for s in chunk.servers)

@@ -42,6 +42,7 @@ class ServerView:
     copies: int = 0  # copies in progress to it and from it
     moved_bytes: int = 0  # growth of its used space once all moves are complete
     tier: str = ""  # as this leader has last heard
+    machine: str = ""  # "": one of its own
 
 
 Fleet = Mapping[int, ServerView]
@@ -132,4 +133,5 @@ class FleetWatch:
             total_bytes=live.total_bytes if live is not None else 0,
             free_bytes=live.free_bytes if live is not None else 0,
             tier=last.storage.tier if last is not None else "",
+            machine=self._chunkservers.machines.name_of(server),
         )

@@ -1,7 +1,9 @@
 """Chooses the servers for a new chunk's replicas.
 
 This is one pure decision: which of the known chunkservers get the next chunk, in the order of the
-chain. Different zones come first, then servers without a tier, then those that are not slow, then
+chain. No machine gets two replicas, even if the chunk then has too few.
+
+Different zones come first, then servers without a tier, then those that are not slow, then
 free space and recent load. The caller knows which servers are alive, and remembers what they were
 given. `repair_plan` chooses the place for a copy of an existing chunk. `capacity` computes how much
 data can be placed at all; since chunks overflow into tiers, these count.
@@ -9,7 +11,7 @@ data can be placed at all; since chunks overflow into tiers, these count.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from dfs.layout import CHUNK_BYTES
@@ -25,6 +27,7 @@ class Candidate:
     recent: int  # chunks that it was given lately
     is_slow: bool = False  # all its disks with free space are
     has_tier: bool = False  # it is meant for packs
+    machine: str = ""  # "": one of its own
 
 
 def score(candidate: Candidate, jitter: float) -> float:
@@ -57,14 +60,23 @@ def choose(
             c[0].server,
         ),
     )
+    apart = one_per_machine(c for c, _ in ranked)
     chosen: list[Candidate] = []
     zones: list[str] = []
-    for candidate, _ in ranked:
+    for candidate in apart:
         if candidate.zone not in zones:
             chosen.append(candidate)
             zones.append(candidate.zone)
-    chosen += [c for c, _ in ranked if c not in chosen]
+    chosen += [c for c in apart if c not in chosen]
     return tuple(c.server for c in chosen[:count])
+
+
+def one_per_machine(candidates: Iterable[Candidate]) -> list[Candidate]:
+    """The first one of each machine, in the same order."""
+    first: dict[str | int, Candidate] = {}
+    for candidate in candidates:
+        first.setdefault(candidate.machine or candidate.server, candidate)
+    return list(first.values())
 
 
 def _is_second_best(candidate: Candidate) -> bool:
@@ -73,10 +85,10 @@ def _is_second_best(candidate: Candidate) -> bool:
 
 
 def capacity(spaces: Collection[int], copies: int, fewest: int) -> int:
-    """How many bytes of files fit into servers with these capacities.
+    """How many bytes of files fit into machines with these capacities.
 
-    No server takes two copies of a chunk. If too few have space for `copies`, chunks get fewer, but
-    not less than `fewest`.
+    No machine takes two copies of a chunk. If too few have space for `copies`, chunks get fewer,
+    but not less than `fewest`.
     """
     found, left = 0, list(spaces)
     for count in range(copies, fewest - 1, -1):
@@ -89,7 +101,7 @@ def capacity(spaces: Collection[int], copies: int, fewest: int) -> int:
 def _with_copies(spaces: Collection[int], copies: int) -> int:
     """The same with exactly `copies` copies of each byte.
 
-    The largest servers may have more space than the others have for the remaining copies.
+    The largest machines may have more space than the others have for the remaining copies.
     """
     largest = sorted(spaces, reverse=True)
     return min(sum(largest[full:]) // (copies - full) for full in range(copies))

@@ -7,6 +7,9 @@ server takes a copy and then a removal. So no replica is removed before its repl
 and an interrupted plan needs no rollback. Removals also wait for the servers' reports: until then a
 new leader may take a dead server for alive, or half a copy for a whole replica.
 
+Replicas on one machine count as one. A machine gets a second one only to replace its first, which
+is leaving or does not serve.
+
 A file's chunk prefers servers without a tier, unless another zone can be had. A body prefers the
 tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any
 server rather than lack a copy. Rebalancing never leaves a tier.
@@ -15,7 +18,7 @@ server rather than lack a copy. Rebalancing never leaves a tier.
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from dfs.chunk.redundancy import Redundancy
@@ -96,14 +99,23 @@ class _Members:
         self.serving = [v for v in self.kept if v in self.alive]
 
 
+def _machines(views: Iterable[ServerView]) -> int:
+    return len({v.machine or v.id for v in views})
+
+
+def _is_beside(view: ServerView, others: Iterable[ServerView]) -> bool:
+    """Whether another one of these is on the same machine."""
+    return bool(view.machine) and any(v.machine == view.machine and v.id != view.id for v in others)
+
+
 def classify(needs: Needs, fleet: Fleet) -> RepairClass | None:
     """The class of the set; None if no repair is needed or possible."""
     members, redundancy = _Members(needs, fleet), needs.redundancy
     if not members.alive:
         return None
-    if redundancy.is_endangered(len(members.alive)):
+    if redundancy.is_endangered(_machines(members.alive)):
         return RepairClass.ENDANGERED
-    if redundancy.lacks(len(members.present)):
+    if redundancy.lacks(_machines(members.present)):
         return RepairClass.UNDER_REPLICATED
     if len(members.kept) < len(members.present):
         return RepairClass.DRAINING
@@ -125,8 +137,8 @@ def plan(needs: Needs, fleet: Fleet, copies_per_server: int) -> Copy | Remove | 
     if kind is None:
         return None
     members = _Members(needs, fleet)
-    if not needs.redundancy.lacks(len(members.serving)) and kind != RepairClass.MISPLACED:
-        reported = sum(v.ready for v in members.serving)
+    if not needs.redundancy.lacks(_machines(members.serving)) and kind != RepairClass.MISPLACED:
+        reported = _machines(v for v in members.serving if v.ready)
         return None if needs.redundancy.lacks(reported) else Remove(_victims(needs, members))
     if kind == RepairClass.SURPLUS:
         return None  # there are enough members, but one has to return first
@@ -150,9 +162,11 @@ def choose_target(
     """
     zones = [v.zone for v in remaining]
     fit = [v for v in fleet.values() if _fits(v, needs) and v.copies < copies_per_server]
+    serving = _Members(needs, fleet).serving
     return min(
-        fit,
+        (v for v in fit if not _is_beside(v, serving)),
         key=lambda v: (
+            _is_beside(v, remaining),
             bool(needs.tier) and v.tier != needs.tier,
             v.zone in zones,
             v.tier != needs.tier,
@@ -196,7 +210,7 @@ def _in_new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> Fle
         return {}
     tier = kept[0].tier if all(v.tier == kept[0].tier for v in kept) else ""
     others = (v for v in fleet.values() if v.zone not in zones and tier in ("", v.tier))
-    return {v.id: v for v in others if _fits(v, needs)}
+    return {v.id: v for v in others if _fits(v, needs) and not _is_beside(v, kept)}
 
 
 def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
@@ -211,10 +225,10 @@ def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
 def _dispensable(
     view: ServerView, staying: Sequence[ServerView], needs: Needs
 ) -> tuple[object, ...]:
-    """The member to remove first: absent or behind, one of two in a zone, off its tier, full."""
+    """Who goes first: absent or behind, one of two on a machine or in a zone, off tier, full."""
     serves = view.ready and view.id not in needs.behind
-    twins = sum(v.zone == view.zone for v in staying)
-    return not serves, twins > 1, view.tier != needs.tier, used_fraction(view), view.id
+    twins = _is_beside(view, staying), sum(v.zone == view.zone for v in staying) > 1
+    return not serves, twins, view.tier != needs.tier, used_fraction(view), view.id
 
 
 # -- rebalancing
@@ -236,10 +250,14 @@ class Shift:
 
 
 def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
-    """The shift within each tier that needs one. The servers without a tier count as one."""
-    tiers: dict[str, dict[int, ServerView]] = {}
+    """The shift within each tier that needs one. The servers without a tier count as one.
+
+    Then the same within each machine: its chunks may have no other machine to go to.
+    """
+    tiers: dict[tuple[str, str], dict[int, ServerView]] = {}
     for view in fleet.values():
-        tiers.setdefault(view.tier, {})[view.id] = view
+        for machine in ("", view.machine):
+            tiers.setdefault((view.tier, machine), {})[view.id] = view
     return [shift for some in tiers.values() if (shift := find_shift(some, size_bytes, band))]
 
 
@@ -264,13 +282,16 @@ def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
 
 
 def may_shift(shift: Shift, needs: Needs, fleet: Fleet) -> bool:
-    """Whether this chunk can make that move without having two replicas in one zone."""
+    """Whether this chunk can make that move without two replicas in one zone or machine."""
     if shift.source not in needs.servers or classify(needs, fleet) is not None:
         return False
     if shift.target not in fleet or not _fits(fleet[shift.target], needs):
         return False
     if needs.tier not in ("", fleet[shift.target].tier):
         return False  # it is about to be rewritten
-    others = [fleet[s].zone for s in needs.servers if s != shift.source and s in fleet]
+    staying = [fleet[s] for s in needs.servers if s != shift.source and s in fleet]
+    if _is_beside(fleet[shift.target], staying):
+        return False
+    others = [v.zone for v in staying]
     zone = fleet[shift.target].zone
     return zone not in others or fleet[shift.source].zone in others

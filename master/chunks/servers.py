@@ -45,11 +45,12 @@ from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
 from dfs.upgrade.levels import Release
 from master.chunks import disk_epochs, placement
+from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
 from master.refusals import Refusals
 from master.shared import Shared
-from master.state import queries
+from master.state import queries, registry
 from master.state.commands import AdjustCounts, NoteEpochs, SetServer
 from master.state.records import Mode
 from master.state.recovery import recovering
@@ -97,6 +98,7 @@ class LiveServer:
     setup: Setup | None = None
     clock_ahead_s: float = 0.0
     faults: int = 0  # replicas that it has reported on failed disks
+    machine: str = ""  # "": one of its own
 
     @property
     def storage(self) -> Storage:
@@ -148,6 +150,7 @@ class Chunkservers:
         self._live: dict[int, LiveServer] = {}
         self._awaited_since = self._now()  # boottime
         self.refusals = Refusals(shared.env.clock, REFUSED_S)
+        self.machines = Machines(shared)
         self.notes = ReplicaNotes()
         self.missing_replicas = MissingReplicas()  # the notes, counted by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
@@ -201,7 +204,8 @@ class Chunkservers:
         if not self.may_return():
             return
         alive, known = len(self.alive()), len(queries.servers(self._tables))
-        if alive < min(known, self._limits.chunk_replicas):
+        wanted = min(self.machines.registered(), self._limits.chunk_replicas)
+        if len(by_machine(self.alive())) < wanted:
             text = f"{alive} of {known} chunkservers have registered with the new leader"
             raise Failure(Code.OVERLOADED, text)
 
@@ -236,10 +240,10 @@ class Chunkservers:
 
     def space(self) -> tuple[int, int]:
         """(total, free) bytes of user data, with replication taken into account."""
-        alive, copies = self.alive(), self._limits.chunk_replicas
+        alive, copies = by_machine(self.alive()), self._limits.chunk_replicas
         fewest = min(self._limits.min_replicas, copies)
-        total = placement.capacity([s.total_bytes for s in alive], copies, fewest)
-        free = placement.capacity([s.free_bytes for s in alive], copies, fewest)
+        total = placement.capacity([sum(s.total_bytes for s in m) for m in alive], copies, fewest)
+        free = placement.capacity([sum(s.free_bytes for s in m) for m in alive], copies, fewest)
         return max(total, free), free
 
     def find(self, server: int) -> LiveServer | None:
@@ -271,6 +275,7 @@ class Chunkservers:
     def forget(self, server: int) -> None:
         """Remove a server that was deleted from the registry."""
         self._live.pop(server, None)
+        self.machines.forget(server)
 
     def may_return(self) -> bool:
         """Whether this leadership is so new that missing servers may just be late."""
@@ -348,8 +353,8 @@ class Chunkservers:
     async def _register(self, request: Request) -> Registered:
         message: RegisterServer = request.message
         await self._admit(message, request.connection)
-        if queries.server_entry(self._tables, message.server) != (message.address, message.zone):
-            await self._raft.propose(SetServer(message.server, message.address, message.zone))
+        entry = SetServer(message.server, message.address, message.zone, message.machine)
+        await self.machines.enter(entry)
         if message.top_handle >= queries.next_handle(self._tables):
             # An old dump was loaded: new chunks must not get the handles of these.
             await self._raft.propose(AdjustCounts(next_handle=message.top_handle + 1))
@@ -371,6 +376,7 @@ class Chunkservers:
             self._now(),
             message.release,
             setup=message.setup,
+            machine=message.machine,
         )
         self.notes.drop_server(message.server)  # the old notes may be wrong by now
         log.info(
@@ -504,18 +510,17 @@ class Chunkservers:
     def _place_among(
         self, alive: list[LiveServer], avoid: frozenset[int], spared: frozenset[int]
     ) -> tuple[int, ...]:
-        with_space = [s for s in alive if s.free_bytes > 0]
         candidates, jitters = self._rated(_fit(alive))
         chosen = self._choose(candidates, jitters, avoid | spared)
         if len(chosen) < self._limits.min_replicas:
             # The client's list of servers to avoid may be outdated. Such a server is better than
             # none.
-            everybody = placement.choose(candidates, len(candidates), (), jitters)
-            rest = [server for server in everybody if server not in chosen]
-            rest.sort(key=spared.__contains__)
-            chosen += tuple(rest[: self._limits.min_replicas - len(chosen)])
+            for left_out in (spared, ()):
+                chosen += placement.choose(candidates, len(candidates), left_out, jitters)
+            machines = by_machine(self._live[server] for server in chosen)
+            chosen = tuple(first.id for first, *_ in machines[: self._limits.min_replicas])
         if len(chosen) < self._limits.min_replicas:
-            failure = _too_few(len(alive), len(with_space), len(chosen), self._limits.min_replicas)
+            failure = _too_few(alive, len(chosen), self._limits.min_replicas)
             if failure.errno == errno.ENOSPC and self.frees_space():
                 raise Failure(Code.OVERLOADED, f"{failure.message}; the trash frees space")
             raise failure
@@ -524,7 +529,7 @@ class Chunkservers:
     def can_place_without(self, full: tuple[int, ...]) -> bool:
         """Whether enough other servers have space for a new chunk."""
         others = [server for server in _fit(self.alive()) if server.id not in full]
-        return len(others) >= self._limits.min_replicas
+        return len(by_machine(others)) >= self._limits.min_replicas
 
     def _choose(
         self, found: list[placement.Candidate], jitters: list[float], avoid: frozenset[int]
@@ -535,11 +540,19 @@ class Chunkservers:
         """The servers as `placement.choose` takes them, with a random number for each."""
         found = [
             placement.Candidate(
-                s.id, s.zone, s.free_bytes, s.recent, s.is_slow, bool(s.storage.tier)
+                s.id, s.zone, s.free_bytes, s.recent, s.is_slow, bool(s.storage.tier), s.machine
             )
             for s in servers
         ]
         return found, [self._env.random.random() for _ in found]
+
+
+def by_machine(servers: Iterable[LiveServer]) -> list[list[LiveServer]]:
+    """The servers of each machine, in the same order."""
+    found: dict[str | int, list[LiveServer]] = {}
+    for server in servers:
+        found.setdefault(server.machine or server.id, []).append(server)
+    return list(found.values())
 
 
 def _fit(servers: Iterable[LiveServer]) -> list[LiveServer]:
@@ -564,13 +577,16 @@ def _refuse_hidden(live: LiveServer, address: str) -> None:
         raise Failure(Code.CONFIG, text)
 
 
-def _too_few(alive: int, with_space: int, chosen: int, needed: int) -> Failure:
+def _too_few(servers: list[LiveServer], chosen: int, needed: int) -> Failure:
     """The error for too few servers.
 
     If enough servers are alive but full, space is missing (ENOSPC). Otherwise servers are missing,
     or their disks stall, and the client should wait.
     """
-    text = f"a chunk needs {needed} chunkservers, {chosen} can take it ({alive} are alive)"
+    alive = len(by_machine(servers))
+    with_space = len(by_machine(s for s in servers if s.free_bytes > 0))
+    what = "machines" if alive < len(servers) else "chunkservers"
+    text = f"a chunk needs {needed} {what}, {chosen} can take it ({alive} are alive)"
     if alive >= needed and with_space < needed:
         return Failure(Code.DISK, text, errno=errno.ENOSPC)
     return Failure(Code.OVERLOADED, text)
@@ -585,16 +601,17 @@ def statuses(
     """
     known = {server.id: server for server in alive}
     return tuple(
-        _status(server, address, zone, known.get(server), problems.get(server, ""))
+        _status(tables, server, address, zone, known.get(server), problems.get(server, ""))
         for server, address, zone in queries.servers(tables)
     )
 
 
 def _status(
-    server: int, address: str, zone: str, live: LiveServer | None, problem: str
+    tables: Tables, server: int, address: str, zone: str, live: LiveServer | None, problem: str
 ) -> ServerStatus:
     if live is None:
-        return ServerStatus(server, address, zone, False, (), 0, problem=problem)
+        machine = registry.machine_of(tables, server)
+        return ServerStatus(server, address, zone, False, (), 0, problem=problem, machine=machine)
     replicas = sum(d.replicas for d in live.disks)
     about = live.release.version, "", live.setup, live.stalled_s, live.clock_ahead_s, live.unreached
-    return ServerStatus(server, address, zone, True, live.disks, replicas, *about)
+    return ServerStatus(server, address, zone, True, live.disks, replicas, *about, live.machine)

@@ -47,7 +47,7 @@ class Adoptions:
     """`changes` counts what was adopted. The methods that ask servers raise Failure."""
 
     def __init__(self, shared: Shared, inventory: Inventory, jobs: Jobs) -> None:
-        self._tables, self._limits = shared.tables, shared.limits
+        self._tables = shared.tables
         self._most_bytes = shared.config.raft.max_command_bytes // 4
         self._inventory, self._jobs = inventory, jobs
         self._chosen: dict[int, ChosenBody | None] = {}
@@ -97,7 +97,7 @@ class Adoptions:
 
     async def _choose(self, number: int) -> ChosenBody | None:
         pack, best, best_rank = packs.find(self._tables, number), None, (0, 0, False)
-        copies = min(self._limits.chunk_replicas, len(queries.servers(self._tables)))
+        copies = self._jobs.placing.copies()
         for found, lacking in self._candidates(number, pack.body if pack else None):
             is_own = pack is not None and pack.body.number == found.body.number
             if pack is not None and is_own:

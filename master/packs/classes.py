@@ -129,9 +129,11 @@ class ClassDefinitions:
         for one in (one for one in with_packs if one.k and not one.bucket):
             form = layouts.Form(one.k, one.m)
             zones = {id: zone for id, _, zone in servers if self._may_be_in(id, one.tier)}
-            staying = [zone for id, zone in zones.items() if id != server and id not in leaving]
-            if server in zones and not layouts.fits(form, staying):
-                text = f"class {one.name} needs {form.servers} chunkservers for {form}"
+            others = [id for id in zones if id != server and id not in leaving]
+            staying = {self._chunkservers.machines.name_of(id) or id: zones[id] for id in others}
+            if server in zones and not layouts.fits(form, staying.values()):
+                what = "machines" if len(staying) < len(others) else "chunkservers"
+                text = f"class {one.name} needs {form.servers} {what} for {form}"
                 remedy = f"add one first, or run `dfs class change {one.name} --code auto`"
                 raise refused(f"{text}, and {len(staying)} would be left: {remedy}")
 

@@ -2,7 +2,8 @@
 
 `auto` is never less safe than three copies, and always leaves a zone to rebuild in. No zone gets
 more than m pieces, so any one zone may fail. A small pack is not worth the files of its pieces. It
-is replicated, with enough copies to survive as many failures as the code would.
+is replicated, with enough copies to survive as many failures as the code would. No machine gets two
+pieces or copies.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from dfs.messages.classes import StorageClass
-from master.chunks.placement import Candidate
+from master.chunks.placement import Candidate, one_per_machine
 
 AUTO = ((10, 6, 3), (8, 4, 3), (7, 3, 3))  # from so many zones on: k and m
 
@@ -38,7 +39,7 @@ class Form(NamedTuple):
 
 
 def form_for(one: StorageClass, zones: Sequence[str], copies: int, *, is_small: bool) -> Form:
-    """Return the form of a new body, given the zone of each server that could take it."""
+    """Return the form of a new body, given the zone of each machine that could take it."""
     k, m = one.k, one.m
     if not k:
         k, m = next(((k, m) for least, k, m in AUTO if len(set(zones)) >= least), (1, 0))
@@ -46,7 +47,7 @@ def form_for(one: StorageClass, zones: Sequence[str], copies: int, *, is_small: 
 
 
 def fits(form: Form, zones: Iterable[str]) -> bool:
-    """Whether servers in these zones can carry the form."""
+    """Whether machines in these zones can carry the form."""
     return sum(min(count, form.per_zone) for count in Counter(zones).values()) >= form.servers
 
 
@@ -57,7 +58,7 @@ def spread(
 
     `taken` are the zones of the pieces that are placed already.
     """
-    used, left, chosen = Counter(taken), list(ranked), list[int]()
+    used, left, chosen = Counter(taken), one_per_machine(ranked), list[int]()
     while len(chosen) < count and (left := [c for c in left if used[c.zone] < per_zone]):
         best = min(left, key=lambda candidate: used[candidate.zone])
         left.remove(best)

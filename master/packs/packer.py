@@ -324,7 +324,7 @@ class Packer:
         with jobs.noting(one.number, Goal.UNPACK.name), jobs.begin(one) as job:
             [servers] = self._chunkservers.place(1, ())
             wanted = self._limits.chunk_replicas
-            if len(servers) < min(wanted, len(queries.servers(self._tables))):
+            if len(servers) < jobs.placing.copies():
                 text = f"too few chunkservers can take the {wanted} replicas of a packed chunk"
                 raise Failure(Code.UNAVAILABLE, text)
             jobs.hold(job, [(server, handle) for server in servers])

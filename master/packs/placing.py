@@ -19,7 +19,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Body, Place
 from master.chunks import placement
-from master.chunks.servers import STALLED_S, UNGROUPED_MAX, Chunkservers, LiveServer
+from master.chunks.servers import STALLED_S, UNGROUPED_MAX, Chunkservers, LiveServer, by_machine
 from master.packs import layouts
 from master.packs.layouts import Form
 from master.shared import Shared
@@ -82,25 +82,29 @@ class Placing:
         spared = self._chunkservers.spared()
         takers = [live for live in self.ready() if live.id not in spared]
         found = [live for live in takers if live.storage.tier == one.tier]
-        zones = [live.zone for live in found]
+        zones = _zones(found)
         is_enough = layouts.fits(self._form(one, zones, CHUNK_BYTES), zones)
         return found if one.tier or is_enough else takers
 
     def form(self, one: StorageClass, length_bytes: int = CHUNK_BYTES) -> Form:
-        return self._form(one, [live.zone for live in self.members(one)], length_bytes)
+        return self._form(one, _zones(self.members(one)), length_bytes)
 
     def _form(self, one: StorageClass, zones: Sequence[str], length_bytes: int) -> Form:
-        copies = min(self._limits.chunk_replicas, max(1, len(queries.servers(self._tables))))
         is_small = length_bytes < self._limits.coded_pack_bytes
-        return layouts.form_for(one, zones, copies, is_small=is_small)
+        return layouts.form_for(one, zones, self.copies(), is_small=is_small)
+
+    def copies(self) -> int:
+        """How many a replicated body gets, whichever servers are away."""
+        return min(self._limits.chunk_replicas, max(1, self._chunkservers.machines.registered()))
 
     def must_carry(self, one: StorageClass) -> None:
         """Raise Failure UNAVAILABLE unless there are enough servers for the class's packs."""
-        form, zones = self.form(one), [live.zone for live in self.members(one)]
+        form, zones = self.form(one), _zones(self.members(one))
         if not one.bucket and not layouts.fits(form, zones):
             tier = f" of tier {one.tier}" if one.tier else ""
             spread = f", at most {form.m} of them in one zone" if form.m else ""
-            text = f"class {one.name} needs {form.servers} chunkservers{tier} for {form}{spread}"
+            what = "machines" if len(zones) < len(self.members(one)) else "chunkservers"
+            text = f"class {one.name} needs {form.servers} {what}{tier} for {form}{spread}"
             raise Failure(
                 Code.UNAVAILABLE, f"{text}; {len(zones)} in {len(set(zones))} zones serve"
             )
@@ -125,7 +129,9 @@ class Placing:
     def ranked(self, servers: Sequence[LiveServer], size_bytes: int) -> list[placement.Candidate]:
         """Return those that have space for a body or piece, the best first."""
         found = [
-            placement.Candidate(live.id, live.zone, live.pack_free_bytes, live.recent)
+            placement.Candidate(
+                live.id, live.zone, live.pack_free_bytes, live.recent, machine=live.machine
+            )
             for live in servers
             if live.pack_free_bytes >= size_bytes + FILE_BYTES and live.stalled_s < STALLED_S
         ]
@@ -152,3 +158,8 @@ class Placing:
             why = next(iter(problems.values()), "no chunkserver is ready")
             raise Failure(Code.UNAVAILABLE, why)
         return sorted(able, key=load.__getitem__)
+
+
+def _zones(servers: Sequence[LiveServer]) -> list[str]:
+    """The zone of each of their machines."""
+    return [first.zone for first, *_ in by_machine(servers)]

@@ -67,6 +67,7 @@ def judge(k: int, m: int, pieces: Sequence[Piece]) -> Verdict:
     """Pure."""
     sound, readable = sum(p.is_sound for p in pieces), sum(p.is_readable for p in pieces)
     zones, work = Counter(p.view.zone for p in pieces if p.view), []
+    machines = Counter(p.view.machine for p in pieces if p.view and p.view.machine)
     for number, piece in enumerate(pieces) if readable >= k else ():
         if sound <= k and not piece.is_sound:
             work.append((WorkKind.ENDANGERED, not piece.is_lost, number))
@@ -74,7 +75,7 @@ def judge(k: int, m: int, pieces: Sequence[Piece]) -> Verdict:
             work.append((WorkKind.UNDER_REPLICATED, False, number))
         elif piece.is_leaving or piece.view.draining:
             work.append((WorkKind.DRAINING, False, number))
-        elif zones[piece.view.zone] > m:
+        elif zones[piece.view.zone] > m or machines[piece.view.machine] > 1:
             work.append((WorkKind.MISPLACED, False, number))
     return Verdict(sound, readable, tuple((kind, number) for kind, _, number in sorted(work)))
 
@@ -139,7 +140,8 @@ class Rebuilding:
     ) -> list[int]:
         """Return the servers that can take a piece, the best first; of its tier if possible.
 
-        Only an endangered pack may use the space that is reserved for compaction.
+        Only an endangered pack may use the space that is reserved for compaction. A piece may stay
+        on its machine beside others, which are from before the machine had a name.
         """
         placing, old, size = self._jobs.placing, pieces[number], pack.body.piece_bytes
         one = storage_classes.find(self._tables, pack.storage_class) or StorageClass(0, "")
@@ -150,6 +152,9 @@ class Rebuilding:
         free = [live for live in placing.ready() if live.id not in taken and live.id in fleet]
         free = [live for live in free if live.id not in spared]
         free = [live for live in free if live.free_bytes > size or kind is WorkKind.ENDANGERED]
+        own = old.view.machine if old.view and kind is not WorkKind.MISPLACED else ""
+        machines = [view.machine for view in others if view.machine not in ("", own)]
+        free = [live for live in free if live.machine not in machines]
         zones = [view.zone for view in others]
         for servers in ([live for live in free if live.storage.tier == one.tier], free):
             if found := [

@@ -87,11 +87,12 @@ class ReapOrphans(Message, tag=224):
 
 
 class SetServer(Message, tag=225):
-    """Add a chunkserver to the registry, or change its address or zone."""
+    """Add a chunkserver to the registry, or change its address, zone or machine."""
 
     server: int
     address: str
     zone: str
+    machine: str = ""  # from level 6 on
 
 
 class NoteAccesses(Message, tag=234):

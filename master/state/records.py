@@ -20,6 +20,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                                    and the state's level (see `master.state.level`)
                   "recovering"     see `master.state.recovery`; present during a recovery
                   "epoch", # server, identity      the highest known epoch of that data directory
+                  "machine", # server   the name of its machine, if it has one; from level 6 on
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
                   "names …"      see `master.state.name_index`
@@ -46,6 +47,7 @@ SERVER_END = 2**32
 
 COUNTERS_KEY = b"counters"
 FORMAT_KEY = b"format"
+MACHINE_KEY = b"machine"
 EPOCH_KEY = b"epoch"  # the prefix of such keys
 VERSIONS_KEY = b"versions"
 

@@ -1,7 +1,7 @@
 """The registry of chunkservers: their addresses, and what is known of each besides its replicas.
 
-That is the replicas that it has still to delete, the modes that operators set, and the epochs of
-its disks.
+That is its machine, the replicas that it has still to delete, the modes that operators set, and the
+epochs of its disks.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ServerMode
 from dfs.messages.common import Done
-from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, range_of
+from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, encode_blob, key, key2, range_of
+from dfs.namespace.tables import Readable
 from master import tables as names
 from master.state import records
 from master.state.commands import (
@@ -29,12 +30,24 @@ PATH_MAX_BYTES = 480  # LMDB limits the length of keys
 
 def set_server(transaction: Transaction, command: SetServer) -> Done:
     """Raises BAD_MESSAGE for an id out of range or a text that is too long."""
-    too_long = max(len(command.address), len(command.zone)) > TEXT_MAX_CHARACTERS
+    too_long = max(map(len, (command.address, command.zone, command.machine))) > TEXT_MAX_CHARACTERS
     if not 0 <= command.server < records.SERVER_END or too_long:
         raise Failure(Code.BAD_MESSAGE, f"chunkserver {command.server} cannot be registered")
     value = records.encode_server(command.address, command.zone)
     transaction.tables.put(names.SERVERS, key(command.server), value)
+    at = records.MACHINE_KEY + key(command.server)
+    if command.machine:
+        transaction.tables.put(names.SETTINGS, at, encode_blob(command.machine.encode()))
+    else:
+        transaction.tables.delete(names.SETTINGS, at)
     return Done()
+
+
+def machine_of(tables: Readable, server: int) -> str:
+    """The name of a server's machine, or "". Its next registration repairs a damaged one."""
+    known = 0 <= server < records.SERVER_END
+    stored = tables.get(names.SETTINGS, records.MACHINE_KEY + key(server)) if known else None
+    return "" if stored is None else stored[1:].decode(errors="replace")
 
 
 def note_epochs(transaction: Transaction, command: NoteEpochs) -> Done:
@@ -90,6 +103,7 @@ def strike_server(transaction: Transaction, command: StrikeServer) -> Done:
         text = f"chunkserver {server} is in the replica sets of chunks"
         raise Failure(Code.BAD_MESSAGE, text)
     tables.delete(names.SERVERS, key(server))
+    tables.delete(names.SETTINGS, records.MACHINE_KEY + key(server))
     for table in (names.MODES, names.DELETIONS):
         for found in [k for k, _ in tables.scan(table, *range_of(server))]:
             tables.delete(table, found)

@@ -17,7 +17,7 @@ from dfs.namespace import extents
 from dfs.namespace.records import key, key2
 from dfs.namespace.refusals import check_regular
 from master import tables as names
-from master.state import chunkmap, records
+from master.state import chunkmap, records, registry
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
 from master.state.records import Chunk
 from master.state.references import note_deletion
@@ -50,7 +50,8 @@ def drop_replicas(transaction: Transaction, operation: DropReplicas, least: int)
     """Remove failed servers from a chunk's replica set.
 
     Nothing changes if the request is out of date or too few replicas would be left. `least`
-    replicas must be left, or as many as the chunk should have if that is less.
+    replicas must be left, or as many as the chunk should have if that is less. They must be on
+    as many machines, if they were before.
     """
     tables = transaction.tables
     inode = transaction.rows().inode(operation.inode)
@@ -61,9 +62,15 @@ def drop_replicas(transaction: Transaction, operation: DropReplicas, least: int)
             continue
         remaining = tuple(s for s in chunk.servers if s not in operation.failed)
         enough = len(remaining) >= chunk.redundancy.least(least)
+        machines = min(chunk.redundancy.least(least), _machines(tables, chunk.servers))
+        enough = enough and _machines(tables, remaining) >= machines
         if enough and len(remaining) < len(chunk.servers):
             _change(transaction, chunk, remaining)
     return chunkmap.describe(tables, inode, operation.index, 1)
+
+
+def _machines(tables: Tables, servers: tuple[int, ...]) -> int:
+    return len({registry.machine_of(tables, server) or server for server in servers})
 
 
 def change_replicas(transaction: Transaction, command: ChangeReplicas) -> Done:

@@ -343,6 +343,12 @@ async def a_host_name_in_listen_is_loopback(site: Site) -> None:
         await site.wait(1)
 
 
+@row(SAFE, "FEW_MACHINES", "name 2 machines")
+async def a_configuration_was_copied_with_its_machine(site: Site) -> None:
+    for name in ("chunkserver-1", "chunkserver-2"):
+        site.restart(name, machine="first")
+
+
 @row(UNAVAILABLE, "NO_LEADER", "1 of 3 masters answer", writes=False)
 async def two_of_three_masters_are_stopped(site: Site) -> None:
     for name in (site.follower(), site.leader()):

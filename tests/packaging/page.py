@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PAGE = Path(__file__).parents[2] / "docs/operate/install.md"
+LARGE_MACHINES = PAGE.with_name("large-machines.md")
 _BLOCK = re.compile(r"^```sh on (all|\d)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -18,6 +19,6 @@ class Block:
     text: str
 
 
-def blocks() -> list[Block]:
-    found = _BLOCK.findall(PAGE.read_text(encoding="utf-8"))
+def blocks(page: Path = PAGE) -> list[Block]:
+    found = _BLOCK.findall(page.read_text(encoding="utf-8"))
     return [Block((1, 2, 3) if on == "all" else (int(on),), text) for on, text in found]

@@ -13,6 +13,7 @@ from PIL import Image
 from tests.packaging import machines
 from tests.packaging.install import SAFE, install
 from tests.packaging.machines import Machine
+from tests.packaging.page import LARGE_MACHINES, blocks
 from tests.waiting import until
 
 PASSWORD = "a long password"
@@ -110,6 +111,31 @@ def the_web_gateway_makes_a_thumbnail(machine: Machine) -> None:
             assert (small.width < 1600, red > 200, green < 50) == (True, True, True)
 
 
+def a_server_for_each_disk_takes_over(machine: Machine) -> None:
+    """It ends with the removal of the package."""
+    machine.do("""
+        echo 'machine = "machine-3"' >>/etc/dfs/chunkserver.toml
+        systemctl restart dfs-chunkserver
+    """)
+    machine.do(blocks(LARGE_MACHINES)[0].text)
+    machine.do(f"""
+        until [ "$(dfs node list | grep -c machine-3)" = 3 ]; do sleep 0.5; done
+        dfs node drain 3 --wait
+        before=$(systemctl show -P MainPID dfs-chunkserver@2)
+        systemctl restart 'dfs-chunkserver@*'
+        test "$(systemctl show -P MainPID dfs-chunkserver@2)" != $before
+        {SAFE}
+        systemctl stop dfs-chunkserver dfs-master dfs-linger
+        dpkg --install dfs_*.deb
+        until systemctl is-active dfs-linger; do sleep 0.1; done
+        systemctl show -P After dfs-linger | grep dfs-chunkserver@2
+        rm /etc/dfs/chunkserver.toml /etc/dfs/master.toml
+        dfs linger --timeout 1 || test $? = 1
+        dpkg --remove dfs
+        test "$(systemctl show -P MainPID dfs-chunkserver@2)" = 0
+    """)
+
+
 CHECKS = (
     servers_are_confined_and_restarted,
     servers_reload_with_what_the_package_depends_on,
@@ -119,6 +145,7 @@ CHECKS = (
     a_master_says_how_to_move_its_directory,
     the_s3_gateway_starts,
     the_web_gateway_makes_a_thumbnail,
+    a_server_for_each_disk_takes_over,
 )
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from dfs.cli.main import cli
 from dfs.config import Chunkserver, Client, Master, load
-from tests.packaging.page import blocks
+from tests.packaging.page import LARGE_MACHINES, blocks
 
 UNITS = Path(__file__).parents[2] / "packaging" / "systemd"
 RUNNING = [unit for unit in sorted(UNITS.glob("*.service")) if "ExecStart=" in unit.read_text()]
@@ -80,4 +80,20 @@ def test_a_service_survives_sighup_from_its_first_moment(unit: Path) -> None:
 @EVERY_UNIT
 def test_units_read_the_files_of_the_page(unit: Path) -> None:
     start = next(line for line in unit.read_text().splitlines() if line.startswith("ExecStart="))
-    assert {Path(word).name for word in start.split() if word.endswith(".toml")} <= FILES.keys()
+    named = {Path(word).name for word in start.split() if word.endswith(".toml")}
+    assert named <= {*FILES, "chunkserver-%i.toml"}
+
+
+def test_the_servers_of_a_large_machine_differ_in_all_but_the_machine(tmp_path: Path) -> None:
+    [block] = blocks(LARGE_MACHINES)
+    lines = block.text.replace("/etc/dfs", str(tmp_path)).splitlines()
+    text = "\n".join(line for line in lines if not line.startswith(("install", "systemctl")))
+    subprocess.run(["bash", "-e"], input=f"id=2\n{text}", text=True, check=True)
+    one, other = (vars(load(Chunkserver, f"{tmp_path}/chunkserver-{n}.toml")) for n in (1, 2))
+    assert [key for key in one if one[key] != other[key]] == ["id", "listen", "data_dirs"]
+    assert one["machine"]
+
+
+def test_both_units_of_a_chunkserver_confine_it_alike() -> None:
+    single, template = ((UNITS / f"dfs-chunkserver{at}.service").read_text() for at in ("", "@"))
+    assert single[single.index("UMask") :] == template[template.index("UMask") :]

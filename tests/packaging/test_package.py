@@ -45,7 +45,7 @@ test -f /usr/share/bash-completion/completions/dfs
 /usr/lib/dfs/bin/python3 -c 'import fuse._calls, fuse._runs, master.server, chunkserver.server'
 /usr/lib/dfs/bin/python3 -c 'import dfs.gateway.s3.process, dfs.gateway.web.process'
 /usr/lib/dfs/bin/python3 -c 'import PIL.Image, PIL._webp'
-units="master chunkserver s3 web notify linger mount@mnt-dfs"
+units="master chunkserver chunkserver@1 s3 web notify linger mount@mnt-dfs"
 ! command -v systemd-analyze || systemd-analyze verify --man=no $(printf 'dfs-%s.service ' $units)
 echo mine >/etc/dfs/key
 echo data >/var/lib/dfs/data

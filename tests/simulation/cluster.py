@@ -65,6 +65,10 @@ class Knobs:
     pack_search_s: float = 1.0
     busy_hour_s: float = 3600.0
     quiet_s: float = 7 * 86_400.0
+    machines: int = 0  # among which the chunkservers are dealt out; 0: they name none
+
+    def machine_of(self, server: int) -> str:
+        return f"machine-{server % self.machines}" if self.machines else ""
 
     @property
     def raft(self) -> Raft:
@@ -253,6 +257,7 @@ class SimCluster:
                 unknown_grace_s=self.knobs.unknown_grace_s, busy_hour_s=self.knobs.busy_hour_s
             ),
             tier=self.tiers.get(n, ""),
+            machine=self.knobs.machine_of(n),
             keys_dir=KEYS_DIR,
             buckets_dir=BUCKETS_DIR,
             accept_empty_disks=self.knobs.accept_empty_disks,

@@ -40,6 +40,7 @@ class Profile:
     session_ttl_s: float = 20.0
     reap_batches: tuple[int, int] = (2, 256)  # range of the number of orphans freed per second
     stall_max_s: float = math.inf  # if finite, Raft has its usual times
+    shares_machines: bool = False  # whether there are two chunkservers on each
 
 
 PROFILES = {
@@ -167,6 +168,15 @@ PROFILES = {
             focus=("members", "operations"),
         ),
         Profile(
+            "machines",
+            "two chunkservers on each machine, which gets one copy or piece",
+            ("logs",),
+            (*ALWAYS, *DISKS, "everything", "operations"),
+            focus=("chunkservers", "operations"),
+            seconds=40.0,
+            shares_machines=True,
+        ),
+        Profile(
             "losses",
             "a master, a chunkserver or a disk is lost, one at a time; nobody waits for long (C6)",
             ("trees",),
@@ -212,6 +222,9 @@ def draw(
         strikes=_strikes(profile, seed, chance, seconds, faults),
         stall_max_s=profile.stall_max_s,
     )
+    if profile.shares_machines:
+        knobs = replace(plan.knobs, machines=chance.choice((3, 3, 4)))
+        plan = replace(plan, knobs=knobs, chunkservers=2 * knobs.machines)
     plan = _with_leases(plan)
     return _with_packing(plan, strikes=not faults) if packs else plan
 
@@ -219,7 +232,8 @@ def draw(
 def _with_packing(plan: Plan, *, strikes: bool) -> Plan:
     """Draw how the run packs. With `strikes`, add a few faults that aim at packs."""
     chance = random.Random(f"{plan.profile}/{plan.seed}/packing")
-    servers, is_main = range(1, plan.chunkservers + 1), "packs" in plan.workloads
+    servers = range(1, (plan.knobs.machines or plan.chunkservers) + 1)  # one of each machine
+    is_main = "packs" in plan.workloads
     codes = [code for code in CODES if sum(code) <= len(servers)]
     has_tier, key = len(servers) > TIER_SERVERS and chance.random() < 0.3, chance.random() < 0.4
     packing = Packing(

@@ -10,6 +10,7 @@ masters of any release will do.
 
 from __future__ import annotations
 
+import glob
 import logging
 import os
 import re
@@ -19,6 +20,7 @@ import click
 import trio
 
 from dfs import config
+from dfs.admin.chunkservers import count_machines
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
@@ -31,11 +33,12 @@ from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 
 SERVER_FILES = ("/etc/dfs/chunkserver.toml", "/etc/dfs/master.toml")
+INSTANCE_FILES = "/etc/dfs/chunkserver-*.toml"  # of dfs-chunkserver@.service
 TIMEOUT_S = 90.0
 GATHER_S = 3.0  # for other machines to show that they shut down, too
 LOOK_S = 0.25
 NO_LEADER_S = 5.0  # more than a failover; after that the masters have stopped
-ENOUGH = 3  # masters, and chunkservers, so that one of them may be away
+ENOUGH = 3  # masters, and machines with chunkservers, so that one of them may be away
 SHUTTING_DOWN = " is shutting down"
 _MOUNT = re.compile(r"(\S+) pid \d+ /.*", re.DOTALL)  # as `fuse.mounting` describes itself
 
@@ -59,7 +62,7 @@ def command(files: tuple[str, ...], timeout: float) -> int:
     FILE is the configuration of a master or chunkserver; the first one that exists counts. The
     default is those in /etc/dfs.
     """
-    settings = settings_of(files or SERVER_FILES)
+    settings = settings_of(files or (*SERVER_FILES, *sorted(glob.glob(INSTANCE_FILES))))
     logging.basicConfig(level=logging.CRITICAL)
     left = trio.run(linger, RealEnv("cli"), settings, os.uname().nodename, timeout)
     if left:
@@ -129,8 +132,8 @@ async def _live_sessions(client: Client) -> list[SessionStatus]:
 
 def _has_spare(status: ClusterStatus) -> bool:
     """Whether all servers are there, and enough of them that one machine may be away."""
-    kinds = [m.reachable for m in status.masters], [s.alive for s in status.servers]
-    return all(all(kind) and len(kind) >= ENOUGH for kind in kinds)
+    are_there = all(m.reachable for m in status.masters) and all(s.alive for s in status.servers)
+    return are_there and min(len(status.masters), count_machines(status.servers)) >= ENOUGH
 
 
 def _named(mounts: Sequence[str]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import click
 
-from dfs.admin.chunkservers import Chunkserver, as_dict, find, server_table
+from dfs.admin.chunkservers import Chunkserver, as_dict, count_machines, find, server_table, unit_of
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
@@ -163,10 +163,11 @@ def must_be_removable(_view: Overview, server: Chunkserver) -> None:
 
 def _warn_of_too_few(view: Overview, leaving: Chunkserver) -> None:
     """Warn if the other servers cannot take the replicas, since the drain would never end."""
-    rest = sum(s.takes_replicas for s in view.servers if s.id != leaving.id)
+    rest = count_machines(s.status for s in view.servers if s.takes_replicas and s.id != leaving.id)
     if rest < view.status.copies:
+        unit = unit_of(view.status.servers)
         output.remark(
-            f"note: {counted(rest, 'other chunkserver')} in service, and each chunk has "
+            f"note: {counted(rest, f'other {unit}')} in service, and each chunk has "
             f"{view.status.copies} copies: this cannot end before there are more"
         )
 

@@ -10,7 +10,7 @@ from dfs.admin.chunkservers import joined
 from dfs.admin.health import Health, State, judge
 from dfs.client.masters.direct_queries import Answer, leader_among
 from dfs.messages.classes import PackStatus
-from dfs.messages.cluster import History, RepairStatus, ServerMode
+from dfs.messages.cluster import History, RepairStatus, ServerMode, Setup
 from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
@@ -342,3 +342,21 @@ def test_each_trouble_of_each_server_is_told() -> None:
     bad = (but(DISK, healthy=False), but(DISK, path="/other", free_bytes=1))
     all_bad = tuple(but(server, disks=bad) for server in SERVERS)
     assert len(judge(answers(status(servers=all_bad))).problems) == 6
+
+
+@pytest.mark.parametrize(
+    ("host", "machines", "codes"),
+    [
+        ("10.0.0.1", ("", "", ""), ["SHARED_MACHINE"]),
+        ("10.0.0.1", ("a", "a", ""), ["SHARED_MACHINE", "FEW_MACHINES"]),
+        ("10.0.0.1", ("a", "a", "a"), ["CANNOT_WRITE", "FEW_MACHINES"]),
+        ("127.0.0.1", ("", "", ""), []),
+    ],
+)
+def test_chunkservers_of_one_host(host: str, machines: tuple[str, ...], codes: list[str]) -> None:
+    on_host = tuple(
+        but(one, address=f"{host}:{one.id}", machine=name, setup=Setup(()))
+        for one, name in zip(status().servers, machines, strict=True)
+    )
+    health = judge(answers(status(servers=on_host, copies=3, min_copies=2)))
+    assert [code for _, code in found(health)] == codes

@@ -196,3 +196,8 @@ def test_contents_that_are_being_written_differ_for_a_moment_only() -> None:
     other = with_replica(1, one, digest="cc")
     assert [f.kind for f in both(one, one)] == [Kind.DIFFERING_REPLICA]
     assert both(one, other) == []
+
+
+def test_replicas_on_one_machine_are_too_few() -> None:
+    servers = dataclasses.replace(SERVERS, machines={1: "x", 2: "x"})
+    assert found(row(), servers) == [("too-few-copies", 0)]

@@ -90,6 +90,7 @@ class FakeServer:
     emptying: dict[str, Emptying] = field(default_factory=dict)
     disk_bytes: int = 1000 << 26
     release: Release = OURS
+    machine: str = ""
     replicas: dict[int, FakeReplica] = field(default_factory=dict)
     unreachable: list[int] = field(default_factory=list)  # servers that this one cannot reach
     failing: dict[type, Failure] = field(default_factory=dict)  # orders that fail
@@ -153,6 +154,7 @@ class FakeServer:
                     "sim",
                     self.disk_reports(),
                     release=self.release,
+                    machine=self.machine,
                 )
                 answer = (await connection.call(message, timeout_s=1)).message
                 assert isinstance(answer, Registered)

@@ -210,6 +210,7 @@ VIEWS = st.builds(
     total_bytes=st.just(100 * GIB),
     free_bytes=st.integers(0, 100).map(lambda n: n * GIB),
     copies=st.integers(0, 2),
+    machine=st.sampled_from(["", "", "x", "y"]),
 )
 
 
@@ -240,10 +241,12 @@ def test_no_step_ever_lowers_the_copies_that_serve(
     serving = [s for s in servers if s in fleet and fleet[s].alive and s not in missing]
     if isinstance(found, Remove):
         left = [s for s in serving if s not in found.servers]
-        assert len(left) >= wanted
+        assert len({fleet[s].machine or s for s in left}) >= wanted
         assert set(found.servers) < servers
     elif isinstance(found, Copy):
         assert found.target not in serving
+        staying = [fleet[s] for s in serving if s not in leaving and not fleet[s].draining]
+        assert fleet[found.target].machine not in [v.machine for v in staying if v.machine]
         assert fleet[found.target].takes
         assert set(found.sources) <= set(serving)
         assert found.sources
@@ -310,3 +313,13 @@ def test_a_shift_keeps_zones_apart_and_touches_only_whole_sets() -> None:
     assert not may_shift(Shift(2, 4), needs(1, 3), fleet)
     assert not may_shift(Shift(2, 4), needs(1, 2, 3, 4), fleet)
     assert not may_shift(Shift(4, 2), needs(1, 2, 3), fleet)
+
+
+def test_replicas_on_one_machine_count_as_one() -> None:
+    views = [server(n, free=60 - n, machine=name) for n, name in enumerate("aabc", 1)]
+    fleet = fleet_of(*views)
+    assert classify(needs(1, 2), fleet) is RepairClass.ENDANGERED
+    assert classify(needs(1, 2, 3), fleet) is RepairClass.UNDER_REPLICATED
+    assert step(needs(1, 2, 3, 4), *views) == Remove((2,))
+    assert may_shift(Shift(1, 2), needs(1, 3, 4), fleet)
+    assert not may_shift(Shift(3, 2), needs(1, 3, 4), fleet)

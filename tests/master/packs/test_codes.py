@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from dataclasses import replace
 from itertools import combinations
 
 import pytest
@@ -11,6 +12,7 @@ from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.cluster import ServerMode, SetServerMode
 from master.state import queries
+from tests.simulation.cluster import CHUNKS
 from tests.support.scenarios import content
 from tests.support.sim_packs import Packs, simulate
 
@@ -97,6 +99,37 @@ def test_a_drain_moves_pieces_and_is_refused_if_the_code_would_not_fit(tmp_path)
             await p.client.cluster_call(SetServerMode(second, ServerMode.DRAINING))
 
     simulate(tmp_path, 7, scenario)
+
+
+def test_a_code_needs_a_machine_for_each_piece(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        with pytest.raises(Failure, match="needs 5 machines"):
+            await p.change(k=3, m=2)
+        await p.client.cluster_call(SetServerMode(5, ServerMode.DRAINING))
+        assert sorted(s % 4 for s in p.servers(await one_pack(p, 2, 2, 200_000))) == [0, 1, 2, 3]
+        with pytest.raises(Failure, match=r"needs 4 machines for 2\+2, and 3 would be left"):
+            await p.client.cluster_call(SetServerMode(1, ServerMode.DRAINING))
+        await p.client.cluster_call(SetServerMode(5, ServerMode.IN_SERVICE))
+        await p.client.cluster_call(SetServerMode(1, ServerMode.DRAINING))
+        await p.until(lambda: 5 in p.servers(p.packs()[0]))
+
+    simulate(tmp_path, 6, scenario, knobs=replace(CHUNKS, machines=4))
+
+
+def test_pieces_are_parted_once_their_servers_name_a_machine(tmp_path, expected_logs) -> None:
+    expected_logs(NOISE)
+
+    async def scenario(p: Packs) -> None:
+        await p.client.cluster_call(SetServerMode(4, ServerMode.MAINTENANCE))
+        await one_pack(p, 2, 2, 200_000)
+        await p.client.cluster_call(SetServerMode(4, ServerMode.IN_SERVICE))
+        p.cluster.knobs = replace(CHUNKS, machines=4)
+        for name in ("chunkserver-1", "chunkserver-5"):
+            p.world.crash(name, power_loss=False)
+            p.world.restart(name)
+        await p.until(lambda: sorted(s % 4 for s in p.servers(p.packs()[0])) == [0, 1, 2, 3])
+
+    simulate(tmp_path, 5, scenario)
 
 
 def test_auto_codes_from_seven_zones_on_and_replicates_again_for_a_drain(tmp_path) -> None:

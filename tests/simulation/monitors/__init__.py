@@ -14,6 +14,7 @@ from tests.simulation.monitors.custody import CustodyMonitor
 from tests.simulation.monitors.leaks import LeakMonitor
 from tests.simulation.monitors.leases import LeaseMonitor
 from tests.simulation.monitors.logs import LogMonitor
+from tests.simulation.monitors.machines import MachineMonitor
 from tests.simulation.monitors.overlays import OverlayMonitor
 from tests.simulation.monitors.packs import PackMonitor
 from tests.simulation.monitors.raft import RaftMonitor
@@ -43,6 +44,7 @@ MONITORS: dict[str, type[Monitor]] = {
     "snapshots": SnapshotMonitor,
     "overlays": OverlayMonitor,
     "packs": PackMonitor,
+    "machines": MachineMonitor,
     "states": StateMonitor,
     "sessions": SessionMonitor,
     "leases": LeaseMonitor,

@@ -1,7 +1,7 @@
 """A new form of a chunk or pack is safe before the old one goes.
 
 packs.durable    what is committed is synced on every server; a body has its digest and its label
-packs.redundant  a new body has all its copies or pieces, each on another server
+packs.redundant  a new body has all its copies or pieces, each on another machine
 packs.degraded   no new chunk uses an older pack of which the leader knows a server to be away
 packs.secret     the items of a class with a key are encrypted, and no two packs have one salt
 packs.source     only a frozen chunk with extents and without a deferred size is packed
@@ -107,7 +107,8 @@ class PackMonitor(SnapshotMonitor):
             self._stage.reach["saw.outside_body"] += 1
             return self._must_be_sealed(body, 0, data + label, "the bucket")
         servers = {replica.server for replicas in place.replicas for replica in replicas}
-        if len(servers) < (body.k + body.m if body.m else self._stage.plan.knobs.chunk_replicas):
+        machines = {self._stage.plan.knobs.machine_of(server) or server for server in servers}
+        if len(machines) < (body.k + body.m if body.m else self._stage.plan.knobs.chunk_replicas):
             self._stage.broken("packs.redundant", f"{body} is only on servers {sorted(servers)}")
         self._stage.reach["saw.coded_body" if body.m else "saw.replicated_body"] += 1
         parts = [

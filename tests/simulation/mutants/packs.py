@@ -184,7 +184,7 @@ def unpack_without_a_sync(taps: Taps) -> None:
 @of_packs("packs.redundant", fault="kill_chunkserver", packing=REPLICATED)
 def pack_with_fewer_copies(taps: Taps) -> None:
     """P6: while a server is away, a pack gets as many copies as there are servers."""
-    taps.edit(Placing._form, "len(queries.servers(self._tables))", "len(zones)")
+    taps.edit(Placing._form, "self.copies()", "min(self.copies(), max(1, len(zones)))")
     taps.edit(Placing.members, "if one.tier or is_enough else takers", "or takers")
 
 
