@@ -213,6 +213,10 @@ class Chunkservers:
         """Whether some registered servers are missing, but may just be late."""
         return self.may_return() and len(self.alive()) < len(queries.servers(self._tables))
 
+    def awaits_reports(self) -> bool:
+        """Like `gathering`, until all have reported their replicas. Repair uses none before."""
+        return self.gathering() or (self.may_return() and not all(s.reported for s in self.alive()))
+
     def modes(self) -> dict[tuple[int, str], Mode]:
         """The modes that operators have set and that still hold, by (server, disk or "")."""
         return queries.active_modes(self._tables, self._raft.clock.now_ns())

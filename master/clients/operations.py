@@ -136,6 +136,8 @@ class Operations:
         else:
             has_space = self._chunkservers.can_place_without(message.servers)
         if not has_space:
+            if self._chunkservers.awaits_reports():
+                raise Failure(Code.OVERLOADED, "the new leader waits for its chunkservers")
             await self._until_reported(message.servers)
             text = f"no other chunkserver has space for chunk {message.handle:x}"
             if self._chunkservers.frees_space():

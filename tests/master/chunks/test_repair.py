@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import trio
 
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
@@ -20,7 +21,8 @@ from dfs.messages.cluster import (
     RepairClass,
     SetServerMode,
 )
-from dfs.messages.metadata import ChunkLocation
+from dfs.messages.common import Done
+from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.namespace.records import key
 from dfs.upgrade.levels import Release
 from master.state.queries import chunk_by_handle
@@ -606,3 +608,37 @@ def test_a_failing_target_is_not_tried_for_ever(
         assert len(cluster.servers[spare].orders) == 1
 
     simulate(tmp_path, scenario, "aaaaa")
+
+
+@pytest.mark.parametrize("spare", ["late", "reporting", "dead"])
+def test_a_new_leader_waits_for_its_servers_before_it_says_no_space(
+    tmp_path: Path, spare: str
+) -> None:
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,), clock = await writer.make(), cluster.world.clock
+        (other,) = set(cluster.servers) - set(servers_of(chunk))
+
+        async def come_back() -> None:
+            await clock.sleep(1.0)
+            cluster.restart(other)
+
+        if spare == "reporting":
+            cluster.servers[other].while_reporting = partial(clock.sleep, 1.2)
+        else:
+            cluster.kill(other)
+        cluster.world.restart("master-1")
+        await clock.sleep(0.05)
+        await cluster.until(lambda: (leader := cluster.leader()) and leader.leadership)
+        servers = cluster.leadership().chunkservers
+        await cluster.until(lambda: len(servers.alive()) == 3 + (spare == "reporting"))
+        message = MoveAway(chunk.handle, (servers_of(chunk)[0],))
+        if spare == "dead":
+            with pytest.raises(Failure, match="no other chunkserver has space"):
+                await writer.client.shared.leader.call(message, Done)
+            return
+        async with trio.open_nursery() as nursery:
+            if spare == "late":
+                nursery.start_soon(come_back)
+            await writer.client.shared.leader.call(message, Done)
+
+    simulate(tmp_path, scenario, "aaaa")
