@@ -69,6 +69,7 @@ class DataPath:
         self._windows: dict[str, Window] = {}
         # Link -> when it failed last, until it answers again.
         self._broken_at: dict[str, float] = {}
+        self._last_synced = 0, 0  # the chunk of the last synced write, and `client_bytes` then
         interval_s = config.limits.downstream_timeout_s / REPORTS_PER_TIMEOUT
         self.waiting = WaitingRequests(env, interval_s)
         self.streams = Streams(env, config.limits, store)
@@ -108,7 +109,7 @@ class DataPath:
             return self._admitted(request, turn, change)
         self.fence.leave(message.session)
         answer = ChunkChanged(_allocated_blocks(entry))
-        if message.sync and not self._store.sync_at_once(entry):
+        if message.sync and not self._sync_at_once(entry, len(request.payload)):
             return self._after_sync(message.handle, answer)
         return answer
 
@@ -126,6 +127,12 @@ class DataPath:
         store.client_bytes += len(request.payload)
         self.streams.written(entry, len(request.payload))
         return entry
+
+    def _sync_at_once(self, entry: ReplicaEntry, written_bytes: int) -> bool:
+        before, served = self._last_synced, self._store.client_bytes
+        self._last_synced = entry.handle, served
+        is_alone = before == (entry.handle, served - written_bytes)
+        return self._store.sync_at_once(entry, is_alone=is_alone)
 
     async def _after_sync(self, handle: int, answer: ChunkChanged) -> ChunkChanged:
         with trio.CancelScope(shield=True):

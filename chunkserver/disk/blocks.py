@@ -11,7 +11,7 @@ for damaged blocks, OSError from the file.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from chunkserver.disk import format as layout
@@ -164,11 +164,15 @@ class Blocks:
         return data
 
     def _read_verified(self, block: int) -> bytearray:
-        self._refuse_damaged(block, block + 1)
-        data = self._read_unverified(block)
-        if checksum(data) != self._table.entry(block, self.length_bytes):
-            raise self._found_damaged(block, "checksum mismatch")
+        data = bytearray(layout.extent(block, self.length_bytes))
+        self._fill_verified(memoryview(data), block)
         return data
+
+    def _fill_verified(self, view: memoryview, block: int) -> None:
+        self._refuse_damaged(block, block + 1)
+        self._fill(view, block * BLOCK_BYTES, cached=False)
+        if checksum(view) != self._table.entry(block, self.length_bytes):
+            raise self._found_damaged(block, "checksum mismatch")
 
     # -- damage
 
@@ -304,6 +308,26 @@ class Blocks:
         """Write the data, then the checksums from block `begin` on."""
         self._file.pwrite([data], DATA_OFFSET + offset)
         self._written(offset, offset + len(data), begin, entries)
+
+    def patch(self, pieces: Sequence[tuple[int, memoryview]]) -> None:
+        """Write pieces as in `Replica.patch`, then their checksums. Each block is read once."""
+        content, first = memoryview(bytearray(BLOCK_BYTES)), pieces[0][0] // BLOCK_BYTES
+        loaded = first - 1
+        try:
+            for offset, data in pieces:
+                block, within = divmod(offset, BLOCK_BYTES)
+                if block != loaded:
+                    self._fill_verified(content, block)
+                    loaded = block
+                content[within : within + len(data)] = data
+                self._file.pwrite([data], DATA_OFFSET + offset)
+                self._table.put(block, checksum(content))
+                if self.doubtful:
+                    self.now_good(1 << block)
+        except Failure:  # a damaged block: those before it have changed
+            self._table.write(first, loaded + 1)
+            raise
+        self._table.write(first, loaded + 1)
 
     def put_zeros(self, first: int, stop: int, begin: int, entries: bytes) -> None:
         """Write zeros to blocks first to stop - 1, then the checksums from block `begin` on."""

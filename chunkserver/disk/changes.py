@@ -52,10 +52,24 @@ def put_zeros(directory: DataDir, first: int, stop: int, replica: Replica) -> No
 
 
 def write(directory: DataDir, parts: Sequence[Part], end: End, replica: Replica) -> None:
-    for offset, data, checksums in parts:
+    for offset, data, checksums in parts if len(parts) == 1 else _patch(parts, replica):
         more = offset + len(data) - replica.length_bytes
         if more > 0:
             directory.take(min(more, len(data)), replica.handle)
         replica.write(offset, data, checksums)
     if end.note:
         replica.store_deferred_size(end)
+
+
+def _patch(parts: Sequence[Part], replica: Replica) -> list[Part]:
+    """Write the small overwrites together. Returns the other parts."""
+    pieces, others, whole = [], [], replica.length_bytes // BLOCK_BYTES
+    for part in parts:
+        (block, within), length = divmod(part.offset, BLOCK_BYTES), len(part.data)
+        if block < whole and length < BLOCK_BYTES and within + length <= BLOCK_BYTES:
+            pieces.append((part.offset, part.data))
+        else:
+            others.append(part)
+    if pieces:
+        replica.patch(pieces)
+    return others

@@ -9,7 +9,8 @@ always goes to a thread. Heartbeats have their own event loop, and are never del
 
 A sync of little data takes a good disk less time than passing it to a thread. So such syncs run in
 the event loop while their moving average is below `inline_sync_below_s`. They are timed in threads
-as well. After one that took a second, the next two dozen go to threads.
+as well. After one that took a second, the next two dozen go to threads. While the server
+has a single writer and no reader, nobody else is delayed, and a longer average is tolerated.
 
 A disk that hangs may still take writes and give data, as long as these only concern memory. So
 while other work waits for the disk itself, only the end of such work counts as progress.
@@ -30,6 +31,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _SMOOTHING = 0.2  # weight of the newest sync in the moving average
+_ALONE_FACTOR = 4  # of `inline_sync_below_s`; beyond it a thread adds little to a sync
 
 
 class Lane:
@@ -82,15 +84,15 @@ class Lane:
 
     async def sync(self, work: Callable[[], object], *, is_small: bool) -> float:
         """Make data durable. `is_small`: there is little of it. Returns the seconds it took."""
-        if is_small and self.syncs_fast:
+        if is_small and self.syncs_fast():
             return self.sync_inline(work)
         took_s = await self.run(partial(self._timed, work), waits=True)
         return self._averaged(took_s) if is_small else took_s
 
-    @property
-    def syncs_fast(self) -> bool:
+    def syncs_fast(self, *, is_alone: bool = False) -> bool:
         """Whether a sync of little data may run in the event loop now."""
-        return self._recent_sync_s < self._inline_sync_below_s and self.is_fast
+        below_s = self._inline_sync_below_s * (_ALONE_FACTOR if is_alone else 1)
+        return self._recent_sync_s < below_s and self.is_fast
 
     def sync_inline(self, work: Callable[[], object]) -> float:
         """As `sync`, in the event loop. The caller has checked `syncs_fast`."""

@@ -43,6 +43,7 @@ which recovers it.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -202,6 +203,19 @@ class Replica:
         self._headers.touch(changing)
         with _Breaking(self, self.length_bytes):
             self.blocks.write(offset, data, begin, entries)
+
+    def patch(self, pieces: Sequence[tuple[int, memoryview]]) -> None:
+        """Like a `write` of each offset and data, but faster.
+
+        The offsets rise. Each piece is a part of one block, and the replica has all of that block.
+        """
+        changing = 0
+        for offset, _ in pieces:
+            changing |= 1 << offset // BLOCK_BYTES
+        with _Breaking(self, None):
+            self._headers.announce(changing, appends=False)
+            self._headers.touch(changing)
+            self.blocks.patch(pieces)
 
     def put_zeros(self, first: int, stop: int) -> None:
         """Fill the blocks first to stop - 1 with zeros, and allocate disk space for them."""

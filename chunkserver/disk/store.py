@@ -621,12 +621,13 @@ class Store:
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
 
-    def sync_at_once(self, entry: ReplicaEntry) -> bool:
+    def sync_at_once(self, entry: ReplicaEntry, *, is_alone: bool) -> bool:
         """Like `sync`, while nobody has the turn. False if that might take long."""
         replica, directory = entry.replica, entry.directory
         if replica is None or replica.pins or replica.changed_blocks > _FEW_BLOCKS:
             return False
-        if not (directory.lane.syncs_fast and directory.has_durable_name(entry.handle)):
+        is_fast = directory.lane.syncs_fast(is_alone=is_alone)
+        if not (is_fast and directory.has_durable_name(entry.handle)):
             return False
         entry.unsynced_bytes = 0
         took_s = self.run_inline(entry, replica, lambda r: directory.lane.sync_inline(r.sync))

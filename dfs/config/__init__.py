@@ -263,7 +263,8 @@ class ChunkserverLimits:
     hop_margin_s: float = 0.25  # added to `downstream_timeout_s` for each further server of a chain
     # While a disk answers faster than this, its I/O runs in the event loop.
     inline_below_s: float = 0.02
-    # While small syncs are faster than this on average, they run in the event loop.
+    # While small syncs are faster than this on average, they run in the event loop. Those of a
+    # server's only writer may take four times as long.
     inline_sync_below_s: float = 0.001
     # After a disk was slow, its I/O runs in threads for at least this long.
     slow_memory_s: float = 2.0

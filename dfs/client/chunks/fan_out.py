@@ -99,7 +99,8 @@ class FanOut:
 
     def _links(self, location: ChunkLocation) -> Links:
         """Return connections to all replicas, or none: a client may reach only the primary."""
-        pool, servers, links = self._shared.pool, self._shared.servers, Links()
+        pool, servers = self._shared.pool, self._shared.servers
+        links: Links = []
         for replica in location.replicas:
             if replica.address and not servers.is_suspect(replica.server):
                 connection = pool.get_at_once(replica.address)
@@ -110,7 +111,8 @@ class FanOut:
     async def _send(
         self, location: ChunkLocation, packets: Sequence[Packet], links: Links
     ) -> Failed:
-        limits, failed, calls = self._shared.limits, Failed(), []
+        limits, calls = self._shared.limits, []
+        failed: Failed = []
         about = location.handle, location.version, location.generation
         message = WriteChunk(*about, chain=(), session=self._session.number, **fields_of(packets))
         payload = [buffer for packet in packets for buffer in packet.buffers]

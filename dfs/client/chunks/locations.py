@@ -366,6 +366,11 @@ class ChunkLocations:
             self.invalidate()
 
     @property
+    def needs_commit(self) -> bool:
+        """Whether the masters lack more about the chunks than their numbers of blocks."""
+        return bool(self._written or self._truncations_done or self._taken)
+
+    @property
     def has_news(self) -> bool:
         """Whether the next commit has anything to report about chunks."""
         return bool(self._taken) or any(self.report())

@@ -106,9 +106,7 @@ class DeferredSize:
         session = self._session
         if not self.is_noted or session is None or session.is_over or self._unreported:
             return False
-        written, _ = self._locations.report()
-        needs_commit = written or self._locations.truncations_done or self._locations.taken
-        return session.commits.done >= self._mark and not needs_commit
+        return session.commits.done >= self._mark and not self._locations.needs_commit
 
     def attach_end(self, message: Sequence[Packet]) -> None:
         """Have a message that will be synced carry the end, if it concerns the right chunk."""

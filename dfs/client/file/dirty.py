@@ -135,6 +135,8 @@ class DirtyBuffer:
 
     def _together(self, first: int, most: int) -> list[int]:
         """Return the slots that go out with the due slot `first`, and that one."""
+        if len(self.due) == 1:
+            return [first]
         slots, load, capacity = [first], _Load(), self._grid.packet_bytes
         load.add(self._slots[first])
         if most == 1 or not load.fits(most, capacity - 1):
@@ -270,7 +272,8 @@ def _insert(slot: _Slot, start: int, stop: int, data: Buffer) -> None:
         return
     low = bisect_right(pieces, start, key=lambda p: p.stop)
     high = bisect_left(pieces, stop, key=lambda p: p.start)
-    before, after = list[Piece](), list[Piece]()
+    before: list[Piece] = []
+    after: list[Piece] = []
     for piece in pieces[low:high]:
         slot.covered_bytes -= min(piece.stop, stop) - max(piece.start, start)  # counted again below
         before += _slice(piece, piece.start, start)

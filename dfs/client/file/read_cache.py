@@ -71,7 +71,11 @@ class ReadCache:
         if pieces is None:
             return
         left: list[Piece] = []
-        for begin, data in pieces:
+        for piece in pieces:
+            begin, data = piece
+            if stop <= begin or begin + len(data) <= start:
+                left.append(piece)
+                continue
             if begin < start:
                 left.append((begin, data[: start - begin]))
             if stop < begin + len(data):

@@ -328,8 +328,7 @@ class WriteBack:
             self._failed(failure)
         else:
             self._dirty.finished(message)
-            for packet in message:
-                self._acknowledge(packet, location)
+            self._acknowledge(message, location)
         self._count_in_flight(message, -1)
         self._shared.dirty_budget.give_back(sum(packet.charge_bytes for packet in message))
         self._pump()
@@ -354,15 +353,17 @@ class WriteBack:
         self._shared.meter.in_flight_packets += change
         self._shared.meter.in_flight_bytes += change * sum(p.length_bytes for p in message)
 
-    def _acknowledge(self, packet: Packet, location: ChunkLocation) -> None:
-        if packet.sync:
-            self._synced(packet.index, packet.sync_covers, location)
+    def _acknowledge(self, message: list[Packet], location: ChunkLocation) -> None:
+        last = message[-1]
+        if last.sync:
+            self._synced(last.index, last.sync_covers, location)
         else:
             self._unsynced.written(location)
         if not self._abandoned:  # else others may have changed the file since
-            self._deferred_size.sent(packet)
-            self._uncommitted.add(packet.oldest, packet.stop, packet.newest)
-            self._on_sent(packet)
+            self._deferred_size.sent(last)
+            for packet in message:
+                self._uncommitted.add(packet.oldest, packet.stop, packet.newest)
+            self._on_sent(last)
 
     def _synced(self, index: int, covers: int, location: ChunkLocation | None) -> None:
         if not self._unsynced.synced(index, covers, location):

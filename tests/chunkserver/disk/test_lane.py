@@ -71,6 +71,15 @@ def test_a_disk_that_becomes_slow_stops_the_event_loop_once() -> None:
     assert disk.threads_for(100) == 0
 
 
+def test_the_only_writer_may_keep_the_event_loop_a_little_longer() -> None:
+    disk = Disk(0.003)
+    assert disk.threads_for(20) == 20
+    assert disk.lane.syncs_fast(is_alone=True)
+    disk.sync_s = 0.008
+    disk.threads_for(5)
+    assert not disk.lane.syncs_fast(is_alone=True)
+
+
 def test_much_data_is_synced_in_a_thread_and_does_not_count() -> None:
     disk = Disk(FAST_S)
     disk.threads_for(20)

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chunkserver.disk import changes
 from chunkserver.disk.format import (
     DATA_OFFSET,
     HEADER_BYTES,
@@ -195,6 +196,56 @@ def test_a_fence_survives_reopening() -> None:
     assert (again.version, again.state) == (5, ReplicaState.JOINING)
     again.serve(3)
     assert (again.version, again.state, again.generation) == (5, ReplicaState.SETTLED, 3)
+
+
+# -- many small overwrites at once
+
+
+def _at_rest() -> tuple[MemoryFile, Replica]:
+    """Five blocks and a half, one of them a hole."""
+    file, replica = make()
+    write(replica, 0, b"o" * 2 * BLOCK_BYTES)
+    write(replica, 3 * BLOCK_BYTES, b"o" * (5 * BLOCK_BYTES // 2))
+    replica.sync(clean=True)
+    return file, replica
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.lists(offsets, min_size=4, max_size=24, unique=True).map(sorted))
+def test_parts_written_together_leave_the_file_that_single_writes_do(borders: list[int]) -> None:
+    (one, together), (other, singly), parts = _at_rest(), _at_rest(), []
+    for start, stop in zip(borders[::2], borders[1::2], strict=False):
+        data = content(start, stop - start)
+        parts.append(changes.Part(start, memoryview(data), piece_checksums(data, start)))
+        write(singly, start, data)
+    for part in changes._patch(parts, together):
+        together.write(*part)
+    assert checksum(one.content[TABLE_OFFSET:]) == checksum(other.content[TABLE_OFFSET:])
+    assert together.blocks.written == singly.blocks.written
+    assert together.dirty
+
+
+PIECES = [(block * BLOCK_BYTES + 9, memoryview(b"new")) for block in (0, 2, 4)]
+
+
+@pytest.mark.parametrize("block", [0, 4])
+def test_a_patch_neither_hides_damage_nor_adds_any(block: int, expected_logs: ExpectedLogs) -> None:
+    expected_logs("is damaged")
+    file, replica = _at_rest()
+    file.content[DATA_OFFSET + block * BLOCK_BYTES] ^= 1
+    with pytest.raises(Failure, match="checksum mismatch"):
+        replica.patch(PIECES)
+    replica.sync(clean=True)
+    assert reopened(file).verify_blocks(ALL_BLOCKS, writable=False) == 1 << block
+
+
+@pytest.mark.parametrize("change", range(1, 6))
+def test_a_kill_during_a_patch_leaves_no_damage(change: int) -> None:
+    file, replica = _at_rest()
+    file.kill_at = file.changes + change
+    with pytest.raises(Killed):
+        replica.patch(PIECES)
+    _state_after(file)
 
 
 # -- kills

@@ -51,6 +51,7 @@ class CustodyMonitor:
         taps.around(DataPath, "_with_version", self._with_version)
         taps.around(ResyncMember, "_serve", self._serve)
         taps.around(Replica, "write", self._write)
+        taps.around(Replica, "patch", self._patch)
 
     async def finish(self) -> None:
         """All has been seen while it happened."""
@@ -149,8 +150,16 @@ class CustodyMonitor:
         data: memoryview,
         packed: bytes,
     ) -> None:
-        """A stop at any moment of it is announced: on the platter by now, or ever since."""
         original(replica, offset, data, packed)
+        self._check_announced(replica, offset, data)
+
+    def _patch(self, original: Callable[..., None], replica: Replica, pieces: Any) -> None:
+        original(replica, pieces)
+        for piece in pieces:
+            self._check_announced(replica, *piece)
+
+    def _check_announced(self, replica: Replica, offset: int, data: memoryview) -> None:
+        """A stop at any moment of it is announced: on the platter by now, or ever since."""
         media = self._stage.world.disk(current_env.get().name)
         path = replica._about.partition(" ")[2]
         if not media.exists(path):

@@ -24,7 +24,7 @@ async def _done(*_: Any) -> bool:
 @mutant("blocks", "chunks.ack", seconds=10.0)
 def skip_the_sync_without_a_task(taps: Taps) -> None:
     """A replica that answers without a task has not synced."""
-    taps.replace(Store, "sync_at_once", lambda self, entry: True)
+    taps.replace(Store, "sync_at_once", lambda self, entry, is_alone: True)
 
 
 @mutant("blocks", "chunks.chain", knobs={"sync": False})
