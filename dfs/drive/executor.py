@@ -151,7 +151,7 @@ class Executor:
             to.append(await self._local.prepare_merge(step, remote, fetched.data))
         else:
             self._transfers.require_space(len(fetched.data))
-            old = step.replaces and self._local.present(step.at, step.replaces)
+            old = self._local.present(step.at, step.replaces) if step.replaces else None
             staged = self._transfers.stage(fetched.data, fetched.sum, remote, old)
             to.append(self._local.prepare_download(step, staged, remote, fetched.data))
 

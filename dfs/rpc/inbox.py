@@ -11,7 +11,7 @@ the same time on a payload, whatever its size.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 import trio
 
@@ -117,7 +117,7 @@ class Inbox:
         self._is_dry = got < len(destination)
         return got
 
-    def _wait(self) -> Awaitable[None]:
+    async def _wait(self) -> None:
         """Wait for more data, or after a burst only let other tasks run."""
         self._burst = 0
-        return self._stream.wait_readable() if self._is_dry else trio.lowlevel.checkpoint()
+        await (self._stream.wait_readable if self._is_dry else trio.lowlevel.checkpoint)()

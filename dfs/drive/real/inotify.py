@@ -98,7 +98,9 @@ class _Watches:
                 paths[path := self._prefixes[watch] + name] = None
                 if mask & _ISDIR and mask & _MOVED_FROM:
                     left.add(path)
-                elif mask & _ISDIR and mask & (_CREATE | _MOVED_TO | _ATTRIB * self._has_unreadable):
+                elif mask & _ISDIR and mask & (
+                    _CREATE | _MOVED_TO | _ATTRIB * self._has_unreadable
+                ):
                     come[path] = None
         added = [path + b"/." for path in self._follow(left, come)]
         return [path for path in (*paths, *added) if path.partition(b"/")[0] != OWN]
