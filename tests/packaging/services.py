@@ -131,6 +131,7 @@ def a_server_for_each_disk_takes_over(machine: Machine) -> None:
         systemctl show -P After dfs-linger | grep dfs-chunkserver@2
         rm /etc/dfs/chunkserver.toml /etc/dfs/master.toml
         dfs linger --timeout 1 || test $? = 1
+        rm -f /usr/sbin/policy-rc.d  # inherited from a Docker image, it keeps units running
         dpkg --remove dfs
         test "$(systemctl show -P MainPID dfs-chunkserver@2)" = 0
     """)
