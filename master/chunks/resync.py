@@ -39,7 +39,7 @@ from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, ReplicaChange
 from master.state.records import Chunk
-from master.state.replicas import next_version
+from master.state.replicas import LOSSES_MAX, next_version
 
 log = logging.getLogger(__name__)
 
@@ -391,6 +391,7 @@ class Resync:
         # Not cancelled from here on: the version may be committed anyway, and must then be
         # resynced.
         scope, entry.scope = entry.scope, None
+        before = queries.chunk_by_handle(self._tables, change.handle)
         try:
             answer = await self._raft.propose(ChangeReplicas((change,)))
         except Failure:
@@ -403,6 +404,8 @@ class Resync:
         version = next_version(self._tables, change.version)
         if chunk is None or (chunk.version, chunk.servers) != (version, change.servers):
             return False
+        if change.lost and before is not None and chunk.losses == before.losses < LOSSES_MAX:
+            return False  # that was the change of `retire_version`, which counts no loss
         if change.lost:
             text = "%s: chunk %x: every replica lost power; what was not synced may be gone"
             log.error(text, self._env.name, change.handle)

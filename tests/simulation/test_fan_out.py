@@ -181,6 +181,29 @@ def test_a_client_that_reaches_only_the_primary_takes_the_chain(tmp_path: Path) 
     play(tmp_path, main)
 
 
+def test_a_client_that_loses_all_but_the_primary_goes_on_by_the_chain(tmp_path: Path) -> None:
+    async def main(db: Database) -> None:
+        for node in db.chain[1:]:
+            db.world.partition("writer", node)
+        with db.clock.fail_after(3):
+            await db.write(b"new")
+        assert await db.on_replicas() == [b"new"] * 3
+
+    play(tmp_path, main)
+
+
+def test_a_replica_that_has_lost_the_leader_stalls_no_write(tmp_path: Path) -> None:
+    async def main(db: Database) -> None:
+        db.world.partition("master-1", db.chain[-1])
+        for _ in range(120):
+            with db.clock.fail_after(1):
+                await db.write(b"new")
+            await db.clock.sleep(0.1)
+        assert await db.on_replicas() == [b"new"] * 2
+
+    play(tmp_path, main)
+
+
 def test_writes_fan_out_again_after_a_truncation(tmp_path: Path) -> None:
     async def main(db: Database) -> None:
         await db.client.set_attributes(SetAttributes(db.file.inode, ROOT, size_bytes=70_000))

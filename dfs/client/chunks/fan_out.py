@@ -43,6 +43,7 @@ from dfs.rpc import Connection
 from dfs.upgrade.levels import FAN_OUT
 
 MESSAGE_MAX_BYTES = 64 << 10  # with more, the client's own link would cost what the chain does
+_UNFIT = Code.DISK, Code.UNAVAILABLE  # of a server whose disk fails, or that has lost the leader
 
 Links = list[tuple[Replica, Connection]]
 Failed = list[tuple[Replica, Failure]]
@@ -147,7 +148,10 @@ class FanOut:
                 try:
                     if await self._has_next_version(old, dead):
                         break
-                    dead = ()  # too few replicas would be left without them
+                    # Too few replicas would be left without them. The chain may still reach them.
+                    for server in dead:
+                        shared.servers.answered(server)
+                    dead = ()
                     shared.stalls.failed(self, cause, (replica.address for replica, _ in failed))
                 except Failure as failure:
                     shared.stalls.failed(self, failure, ())
@@ -157,10 +161,14 @@ class FanOut:
         self._paused_until = shared.env.clock.monotonic() + shared.limits.avoid_server_s
 
     async def _dead(self, location: ChunkLocation, failed: Failed) -> tuple[int, ...]:
-        """Return the servers that should leave the set: those that a chain's writer would drop."""
+        """Return the servers that should leave the set.
+
+        That includes one that only this client cannot reach: trying the chain first would make a
+        dead server cost two timeouts. Repair replaces it.
+        """
         suspects = [replica for replica, failure in failed if failure.code in SILENT]
         silent = await find_silent(self._shared, location.handle, suspects)
-        dead = (*silent, *(replica.server for replica, why in failed if why.code is Code.DISK))
+        dead = (*silent, *(replica.server for replica, why in failed if why.code in _UNFIT))
         if len(location.replicas) - len(dead) < KEPT_WHEN_FULL:
             dead = silent
         for server in dead:
