@@ -55,7 +55,7 @@ class Runs:
     def __init__(self, permits: Callable[[Handle, int], bool]) -> None:
         self._permits = permits
         self.requests = 0  # that handlers have got: the waiter counts them
-        self.writes = 0  # that runs have answered
+        self.writes = self.questions = 0  # that runs have answered
         self.is_due = False
         self.on_answered: Callable[[int, int], None] = lambda writes, questions: None
         self._last: tuple[int, Handle, int, Credentials] | None = None
@@ -93,5 +93,6 @@ class Runs:
             calls.put_back(answered.left)
         self.is_due = bool(answered.writes or answered.questions) and not answered.left
         self.writes += answered.writes
+        self.questions += answered.questions
         self.on_answered(answered.writes, answered.questions)
         return answered.pieces, answered.written_s

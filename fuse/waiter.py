@@ -121,9 +121,9 @@ class Waiter:
 
     def _run(self) -> bool:
         """Let a run take requests. Returns whether one is left for this task."""
-        before = self._runs.writes
+        before = self._runs.writes + self._runs.questions
         is_left = self._runs.answer(self._descriptor)
-        self._since_yield += 1 + self._runs.writes - before
+        self._since_yield += 1 + self._runs.writes + self._runs.questions - before
         if not is_left:
             self._looks_on = 0  # the run has looked
         return is_left
