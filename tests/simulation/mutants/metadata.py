@@ -121,8 +121,9 @@ def keep_the_version(taps: Taps) -> None:
     """A chunk's version is not raised when a replica leaves the set."""
 
     def change(transaction: Transaction, chunk: Any, servers: Any) -> None:
+        leaves = len(servers) < len(chunk.servers)  # else a resync would ask again without end
         original(transaction, chunk, servers)
-        chunk.version -= 1
+        chunk.version -= leaves
         transaction.tables.put(CHUNKS, key(chunk.handle), chunk.encode())
 
     original = replicas._change
