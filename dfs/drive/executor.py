@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from dfs.drive import reading, steps
 from dfs.drive.api import Api, nonsense, remote_of
+from dfs.drive.executable_bit import to_download
 from dfs.drive.follower import Follower
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import Action, LocalSteps
@@ -152,7 +153,8 @@ class Executor:
         else:
             self._transfers.require_space(len(fetched.data))
             old = self._local.present(step.at, step.replaces) if step.replaces else None
-            staged = self._transfers.stage(fetched.data, fetched.sum, remote, old)
+            wanted = to_download(remote, step.replaces, self._state.synced(step.at.spot))
+            staged = self._transfers.stage(fetched.data, fetched.sum, wanted, old)
             to.append(self._local.prepare_download(step, staged, remote, fetched.data))
 
     # -- large files

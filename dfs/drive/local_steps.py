@@ -16,6 +16,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from dfs.drive import reading, steps
+from dfs.drive.executable_bit import as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
 from dfs.drive.names import conflict_name, folded
@@ -134,7 +135,7 @@ class LocalSteps:
     def prepare_download(
         self, step: steps.Download, staged: Staged, remote: Remote, data: bytes | None
     ) -> Action:
-        synced = Synced(staged.local, remote)
+        synced = as_synced(staged.local, remote, self._state.synced(step.at.spot))
         return step, self._prepare_file(step.at, staged, step.replaces, synced, data)
 
     async def prepare_merge(self, step: steps.Merge, remote: Remote, theirs: bytes) -> Action:
@@ -147,10 +148,13 @@ class LocalSteps:
             text = await self._env.run_blocking(partial(merged, base, ours, theirs))
         if text is None:
             return step, self._prepare(steps.KeepBoth(at, step.local, remote.permissions))
-        now = replace(remote, mtime_ns=self._env.clock.wall_ns())
+        now = replace(
+            to_download(remote, step.local, step.synced), mtime_ns=self._env.clock.wall_ns()
+        )
         old = self.present(at, step.local)
         staged = self._transfers.stage(text, hashlib.sha256(text).digest(), now, old)
-        synced = Synced(replace(staged.local, sum=hashlib.sha256(theirs).digest()), remote)
+        as_theirs = replace(staged.local, sum=hashlib.sha256(theirs).digest())
+        synced = as_synced(as_theirs, remote, step.synced)
         return step, self._prepare_file(at, staged, step.local, synced, theirs, is_merge=True)
 
     def _prepare_file(

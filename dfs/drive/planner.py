@@ -22,6 +22,7 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from dfs.drive import steps
+from dfs.drive.executable_bit import as_synced
 from dfs.drive.folder_plans import GONE, HERE, FolderPlans, Presence, is_unchanged
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
@@ -187,7 +188,7 @@ class _Planner:
             if sent.size_bytes == remote.size_bytes and remote.version not in self._sums:
                 return [steps.Compare(at, remote)]
             if sent.sum == self._sums.get(remote.version):
-                return [Agree(at, Synced(sent, remote))]
+                return [Agree(at, as_synced(sent, remote, synced))]
         return []
 
     def _for_both(self, at: At, local: Local, remote: Remote, synced: Synced | None) -> list[Step]:
@@ -200,7 +201,7 @@ class _Planner:
         if local.size_bytes == remote.size_bytes and remote.version not in self._sums:
             return [steps.Compare(at, remote)]
         if local.sum == self._sums.get(remote.version):
-            return [Agree(at, Synced(local, remote))]
+            return [Agree(at, as_synced(local, remote, synced))]
         is_small = max(local.size_bytes, remote.size_bytes) < SMALL_BYTES
         if synced is not None and is_small and is_text_name(at.name):
             return [steps.Merge(at, local, remote, synced)]

@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from dfs.drive import steps
 from dfs.drive.api import Api, nonsense, remote_of
+from dfs.drive.executable_bit import as_synced
 from dfs.drive.follower import Follower
 from dfs.drive.local_steps import NOTED_MAX, agree
 from dfs.drive.merging import is_text_name
-from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, Synced
+from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote
 from dfs.drive.outcomes import STALE_CODES, Outcomes
 from dfs.drive.state import State
 from dfs.drive.steps import Step
@@ -105,7 +106,8 @@ class RemoteSteps:
         match step:
             case steps.Upload():
                 assert isinstance(change, messages.Save)
-                agree(state, at, Synced(step.local, remote), None if change.upload else change.data)
+                synced = as_synced(step.local, remote, step.synced)
+                agree(state, at, synced, None if change.upload else change.data)
                 self._transfers.forget(change.upload)
             case steps.MoveFile():
                 agree(state, step.to, step.synced)

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar
 
 from dfs.drive import reading
 from dfs.drive.api import Api, nonsense
+from dfs.drive.executable_bit import to_download
 from dfs.drive.nodes import Local, Remote
 from dfs.drive.seams import STAGING, Env, File, Folder, Name, Stat
 from dfs.drive.state import State
@@ -113,7 +114,8 @@ class Transfers:
                 sum = await self._assemble(file, base, wanted, whole)
             if sum != outline.sum:
                 raise nonsense("a download has another SHA-256")
-            return Staged(staged, _finish(file, sum, step.remote, base.stat() if base else None))
+            remote = to_download(step.remote, old, self._state.synced(step.at.spot))
+            return Staged(staged, _finish(file, sum, remote, base.stat() if base else None))
 
     async def _assemble(
         self, file: File, base: File | None, wanted: messages.File, spans: list[Span]

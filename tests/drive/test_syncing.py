@@ -79,6 +79,31 @@ async def test_bytes_times_and_the_executable_bit_travel(drives):
 
 
 @on_drives
+async def test_a_chmod_and_an_edit_on_the_other_side_both_apply(drives):
+    def set_mode(device, name, mode):
+        device.inode(name).mode = mode
+        device.folder.touched(device.inode(name))
+
+    kinds = {"small": TEXT, "large": LARGE[: 1 << 20], "merged.txt": TEXT}
+    files = {f"{n}-{kind}": data for n in (0, 1) for kind, data in kinds.items()}
+    devices = await two_devices(drives, files)
+    for mode in (0o755, 0o644):
+        for n, (one, other) in enumerate((devices, devices[::-1])):
+            one.write(f"{n}-merged.txt", b"first\n" + one.files()[f"{n}-merged.txt"])
+            for name in (f"{n}-{kind}" for kind in kinds):
+                other.write(name, other.files()[name] + b"last\n")
+            for device in devices:
+                device.write(f"{n}-equal", b"%d" % mode)
+            for kind in (*kinds, "equal"):
+                set_mode(one, f"{n}-{kind}", mode)
+        await in_turn(*devices, devices[0])
+        assert devices[0].files() == devices[1].files()
+        for name in devices[0].files():
+            found = [await drives.attributes(name), *(one.inode(name) for one in devices)]
+            assert [one.mode & 0o777 for one in found] == [mode] * 3, name
+
+
+@on_drives
 async def test_a_write_on_a_mount_arrives_soon_and_an_idle_client_only_waits(drives):
     one = await drives.device()
     drives.nursery.start_soon(lambda: one.run(once=False))
