@@ -143,7 +143,8 @@ class ChunkServer:
         try:
             address: str = await nursery.start(listening)
         except OSError as error:
-            text = f"cannot listen on {self._config.listen}: {error.strerror or error}"
+            why = str(error.strerror or error).removeprefix(f"listening on {self._config.listen}: ")
+            text = f"cannot listen on {self._config.listen}: {why}"
             raise Failure(Code.CONFIG, text) from None
         return address
 

@@ -36,6 +36,8 @@ from dfs.runtime import Env
 
 T = TypeVar("T")
 
+IDLE_BUFFERS = 8  # for reads; a stream frees one for each that it takes
+
 
 class OpenFiles(Protocol):
     """What leases, sessions and budgets ask of the client's files (`dfs.client.files`)."""
@@ -110,7 +112,7 @@ class Shared:
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)
-        self.buffers = BufferPool(min(rpc.buffer_pool_bytes, limits.read_ahead_bytes))
+        self.buffers = BufferPool(min(rpc.buffer_pool_bytes, IDLE_BUFFERS * limits.packet_bytes))
         self.grid = Grid(limits.packet_bytes)
 
     def backoff(self) -> Backoff:
