@@ -1,8 +1,8 @@
 """The sending half of a connection. One vectored send carries a large frame or many small ones.
 
 A frame is sent at once if no other is queued. What the stream does not accept stays in the queue,
-and the writer task sends it later. While `corked`, frames are only queued: the reader corks the
-outbox while it handles the frames of one receive, and then flushes all answers together.
+and the writer task sends it later. While `corked`, small frames are only queued: the reader corks
+the outbox while it handles several frames of one receive, and then flushes all answers together.
 
 Frames refer to their payload's buffers until they are sent. `release` frees these buffers for
 reuse: it removes the frame if nothing of it is sent yet, and otherwise copies the rest. A frame

@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import trio
+from processes import processor_s
 
 from dfs.config import Rpc
 from dfs.messages.chunks import ChunkData, ReadChunk, WriteChunk
@@ -70,12 +71,6 @@ async def serve_until_killed() -> None:
 # -- the client's
 
 
-def cpu_s(pid: int) -> float:
-    """CPU time that a process has used."""
-    with open(f"/proc/{pid}/schedstat") as file:
-        return int(file.read().split()[0]) / 1e9
-
-
 class Measure:
     """Runs one kind of call for a while and prints what it cost."""
 
@@ -84,11 +79,11 @@ class Measure:
         self._seconds = seconds
 
     async def run(self, title: str, outstanding: int, work: Work, call_bytes: int = 0) -> None:
-        mine, theirs = cpu_s(os.getpid()), cpu_s(self._server)
+        mine, theirs = processor_s(os.getpid()), processor_s(self._server)
         begun = time.perf_counter()
         calls = await self._calls(outstanding, work, begun + self._seconds)
         took = time.perf_counter() - begun
-        mine, theirs = cpu_s(os.getpid()) - mine, cpu_s(self._server) - theirs
+        mine, theirs = processor_s(os.getpid()) - mine, processor_s(self._server) - theirs
         volume = f"{calls * call_bytes / took / 1e6:8.0f} MB/s" if call_bytes else ""
         print(
             f"{title:34} x{outstanding:<3} {calls / took:9.0f} calls/s  CPU per call "
