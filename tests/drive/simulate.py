@@ -19,6 +19,7 @@ import traceback
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import chain, groupby
 from pathlib import Path
 from random import Random
 
@@ -30,16 +31,20 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
 from dfs.sync import messages
+from tests.client.doors import Doors
 from tests.drive.devices import Device, Drives, MortalGateway, with_drives
 from tests.drive.fake_folder import FLAVOURS, Inode
 from tests.drive.users import HELD_S, DeviceUser, Edits, MountUser, S3User, lines_of
 from tests.simulation.taps import Taps
+from tests.simulation.world.timeline import skip_idle_polls
+from tests.simulation.world.world import World
 from tests.support import sim_recovery
 
 NAMES = b"a", b"b", b"c.txt", b"d.txt"
 # For how long users work. Short runs end before later edits can replace what a fault has lost.
 SECONDS = 1.0, 1.0, 1.5, 2.0, 2.0, 5.0
 DEVICES = 3
+SEEDS_PER_START = 25  # consecutive seeds begin with the same empty cluster
 # Each seed has one of these, besides lost messages, killed clients, power cuts and full disks.
 KINDS = ("", "", "large", "case", "hidden", "gateway", "laptop", "masters")
 
@@ -273,24 +278,60 @@ def _short(tree):
     return {path: data and lines_of(data) for path, data in sorted(tree.items())}
 
 
-def run(seed: int, story: bool = False) -> str:
-    """Return what was wrong, or ""."""
-    with Taps() as taps, tempfile.TemporaryDirectory() as directory:
+async def _play(drives: Drives, seed: int, story: bool = False) -> None:
+    skip_idle_polls()
+    with Taps() as taps:
         taps.replace(trash, "AGAIN_NS", int(1.2e9 * HELD_S))
         taps.replace(mass_removals, "FILES_MIN", 999)
         if seed % 3 == 1:  # a few files then take the paths of thousands
             taps.replace(tables, "CACHED_MAX", 6)
             taps.replace(tables, "_WHOLE_UP_TO", {1: 3, 2: 8})
             taps.replace(engine, "BACKLOG_STEPS", 1)
-        try:
-            with_drives(Path(directory), lambda d: Run(d, seed, story, taps).play(), seed=seed)
-        except Exception as error:  # noqa: BLE001 -- whatever it is, it belongs to this seed
-            while isinstance(error, ExceptionGroup):
-                error = error.exceptions[0]
-            if isinstance(error, AssertionError) and error.args:
-                return str(error)
-            return "".join(traceback.format_exception(error, limit=-4))
+        await Run(drives, seed, story, taps).play()
+
+
+def _on_cluster_of(seed: int, work) -> None:
+    with Taps() as taps, tempfile.TemporaryDirectory() as directory:
+        taps.replace(World, "trace", lambda *_: None)  # nobody compares these traces
+        taps.replace(Doors, "attach", lambda *_: None)  # or orders their faults
+        with_drives(Path(directory), work, seed=seed // SEEDS_PER_START)
+
+
+def run(seed: int, story: bool = False) -> str:
+    """Return what was wrong, or ""."""
+    try:
+        _on_cluster_of(seed, partial(_play, seed=seed, story=story))
+    except Exception as error:  # noqa: BLE001 -- whatever it is, it belongs to this seed
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
+        if isinstance(error, AssertionError) and error.args:
+            return str(error)
+        return "".join(traceback.format_exception(error, limit=-4))
     return ""
+
+
+def run_forked(seeds: list[int]) -> list[str]:
+    """Like `run` for seeds with the same start. The cluster starts once, and is forked for each.
+
+    The first seed is not forked, so that the others inherit its warm caches.
+    """
+    first, failed = run(seeds[0]), []
+
+    async def fork_each(drives: Drives) -> None:
+        for seed in seeds[1:]:
+            if not (child := os.fork()):
+                try:
+                    gc.disable()
+                    await _play(drives, seed)
+                    await drives.clock.sleep(0.001)  # raises if a node has failed
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            if os.waitpid(child, 0)[1]:  # noqa: ASYNC222 -- this world has to stand still
+                failed.append(seed)
+
+    _on_cluster_of(seeds[0], fork_each)
+    return [first, *((run(s) or "only when forked") if s in failed else "" for s in seeds[1:])]
 
 
 def main() -> int:
@@ -302,11 +343,13 @@ def main() -> int:
     arguments, failed = parser.parse_args(), 0
     logging.basicConfig(level=logging.ERROR if arguments.story else logging.CRITICAL)
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
-    young = (50_000,)  # runs make few reference cycles
-    with ProcessPoolExecutor(
-        min(arguments.jobs, len(seeds)), None, gc.set_threshold, young
-    ) as pool:
-        results = pool.map(partial(run, story=arguments.story), seeds)
+    groups = [list(group) for _, group in groupby(seeds, lambda seed: seed // SEEDS_PER_START)]
+    gc.freeze()
+    with ProcessPoolExecutor(min(arguments.jobs, len(groups))) as pool:
+        if arguments.story:
+            results = (run(seed, story=True) for seed in seeds)
+        else:
+            results = chain.from_iterable(pool.map(run_forked, groups))
         for seed, wrong in zip(seeds, results, strict=True):
             failed += bool(wrong)
             if wrong or seed % 100 == 99:

@@ -11,6 +11,7 @@ import contextlib
 import heapq
 import math
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 
 import trio
 from trio._core._run import GLOBAL_RUN_CONTEXT
@@ -90,6 +91,19 @@ class Timeline:
             callback = heapq.heappop(self._heap)[2].callback
             if callback is not None:
                 callback()
+
+
+def skip_idle_polls() -> None:
+    """Spare this run's loop its `epoll` calls. A world has no real descriptor but trio's own."""
+    runner = GLOBAL_RUN_CONTEXT.runner
+    epoll, entries = runner.io_manager._epoll, runner.entry_queue
+
+    def poll(timeout_s: float, events_max: int) -> list[tuple[int, int]]:
+        is_due = timeout_s or entries.queue or entries.idempotent_queue
+        return epoll.poll(timeout_s, events_max) if is_due else []
+
+    rest = {name: getattr(epoll, name) for name in ("register", "modify", "unregister", "close")}
+    runner.io_manager._epoll = SimpleNamespace(poll=poll, **rest)
 
 
 class Park:
