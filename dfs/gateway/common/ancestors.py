@@ -54,10 +54,10 @@ class AncestryFinder:
         if inode == self._client.root_inode:
             yield (Step(b"", await self._client.attributes(inode)),)
             return
-        async for directory, step in self._names(inode):
-            above = await self._to_directory(directory)
-            if above:
-                yield (*above, step)
+        async with aclosing(self._names(inode)) as names:
+            async for directory, step in names:
+                if above := await self._to_directory(directory):
+                    yield (*above, step)
 
     async def _to_directory(self, inode: int) -> Ancestry:
         steps: list[Step] = []
