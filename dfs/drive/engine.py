@@ -107,6 +107,10 @@ class Engine:
         for key, name in state.dirty():  # the last process may have listed them only once
             if state.synced((key, name)) is not None:
                 self._scanner.doubt((state.pairs[key].keys[LOCAL], name))
+        for pair in state.pairs.values():  # and may have ended before it saw its own move
+            match pair.moving:
+                case side, (key, name) if side == LOCAL and key in state.pairs:
+                    self._scanner.expect((state.pairs[key].keys[LOCAL], name), pair.keys[LOCAL])
         transfers.clear_staging()
 
     def _jobs(self, at_once: int, most: int = SUMS_MAX) -> Jobs:
@@ -234,6 +238,7 @@ class Engine:
         """Forget what was needed only while there was work."""
         self._done_bytes = 0
         self._state.tidy_made()
+        self._state.tidy_begun()
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()

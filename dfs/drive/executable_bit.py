@@ -1,4 +1,4 @@
-"""Keeps a change of the executable bit that meets a change of the file's bytes. Pure.
+"""Keeps a change of the executable bit that meets an edit, or the client's death. Pure.
 
 The bytes travel first. The side that has changed its bit is then recorded with the old one,
 so the planner sees an ordinary chmod. Bits that merely differ cause nothing: a file system may have
@@ -29,6 +29,24 @@ def to_download(remote: Remote, replaced: Local | None, before: Synced | None) -
     if replaced is None or before is None or replaced.is_executable == before.local.is_executable:
         return remote
     return _with(remote, replaced.is_executable)
+
+
+def after_chmod(before: Synced, bit: bool) -> Synced:
+    """Return the record once both sides have that bit."""
+    return Synced(replace(before.local, is_executable=bit), _with(before.remote, bit))
+
+
+def lacks_chmod(local: Local, noted: Synced, before: Synced | None) -> bool:
+    """Whether a note is that of a local chmod which has not happened (D4)."""
+    return before is not None and noted == after_chmod(before, not local.is_executable)
+
+
+def own_chmod(sent: Local, remote: Remote, before: Synced) -> Synced | None:
+    """Return the new record if the cluster's bit has changed to the one that was sent (D4)."""
+    is_own = sent.is_executable == remote.is_executable != before.remote.is_executable
+    return (
+        after_chmod(before, sent.is_executable) if is_own and sent.sum == before.local.sum else None
+    )
 
 
 def _with(remote: Remote, is_executable: bool) -> Remote:

@@ -184,7 +184,7 @@ class FolderPlans:
         pair, side = self._pairs[key], self._follower(key)
         if side is None:
             permissions = self._trees[REMOTE].folders[pair.keys[REMOTE]].permissions
-            now = replace(pair, home=self._spot(key, LOCAL), permissions=permissions)
+            now = replace(pair, home=self._spot(key, LOCAL), permissions=permissions, moving=None)
             return [] if now == pair else [SetPair(self._own(key, LOCAL), key, now)]
         at, target = self._own(key, side), self._spot(key, 1 - side)
         if side == REMOTE and pair.keys[REMOTE] in self._unmovable:  # it is uploaded anew

@@ -16,7 +16,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from dfs.drive import reading, steps
-from dfs.drive.executable_bit import as_synced, to_download
+from dfs.drive.executable_bit import after_chmod, as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
 from dfs.drive.names import conflict_name, folded
@@ -232,7 +232,9 @@ class LocalSteps:
             case steps.MoveFile():
                 self._note_fetched(step.to.local, step.synced.local.sum, step.synced)
                 return partial(self._move_file, step)
-            case steps.Touch():
+            case steps.Touch(is_executable=bit):
+                if bit is not None:
+                    self._note_fetched(at.local, step.local.sum, after_chmod(step.synced, bit))
                 return partial(self._touch, step)
             case steps.KeepBoth():
                 note = Note(permissions=step.permissions)
@@ -294,7 +296,7 @@ class LocalSteps:
             now, local = Local.of(file.stat()), step.synced.local
         local = local if step.mtime_ns is None else replace(local, mtime_ns=now.mtime_ns)
         local = local if bit is None else replace(local, is_executable=now.is_executable)
-        self._state.set_synced(step.at.spot, replace(step.synced, local=local, remote=step.remote))
+        agree(self._state, step.at, replace(step.synced, local=local, remote=step.remote))
 
     def _make_folder(self, step: steps.MakeFolder) -> None:
         self._scanner.doubt(step.at.local)

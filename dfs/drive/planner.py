@@ -2,7 +2,8 @@
 
 The steps of one plan are independent: any of them may be carried out or fail, in any order. What
 depends on another step waits for a later plan. Files are known by their names first: a file has
-moved only if its old name is free and its new one was not synced (D8).
+moved only if its old name is free and its new one was not synced (D8), or if the client itself
+has moved it (D4).
 
     one side has changed a file              the other side gets it
     both have, to the same bytes             nothing travels
@@ -19,10 +20,8 @@ from collections.abc import Container, Iterator, Mapping
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
-from msgspec.structs import replace
-
 from dfs.drive import steps
-from dfs.drive.executable_bit import as_synced
+from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
 from dfs.drive.folder_plans import GONE, HERE, FolderPlans, Presence, is_unchanged
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
@@ -71,8 +70,9 @@ class _Planner:
 
     def plan(self) -> Plan:
         for seen in (*self._seen, *self._in_detached()):
-            if seen.synced is not None and (seen.local is None or seen.remote is None):
-                self._find_move(seen, seen.synced)
+            _, local, remote, synced = seen
+            if synced and not (is_unchanged(local, synced) and is_unchanged(remote, synced)):
+                self._find_move(seen, synced)
         found, spots, pairs = dict[Step, None](), [], []
         for seen in self._seen:
             some = self._for_moved(seen) if seen.at.spot in self._decided else self._for_spot(seen)
@@ -164,6 +164,8 @@ class _Planner:
         if synced is not None and synced.removing == 1 - side:
             return [Agree(at, None)]
         if synced is not None and is_unchanged(local or remote, synced):
+            if local is not None and (local.inode, local.sum) in self._moved_away:
+                return [Agree(at, None)]  # or it would lose both its old and its new name
             if self._trees[1 - side].incomplete:  # it may have moved there
                 return [Wait(at, removes=side)]
             if side == REMOTE and self._has_new_in_excluded:
@@ -180,10 +182,14 @@ class _Planner:
         """Recognize a step that had its effect, but was not recorded (D4)."""
         note = self._state.note(at.local)
         for sum, then in note.fetched:
-            if local is not None and local.sum == sum:
+            if local is not None and local.sum == sum and not lacks_chmod(local, then, synced):
                 return [Agree(at, then)]
-        if remote is None or is_unchanged(remote, synced):
+        if remote is None:
             return []
+        if synced is not None and is_unchanged(remote, synced):
+            return [
+                Agree(at, now) for sent in note.sent if (now := own_chmod(sent, remote, synced))
+            ]
         for sent in note.sent:
             if sent.size_bytes == remote.size_bytes and remote.version not in self._sums:
                 return [steps.Compare(at, remote)]
@@ -218,6 +224,14 @@ class _Planner:
                     yield _Seen(self._folders.at((key, name)), None, None, synced)
 
     @cached_property
+    def _moved_away(self) -> set[tuple[int, bytes]]:
+        """Inode and sum of the local files that have left a name which the cluster still has."""
+        left = [seen for seen in self._seen if seen.local is None and seen.remote is not None]
+        files = [seen.synced.local for seen in left if seen.synced is not None]
+        files += [sent for seen in left for sent in self._state.note(seen.at.local).sent]
+        return {(one.inode, one.sum) for one in files}
+
+    @cached_property
     def _new_files(self) -> tuple[dict[int, tuple[At, Node]], ...]:
         """For each side, the files whose names were not synced, by inode."""
         found = dict[int, tuple[At, Node]](), dict[int, tuple[At, Node]]()
@@ -249,8 +263,9 @@ class _Planner:
         return None if is_other else found
 
     def _find_move(self, seen: _Seen, synced: Synced) -> None:
-        at = seen.at
-        new = [self._new_name(side, synced) if seen.on(side) is None else None for side in SIDES]
+        at, new = seen.at, [self._new_name(side, synced) for side in SIDES]
+        own = [one and self._is_own_move(side, one[0], synced) for side, one in enumerate(new)]
+        new = [new[side] if own[side] or seen.on(side) is None else None for side in SIDES]
         targets = [one[0] for one in new if one is not None]
         if not targets or synced.removing is not None or self._is_in_the_way(seen):
             return
@@ -259,7 +274,7 @@ class _Planner:
         is_known = all(one.pair and self._is_known(one, side) for one in places for side in SIDES)
         found: list[Step] = [Wait(at)]
         if is_summed and is_known:
-            found = self._for_move(seen, synced, new)
+            found = self._before_move(seen, synced, new) or self._for_move(seen, synced, new)
         if found:
             self._decided[at.spot] = found
         if found and synced.remote.id not in self._unmovable:
@@ -276,6 +291,28 @@ class _Planner:
         above = (tree.where.get(key) for key in tree.above(seen.at.keys[LOCAL]))
         is_edited = not is_unchanged(seen.local, seen.synced)
         return seen.at.local in names or (is_edited and not names.isdisjoint(above))
+
+    def _is_own_move(self, side: int, to: At, synced: Synced) -> bool:
+        note = self._state.note(to.local)
+        return synced.local in note.sent if side else (synced.local.sum, synced) in note.fetched
+
+    def _before_move(
+        self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]
+    ) -> list[Step]:
+        """Record first what the client itself has done to a file that seems to have moved (D4).
+
+        Taken for a user's, its own move would undo later ones, or rename the next file with the
+        old name. Its own transfer to the old name would replace the bytes of the moved file.
+        """
+        at, local = seen.at, _file(seen.local)
+        for side, one in enumerate(new):
+            if one and self._is_own_move(side, one[0], synced):
+                return [Agree(at, synced, one[0])]
+        if any(node and node.problem for node in (local, seen.remote)):
+            return []
+        if local and not local.sum and self._state.note(at.local).fetched:
+            return [Wait(at)]
+        return self._own_work(at, local, _file(seen.remote), synced)
 
     def _for_move(
         self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]
@@ -319,6 +356,6 @@ def _for_attributes(at: At, local: Local, remote: Remote, synced: Synced) -> lis
         is_executable = None if now.is_executable == then.is_executable else now.is_executable
         if mtime_ns is not None or is_executable is not None:
             return [steps.Touch(at, side, local, remote, synced, mtime_ns, is_executable)]
-    if (local.inode, remote) != (synced.local.inode, synced.remote):
-        return [Agree(at, replace(synced, local=local, remote=remote))]
+    if (local.inode, remote) != (synced.local.inode, synced.remote) or synced.removing is not None:
+        return [Agree(at, Synced(local, remote))]
     return []

@@ -62,6 +62,7 @@ class RemoteSteps:
                 self._note_sent(step.to.local, step.synced.local)
                 return messages.Move(*at.remote, step.inode, *step.to.remote)
             case steps.Touch():
+                self._note_sent(at.local, step.local)
                 version = step.remote.version
                 return messages.Touch(*at.remote, version, step.mtime_ns, step.is_executable)
             case steps.MoveFolder():
@@ -113,7 +114,7 @@ class RemoteSteps:
                 agree(state, step.to, step.synced)
                 state.set_synced(step.home, None)
             case steps.Touch():
-                state.set_synced(at.spot, replace(step.synced, local=step.local, remote=remote))
+                agree(state, at, replace(step.synced, local=step.local, remote=remote))
             case steps.MoveFolder():
                 state.set_pair(
                     step.key, replace(state.pairs[step.key], home=step.to.spot, moving=None)

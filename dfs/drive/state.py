@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
@@ -188,6 +189,14 @@ class State:
         if self.run("SELECT 1 FROM made").fetchone():
             self.run("DELETE FROM made")
 
+    def tidy_begun(self) -> None:
+        """Forget the steps that had no effect on a clean spot. A user may do the same later."""
+        query = "SELECT 1 FROM dirty WHERE pair=? AND name=?"
+        for folder, name in self._query("SELECT folder, name FROM notes").fetchall():
+            note, key = self.note((folder, name)), self.paired[LOCAL].get(folder)
+            if key and (note.sent or note.fetched) and not self.run(query, (key, name)).fetchone():
+                self.set_note((folder, name), Note(permissions=note.permissions))
+
     def tidy_notes(self) -> None:
         """Remove the notes of work that has come to nothing."""
         for place in self._query("SELECT folder, name FROM notes").fetchall():
@@ -208,6 +217,13 @@ class State:
                 paired[pair.keys[side]] = key
                 self.set_made(1 - side, pair.keys[side], None)
             self._set_all_dirty(key)
+        if old is not None and old.keys[LOCAL] != pair.keys[LOCAL]:
+            self._copy_sent(old.keys[LOCAL], pair.keys[LOCAL])
+
+    def _copy_sent(self, old: int, new: int) -> None:
+        """What was sent to the cluster's folder is still there when the local one is replaced."""
+        for name, note in self._notes.in_folder(old).items():
+            self.set_note((new, name), replace(self.note((new, name)), sent=note.sent))
 
     def forget_pair(self, key: int) -> None:
         """Forget that a folder and its files were synced. They keep their permissions."""

@@ -270,6 +270,20 @@ class Drives:
         }
 
 
+async def two_devices(drives: Drives, files: dict[str, bytes], flavour="ext4"):
+    one, two = await drives.device(), await drives.device(flavour)
+    for path, data in files.items():
+        one.write(path, data)
+    await in_turn(one, two)
+    assert two.files() == files == await drives.files()
+    return one, two
+
+
+async def in_turn(*devices: Device) -> None:
+    for device in devices:
+        await device.sync()
+
+
 def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **how) -> None:
     """Run a test on a new cluster."""
 

@@ -20,7 +20,7 @@ from dfs.namespace.records import key
 from dfs.namespace.tables import DENTRIES
 from master.state import feed
 from master.state.commands import MendRecords, RecordChange
-from tests.drive.devices import Device, Drives, with_drives
+from tests.drive.devices import Device, Drives, in_turn, two_devices, with_drives
 from tests.drive.fake_folder import FakeFolder
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.taps import Taps
@@ -37,20 +37,6 @@ def on_drives(test):
         with_drives(tmp_path, test)
 
     return run
-
-
-async def two_devices(drives: Drives, files: dict[str, bytes], flavour="ext4"):
-    one, two = await drives.device(), await drives.device(flavour)
-    for path, data in files.items():
-        one.write(path, data)
-    await in_turn(one, two)
-    assert two.files() == files == await drives.files()
-    return one, two
-
-
-async def in_turn(*devices: Device) -> None:
-    for device in devices:
-        await device.sync()
 
 
 def plain(files: dict[str, bytes]) -> dict[str, bytes]:
