@@ -107,6 +107,7 @@ class Note(Record, frozen=True):
 
     `sent`: versions that the cluster may have got. `fetched`: the sums of files that may have got
     the name here, each with what is synced then. `permissions`: those of its original.
+    A move is noted at its new name, and a chmod as a version with the synced bytes.
     """
 
     sent: tuple[Local, ...] = ()
