@@ -77,6 +77,7 @@ class Link:
         self.sent_bytes = self.received_bytes = 0
 
     async def send(self, method: str, route: str, body: bytes) -> bytes:
+        await trio.lowlevel.checkpoint_if_cancelled()  # killed in its commit, a client gets here
         (delay_s, lost), answers, done = self.fate(route), [], trio.Event()
 
         async def deliver() -> None:
