@@ -40,6 +40,7 @@ from table import markdown, shown
 from dfs.drive.scanner import EVERYTHING_S
 
 LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 5, 300.0, 30.0
+SHORT_RUNS = 3  # with the smaller number of files, whose times vary by a quarter
 CHANGE, FROM_MOUNT = "a small change, s", "… from a mount, s"
 UP, DOWN = "an insertion into 200 MB: the writer's link, KB", "… the reader's link, KB"
 SMALL, IDLE_SHARE, IDLE_MB = "small files, s", "then idle, % of a core", "then idle, MB"
@@ -135,6 +136,14 @@ def cluster(stack: ExitStack, work: Path) -> tuple[int, str]:
     printed = local(work / "root", "up", "--web", "--mount", str(work / "mount"))
     url, token = re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
     return int(url.rpartition(":")[2]), token
+
+
+def turn_dumps_off(root: Path) -> None:
+    """The masters' first hourly dump would take one of the cores from just one measurement."""
+    local(root, "down")
+    for path in root.glob("master*.toml"):
+        path.write_text(f"{path.read_text()}\n[limits]\nsnapshot_interval_s = 0\n")
+    local(root, "up")
 
 
 def device(folder: Path, port: int, token: str, path: str = "/bench") -> dict[str, str]:
@@ -299,19 +308,24 @@ def first_sync(variables: dict[str, str]) -> dict[str, float]:
         }
 
 
+def up_and_down(work: Path, port: int, token: str, count: int, run: int) -> dict[str, float]:
+    print(f"measuring {count} files …", file=sys.stderr)
+    name, found = f"{count}-{run}", {}
+    make_files(work / f"upload-{name}", count)
+    for what in ("upload", "download"):
+        variables = device(work / f"{what}-{name}", port, token, f"/{name}")
+        found |= {f"{what}: {line}": n for line, n in first_sync(variables).items()}
+    assert count_files(work / f"download-{name}") == count
+    return found
+
+
 def scale(work: Path, files: int) -> bool:
-    columns = list[dict[str, float]]()
     with ExitStack() as stack:
-        port, token = cluster(stack, work)
-        for count in (files, 10 * files):
-            print(f"measuring {count} files …", file=sys.stderr)
-            make_files(work / f"a{count}", count)
-            columns.append(found := {})
-            for name, what in (("a", "upload"), ("b", "download")):
-                variables = device(work / f"{name}{count}", port, token, f"/{count}")
-                found |= {f"{what}: {line}": n for line, n in first_sync(variables).items()}
-            assert count_files(work / f"b{count}") == count
-    few, many = columns
+        measured = partial(up_and_down, work, *cluster(stack, work))
+        turn_dumps_off(work / "root")
+        runs = [measured(files, run) for run in range(SHORT_RUNS)]
+        many = measured(10 * files, 0)
+    few = {line: statistics.median(run[line] for run in runs) for line in many}
     rows = [[line, *map(shown, (few[line], many[line], many[line] / few[line]))] for line in few]
     head = ["", f"{files:,} files", f"{10 * files:,} files", "factor (≤ 12)"]
     print(markdown([head, ["---", *["---:"] * 3], *rows]))
