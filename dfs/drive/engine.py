@@ -145,6 +145,9 @@ class Engine:
         self._state.set_setting(UNDOING, True)
         self._wake()
 
+    def drop_caches(self) -> None:
+        self._state.drop_caches()
+
     def _order(self, order: Callable[[], None]) -> None:
         self._orders.append(order)
         self.phase = "syncing"

@@ -88,6 +88,11 @@ class State:
             self._flush()
             self._database.commit()
 
+    def drop_caches(self) -> None:
+        for table in (self.local.nodes, self.remote.nodes, self._synced, self._notes):
+            table.drop_cache()
+        self.run("PRAGMA shrink_memory")
+
     def _flush(self) -> None:
         for table in (self.local.nodes, self.remote.nodes, self._synced, self._notes):
             table.flush()

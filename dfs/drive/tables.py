@@ -85,11 +85,11 @@ class Table(Generic[R]):
         return [name for (name,) in rows]
 
     def remove_folder(self, folder: int) -> None:
-        self._drop_cache()
+        self.drop_cache()
         self._database.execute(f"DELETE {self._in_folder}", (folder,))
 
     def remove_all(self) -> None:
-        self._drop_cache()
+        self.drop_cache()
         self._database.execute(f"DELETE {self._all}")
 
     def flush(self) -> None:
@@ -101,13 +101,13 @@ class Table(Generic[R]):
             self._database.executemany(f"{self._replace}{','.join('?' * len(rows[0]))})", rows)
         self._unwritten.clear()
 
+    def drop_cache(self) -> None:
+        self.flush()
+        self._folders, self._whole, self._cached = {}, set(), 0
+
     def _with_space(self, folder: int) -> dict[bytes, R | None]:
         """Return the cached names of a folder, to which one will be added."""
         if self._cached >= CACHED_MAX:
-            self._drop_cache()
+            self.drop_cache()
         self._cached += 1
         return self._folders.setdefault(folder, {})
-
-    def _drop_cache(self) -> None:
-        self.flush()
-        self._folders, self._whole, self._cached = {}, set(), 0

@@ -41,6 +41,7 @@ def _exit_for(statuses: Sequence[Status]) -> int:
 def run(once: bool, quiet: bool) -> None:
     """Sync all folders of this machine."""
     logging.basicConfig(format="dfs: %(message)s")
+    gc.freeze()  # imported objects stay for ever
     gc.set_threshold(20_000, 20, 20)  # a plan has several objects for each file, in no cycle
     show = reports.Progress(quiet=quiet, once=once)
     if not once:

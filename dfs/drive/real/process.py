@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from dfs.drive.engine import Engine, Setup
 from dfs.drive.names import IGNORE_FILE, Rules
-from dfs.drive.real import settings, watcher
+from dfs.drive.real import memory, settings, watcher
 from dfs.drive.real.folder import RealFolder
 from dfs.drive.real.machine import Connection, Limit, RealEnv
 from dfs.drive.real.settings import FolderSettings, Own, Report
@@ -104,9 +104,10 @@ class Syncer:
                 self._take_orders(engine)
                 self._is_due = trio.Event()
                 self._publish(Status("syncing"))
-                nursery.start_soon(self._keep_publishing)
+                nursery.start_soon(self._keep_publishing, engine)
                 nursery.start_soon(self._obey, engine, marks, nursery.cancel_scope)
                 if not once:
+                    nursery.start_soon(memory.trim_when_idle, engine.drop_caches)
                     await nursery.start(watcher.watch, self._own.folder, engine.hint)
                 await engine.run(once=once)
                 status, self.failure = engine.status(), engine.failure
@@ -159,14 +160,18 @@ class Syncer:
         self._describe = describe
         self._is_due.set()
 
-    async def _keep_publishing(self) -> NoReturn:
-        """A long list of files takes at most a fiftieth of the time."""
+    async def _keep_publishing(self, engine: Engine) -> NoReturn:
+        """A long list of files takes a fiftieth of the time, but does not delay a sync's end."""
+        next_s, phase = trio.current_time(), engine.phase
         while True:
             await self._is_due.wait()
-            self._is_due, began_s = trio.Event(), trio.current_time()
-            assert self._describe is not None
-            self._publish(self._describe())
-            await trio.sleep(max(PUBLISH_S, 50 * (trio.current_time() - began_s)))
+            began_s = trio.current_time()
+            if began_s >= next_s or engine.phase not in (phase, "syncing"):
+                assert self._describe is not None
+                self._is_due, phase = trio.Event(), engine.phase
+                self._publish(self._describe())
+                next_s = began_s + 50 * (trio.current_time() - began_s)
+            await trio.sleep(PUBLISH_S)
 
     def _publish(self, status: Status) -> None:
         report = Report(status, list(self._orders))

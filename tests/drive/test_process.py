@@ -1,0 +1,64 @@
+"""The client's process after much work: it reports the end at once, and returns its memory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dfs.drive.real import memory, process
+from dfs.drive.real.machine import Limit
+from dfs.drive.status import Status
+
+
+@pytest.mark.parametrize(
+    ("phase", "is_shown"), [("syncing", False), ("synced", True), ("incomplete", True)]
+)
+def test_a_slow_status_delays_the_next_one_unless_the_sync_has_ended(tmp_path, phase, is_shown):
+    clock, engine, shown = MockClock(autojump_threshold=0), SimpleNamespace(phase="syncing"), []
+
+    def slow() -> Status:
+        clock.jump(2)
+        return Status("syncing")
+
+    async def main():
+        syncer = process.Syncer(str(tmp_path), (Limit(), Limit()), lambda _, s: shown.append(s))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(syncer._keep_publishing, engine)
+            syncer._changed(slow)
+            await trio.sleep(10)
+            engine.phase = phase
+            syncer._changed(lambda: Status(phase))
+            await trio.sleep(1)
+            assert len(shown) == 1 + is_shown
+            await trio.sleep(100)
+            assert [status.phase for status in shown] == ["syncing", phase]
+            nursery.cancel_scope.cancel()
+
+    trio.run(main, clock=clock)
+
+
+def test_memory_is_returned_once_the_work_is_over(monkeypatch):
+    def resident_mib() -> int:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * 4096 >> 20
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            cached = [b"x" * (20_000 + number) for number in range(3000)]
+            kept = cached[99::100]  # so the free memory is not at the end of the heap
+            nursery.start_soon(memory.trim_when_idle, cached.clear)
+            before = resident_mib()
+            await trio.sleep(busy_s)
+            assert resident_mib() > before - 20
+            await trio.sleep(3 * memory.LOOK_S)
+            assert resident_mib() < before - 40
+            kept.clear()
+            nursery.cancel_scope.cancel()
+
+    busy_s, clock = 60, MockClock(autojump_threshold=0)
+    processor = SimpleNamespace(process_time=lambda: min(clock.current_time(), busy_s))
+    monkeypatch.setattr(memory, "time", processor)
+    trio.run(main, clock=clock)
