@@ -7,21 +7,21 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from trio.testing import MockClock
 
 from dfs.drive.real import memory, process
 from dfs.drive.real.machine import Limit
 from dfs.drive.status import Status
+from tests.simulation.world import World
 
 
 @pytest.mark.parametrize(
     ("phase", "is_shown"), [("syncing", False), ("synced", True), ("incomplete", True)]
 )
 def test_a_slow_status_delays_the_next_one_unless_the_sync_has_ended(tmp_path, phase, is_shown):
-    clock, engine, shown = MockClock(autojump_threshold=0), SimpleNamespace(phase="syncing"), []
+    world, engine, shown = World(0), SimpleNamespace(phase="syncing"), []
 
     def slow() -> Status:
-        clock.jump(2)
+        world.timeline.now_s += 2
         return Status("syncing")
 
     async def main():
@@ -29,16 +29,16 @@ def test_a_slow_status_delays_the_next_one_unless_the_sync_has_ended(tmp_path, p
         async with trio.open_nursery() as nursery:
             nursery.start_soon(syncer._keep_publishing, engine)
             syncer._changed(slow)
-            await trio.sleep(10)
+            await world.clock.sleep(10)
             engine.phase = phase
             syncer._changed(lambda: Status(phase))
-            await trio.sleep(1)
+            await world.clock.sleep(1)
             assert len(shown) == 1 + is_shown
-            await trio.sleep(100)
+            await world.clock.sleep(100)
             assert [status.phase for status in shown] == ["syncing", phase]
             nursery.cancel_scope.cancel()
 
-    trio.run(main, clock=clock)
+    world.run(main)
 
 
 def test_memory_is_returned_once_the_work_is_over(monkeypatch):
@@ -51,14 +51,14 @@ def test_memory_is_returned_once_the_work_is_over(monkeypatch):
             kept = cached[99::100]  # so the free memory is not at the end of the heap
             nursery.start_soon(memory.trim_when_idle, cached.clear)
             before = resident_mib()
-            await trio.sleep(busy_s)
+            await world.clock.sleep(busy_s)
             assert resident_mib() > before - 20
-            await trio.sleep(3 * memory.LOOK_S)
+            await world.clock.sleep(3 * memory.LOOK_S)
             assert resident_mib() < before - 40
             kept.clear()
             nursery.cancel_scope.cancel()
 
-    busy_s, clock = 60, MockClock(autojump_threshold=0)
-    processor = SimpleNamespace(process_time=lambda: min(clock.current_time(), busy_s))
+    busy_s, world = 60, World(0)
+    processor = SimpleNamespace(process_time=lambda: min(trio.current_time(), busy_s))
     monkeypatch.setattr(memory, "time", processor)
-    trio.run(main, clock=clock)
+    world.run(main)
