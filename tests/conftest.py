@@ -25,6 +25,8 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from tests.marks import NOW, not_due
+
 pytest.register_assert_rewrite("tests.support")
 
 ExpectedLogs = Callable[[str], None]
@@ -67,8 +69,11 @@ def pytest_configure() -> None:
     gc.set_threshold(50_000, 20, 50)
 
 
+@pytest.hookimpl(tryfirst=True)  # before `-m` and xdist look at the marks
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """No process is to begin a long test when the others have nothing left to do."""
+    for item in not_due(items, NOW.toordinal()):
+        item.add_marker(pytest.mark.long)
     if not hasattr(config, "workerinput"):
         return
     for item in items:
@@ -77,6 +82,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             if item.get_closest_marker("mount") and any(map(path.is_relative_to, together)):
                 item.add_marker(pytest.mark.xdist_group(together[0]))
     items.sort(key=_timeout_s, reverse=True)
+
+
+def pytest_collection_finish() -> None:
+    gc.freeze()  # the tests and all that they import stay to the end
 
 
 def _timeout_s(item: pytest.Item) -> float:

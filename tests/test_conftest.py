@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
+from types import SimpleNamespace
 
 import pytest
 
 from tests.conftest import ExpectedLogs, folder_totals, unexpected
+from tests.marks import ROTATION_DAYS, not_due
 
 
 def record(name: str, level: int, text: str) -> logging.LogRecord:
@@ -44,3 +46,16 @@ def test_durations_are_summed_by_folder() -> None:
         for name, duration in seconds.items()
     ]
     assert folder_totals([*reports, "a warning"]) == [("tests/rpc", 3.0), ("tests", 2.5)]
+
+
+@pytest.mark.parametrize("count", [1, 3, 9])
+def test_rotation_runs_a_case_on_every_day_and_every_case_on_some_day(count: int) -> None:
+    def item(name, *marks):
+        return SimpleNamespace(nodeid=name, get_closest_marker=marks.__contains__)
+
+    cases = [item(f"a[{number}]", "rotating") for number in range(count)]
+    others = [item("a[long]", "rotating", "long"), item("b[0]"), item("b[1]")]
+    days = [not_due(others + cases, day) for day in range(ROTATION_DAYS)]
+    assert all(count // 2 <= len(left_out) < count for left_out in days)
+    assert all(any(case not in left_out for left_out in days) for case in cases)
+    assert not any(other in left_out for other in others for left_out in days)

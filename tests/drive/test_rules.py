@@ -19,6 +19,7 @@ from tests.simulation.taps import Taps
 KINDS = len(simulate.KINDS)
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("seed", seeds(range(40 * KINDS), KINDS))
 def test_a_seed_passes(seed: int, expected_logs) -> None:
     expected_logs("")

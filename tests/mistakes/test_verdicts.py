@@ -481,6 +481,7 @@ SLOW_ROWS = (
 )
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("name", always(ROWS, *(name for name in ROWS if name not in SLOW_ROWS)))
 def test_the_verdict_after(name: str, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")

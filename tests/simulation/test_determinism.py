@@ -11,11 +11,11 @@ import pytest
 import trio
 
 from tests.conftest import ExpectedLogs
-from tests.marks import always
+from tests.marks import NOW, always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
 from tests.simulation.world import World
-from tests.support.daily_profiles import DUE, NOW
+from tests.support.daily_profiles import DUE
 
 SECONDS = 5.0
 SEED = 1

@@ -1,6 +1,6 @@
 """Every planted fault is found within the given number of seeds, by the rule that it breaks.
 
-Half of the quick ones run with each day's test runs, the others with `scripts/test --long`.
+A quarter of the quick ones run with each day's test runs, the others with `scripts/test --long`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from tests.marks import always
 from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.table import table
 from tests.simulation.runner import Job, Result, run_here
-from tests.support.daily_profiles import half_of
 
 DOCUMENT = Path(__file__).parents[2] / "docs/internals/mutants.md"
 AT_LEAST = 25
@@ -50,8 +49,9 @@ def test_the_table_in_the_documentation_is_that_of_the_catalogue() -> None:
     assert table() in DOCUMENT.read_text()
 
 
+@pytest.mark.rotating
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", always(CATALOGUE, *half_of(QUICK)))
+@pytest.mark.parametrize("name", always(CATALOGUE, *QUICK))
 def test_a_mutant_is_found(name: str, expected_logs: ExpectedLogs) -> None:
     expected_logs("")  # it is broken, and says so
     mutant = CATALOGUE[name]

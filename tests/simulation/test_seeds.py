@@ -11,13 +11,13 @@ from dataclasses import replace
 import pytest
 
 from tests.conftest import ExpectedLogs
-from tests.marks import always
+from tests.marks import NOW, always
 from tests.simulation import report
 from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES, draw
 from tests.simulation.regressions import REGRESSIONS, Regression
 from tests.simulation.runner import Job, run_here, run_plan
-from tests.support.daily_profiles import DUE, NOW, half_of
+from tests.support.daily_profiles import DUE
 
 pytestmark = pytest.mark.timeout(600)  # a run bounds itself, by processor time
 
@@ -32,8 +32,9 @@ def _hold(job: Job) -> None:
     assert result.reach
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("seed", always(map(str, range(FIXED)), "0"))
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), *half_of(PROFILES)))
+@pytest.mark.parametrize("profile", sorted(PROFILES))
 def test_a_fixed_seed_holds(profile: str, seed: str, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
     expected_logs("")  # the monitor of logs is stricter
@@ -47,6 +48,7 @@ def test_a_seed_of_the_day_holds(profile: str, number: str, expected_logs: Expec
     _hold(Job(profile, TODAY + int(number), SECONDS))
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("part", always(("beginning", "whole"), "beginning"))
 @pytest.mark.parametrize("regression", REGRESSIONS, ids=lambda r: r.name)
 def test_a_plan_that_once_failed_holds(

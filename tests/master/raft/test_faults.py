@@ -209,6 +209,7 @@ class Storm:
                 assert made == b"1", f"addition {number} of client {client} made {made!r} times"
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("seed", seeds(SEEDS, 3))
 def test_nothing_acknowledged_is_lost_or_doubled(seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("no snapshot")  # the source dies in the middle: the next attempt succeeds
