@@ -55,8 +55,22 @@ def test_an_upload_is_completed_at_its_key_though_the_directory_was_renamed(
     run(tmp_path, scenario)
 
 
+def test_a_refused_completion_after_a_rename_can_be_repeated(tmp_path: Path) -> None:
+    async def scenario(one: Program, two: Program) -> None:
+        place, parts = await one.upload("in/big", b"data")
+        await rename(two, b"in", b"archive")
+        await one.good("PUT", "/in/big", b"old")
+        assert (await one.ask("POST", place, parts, if_none_match="*"))[0] == 412
+        assert await one.names("in") == ["big"]
+        await one.good("POST", place, parts)
+        assert await one.good("GET", "/in/big") == b"data"
+
+    run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
 def test_an_object_is_put_at_its_key_though_the_directory_is_renamed_meanwhile(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_refused: bool
 ) -> None:
     async def scenario(one: Program, two: Program) -> None:
         await one.good("PUT", "/in/other", b"other")
@@ -68,8 +82,12 @@ def test_an_object_is_put_at_its_key_though_the_directory_is_renamed_meanwhile(
             return await name(objects, *arguments)  # type: ignore[arg-type]
 
         monkeypatch.setattr(Objects, "name", late)
-        await one.good("PUT", "/in/k", b"data")
-        assert await one.good("GET", "/in/k") == b"data"
+        if is_refused:
+            assert (await one.ask("PUT", "/in/other", b"data", if_match="*"))[0] == 404
+            assert await one.names() == ["archive"]
+        else:
+            await one.good("PUT", "/in/k", b"data")
+            assert await one.good("GET", "/in/k") == b"data"
         assert await one.names("archive") == ["other"]
 
     run(tmp_path, scenario)

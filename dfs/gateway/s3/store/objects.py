@@ -280,9 +280,24 @@ class Objects:
             await original.close()
 
     async def name(self, files: Files, bucket: Bucket, new: Found, rules: Rules) -> Found:
-        """Give a finished file the object's name, after the checks that `rules` asks for."""
+        """Give a finished file the object's name, after the checks that `rules` asks for.
+
+        After a refusal it is where it was, so that the caller can discard it or try again.
+        """
+        moved = await self._where_the_key_leads(files, bucket, new)
+        try:
+            return await self._name(files, bucket, moved, rules)
+        except BaseException:
+            if moved is not new:
+                root = Files(self._env, self._client, ROOT, lasts=True)
+                with root.clearing_up():
+                    await root.give_name(moved.directory, moved.name, new.directory, new.name)
+                left = NewFile(files, moved.directory, moved.name, moved.attributes, MODE)
+                await self._give_up(files, bucket, new.key, left)
+            raise
+
+    async def _name(self, files: Files, bucket: Bucket, new: Found, rules: Rules) -> Found:
         name = split(new.key)[0][-1]
-        new = await self._where_the_key_leads(files, bucket, new)
         named = Found(new.key, new.directory, name, new.attributes, new.record)
         if rules.like is not None:
             await take_after(files, new.attributes, rules.like, is_peoples=bucket.as_mounted)
