@@ -290,6 +290,8 @@ class FolderPlans:
 
     def _leaving(self, side: int, at: At, node: Local | Remote) -> list[int] | None:
         """None if a node stays. Else return the folders, it or in it, that cannot move yet."""
+        if at.on(side) in self._trees[side].unsure:
+            return []
         if not node.key:
             is_waiting = isinstance(node, Local) and not node.sum and not node.problem
             other = self._trees[1 - side].get(at.on(1 - side))

@@ -87,7 +87,8 @@ class LocalSteps:
         if isinstance(step, steps.MoveFile | steps.MoveFolder):
             self._scanner.doubt(step.to.local)
         self._outcomes.failed_here(step, error)
-        if error.errno == errno.EEXIST and isinstance(step, steps.MakeFolder | steps.MoveFolder):
+        may_deadlock = isinstance(step, steps.MakeFolder | steps.MoveFolder | steps.MoveFile)
+        if error.errno == errno.EEXIST and may_deadlock:
             key, name = getattr(step, "to", step.at).local
             others = (one for one in self._state.local.names(key) if one != name)
             self._state.in_the_way |= {(key, one) for one in others if folded(one) == folded(name)}

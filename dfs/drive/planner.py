@@ -281,7 +281,7 @@ class _Planner:
             self._decided |= {one.spot: found for one in targets if one.pair}
 
     def _is_in_the_way(self, seen: _Seen) -> bool:
-        """Whether a local file might wait for a folder whose name it takes in another spelling.
+        """Whether a local file might wait for something whose name it takes in another spelling.
 
         A folder makes way by itself, unless a file in it was edited.
         """

@@ -165,7 +165,6 @@ class Trash:
         if not self._state.local.is_attached(place[0]):  # its folder may have been private
             place, note = (TOP, place[1]), Note(permissions=(0o600, record.permissions[1]))
         self._give_back(name, place, note, record.is_removal and place == record.place)
-        self._state.needs_sync = True
         self._forget(name)
 
     def _limit(self, now_ns: int) -> None:
@@ -190,4 +189,6 @@ class Trash:
         self._state.run("REPLACE INTO trash VALUES (?, ?, ?, ?)", row)
 
     def _forget(self, name: Name) -> None:
+        """A power cut must not bring the file back, even if a killed process has taken it out."""
+        self._state.needs_sync = True
         self._state.run("DELETE FROM trash WHERE name=?", (name.name,))

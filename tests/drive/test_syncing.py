@@ -200,6 +200,42 @@ async def test_a_write_through_an_old_descriptor_returns_from_the_trash(drives):
 
 
 @on_drives
+async def test_a_return_from_the_trash_outlives_a_kill_and_then_a_power_cut(drives):
+    one, two = await two_devices(drives, {"f": b"old"})
+    inode = two.inode("f")
+    one.write("f", b"new")
+    await in_turn(one, two)
+    two.folder.change(inode, b"late")
+    two.folder.flush()
+    await drives.clock.sleep(trash.AGAIN_NS / 1e9)
+    two.meanwhile = lambda: len(two.files()) == 2 and two.kill()
+    assert await two.run(once=True) is None
+    two.meanwhile = lambda: None
+    inode.is_locked = True  # so no upload syncs the folder
+    await two.run(once=True)
+    two.kill(power=True)
+    await in_turn(two, one)
+    assert sorted(one.files().values()) == [b"late", b"new"]
+
+
+@on_drives
+async def test_a_folder_that_is_replaced_just_after_a_download_is_no_conflict(drives):
+    one, two = await two_devices(drives, {"x/f": b"old"})
+    drives.nursery.start_soon(partial(two.run, once=False))
+    one.write("x/f", b"new")
+    with Taps() as taps:
+        taps.replace(scanner, "QUIET_S", 3.0)  # before the download is scanned
+        await one.sync()
+        await drives.clock.sleep(0.2)
+        assert two.files() == {"x/f": b"new"}
+        one.remove("x")
+        one.write("x", b"file")
+        await one.sync()
+        await drives.clock.sleep(10)
+    assert two.folder.tree() == await drives.tree() == {b"x": b"file"}
+
+
+@on_drives
 async def test_a_write_long_after_the_last_check_returns_too(drives):
     one, two = await two_devices(drives, {"f": b"old"})
     held = two.inode("f")
@@ -247,11 +283,17 @@ async def test_names_that_do_not_fit_are_skipped(drives):
 
 @pytest.mark.parametrize(
     ("moves", "path"),
-    [({"A": "a/x"}, "a/x/f"), ({"A/f": "a/f", "A": None}, "a/f"), ({"B": "b/x"}, "A/f")],
+    [
+        ({"A": "a/x"}, "a/x/f"),
+        ({"A/f": "a/f", "A": None}, "a/f"),
+        ({"A/f": "a", "A": None}, "a"),
+        ({"B": "b/x"}, "A/f"),
+        ({"B": "c", "C": "b"}, "A/f"),
+    ],
 )
 def test_a_name_makes_way_for_the_other_spelling_that_it_moves_into(tmp_path, moves, path):
     async def work(drives):
-        one, two = await two_devices(drives, {"A/f": b"f", "B": b"b"}, "apfs")
+        one, two = await two_devices(drives, {"A/f": b"f", "B": b"b", "C": b"c"}, "apfs")
         inode = two.inode("A/f")
         for old, new in moves.items():
             one.move(old, new)
