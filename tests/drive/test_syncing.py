@@ -207,7 +207,7 @@ async def test_a_return_from_the_trash_outlives_a_kill_and_then_a_power_cut(driv
     await in_turn(one, two)
     two.folder.change(inode, b"late")
     two.folder.flush()
-    await drives.clock.sleep(trash.AGAIN_NS / 1e9)
+    await drives.clock.sleep(2 * trash.AGAIN_NS / 1e9)
     two.meanwhile = lambda: len(two.files()) == 2 and two.kill()
     assert await two.run(once=True) is None
     two.meanwhile = lambda: None
@@ -683,6 +683,11 @@ def note_no_new_folder(taps: Taps) -> None:
     taps.replace(state.State, "set_made", lambda *_: None)
 
 
+def forget_the_trash_unsynced(taps: Taps) -> None:
+    """D4"""
+    taps.edit(trash.Trash._forget, "self._state.needs_sync = True", "pass")
+
+
 def take_unreadable_for_empty(taps: Taps) -> None:
     """D5"""
 
@@ -724,6 +729,7 @@ def replace_a_taken_name(taps: Taps) -> None:
 # These lose no line, or only in an order of events that seeds rarely reach.
 BY_SCENARIO = {
     note_no_new_folder: partial(test_a_lost_answer_makes_no_conflict_with_oneself, inner=()),
+    forget_the_trash_unsynced: test_a_return_from_the_trash_outlives_a_kill_and_then_a_power_cut,
     take_unreadable_for_empty: test_what_is_unknown_causes_nothing_and_is_named,
     hold_no_removal: test_mass_removals_wait_in_both_directions_while_others_go_on,
     count_no_repair: test_what_a_repair_takes_away_returns_from_a_device,
