@@ -2,7 +2,8 @@
 
 The configured master with the lowest id founds the cluster. It does so once all configured masters
 have shown that their disks are empty. So there is only one list of founding members, with the
-nonces of their disks. The others take it from the first hello that has it.
+nonces of their disks. The others take it from the first hello that has it. Such a hello goes
+over every link to an empty master, also if its connection was opened before the founding.
 
 A disk that lost its contents cannot found a second cluster. Its master learns from the others that
 there is a cluster, or hears nothing and waits.

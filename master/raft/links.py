@@ -139,6 +139,11 @@ class Links:
             self._greeted[connection] = trio.Event()
             self.send_over(connection, self.hello())
 
+    def greet_again(self, connection: Connection) -> None:
+        """Send the current hello if the connection has carried an earlier one."""
+        if connection in self._greeted:
+            self.send_over(connection, self.hello())
+
     def accept(
         self,
         connection: Connection,

@@ -621,6 +621,8 @@ class RaftNode:
             self._take_founding(message["founding"], message["lineage"])
         elif self._core is None:
             self._founding.empty_disk(peer, nonce)
+        elif not message["founding"]:  # this master may have dialled before the founding
+            self._links.greet_again(connection)
         self.refused.pop(peer, None)
         self.clones.forget(peer, message["address"])
         release = greeting.release_in(message)
