@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """`dfs drive` beside Syncthing, Unison and rclone bisync, on loopback in one run.
 
-    drive.py [--only NAME,...] [--files N] [--scale N] [--work DIR]
+    drive.py [--only NAME,...] [--files N] [--runs N] [--scale N] [--work DIR]
 
 Each system keeps two folders equal. Its traffic passes through a relay that counts bytes; dfs has
 one for each device. Syncthing has discovery, relays, reports and upgrades off, and its shortest
-delay for events. Unison and rclone do not watch, so their time is that of one run.
+delay for events. Unison and rclone do not watch, so their time is that of one call.
+The systems take turns, and each figure is the median of the runs.
 
 With --scale, dfs uploads N files and ten times as many, downloads them, and idles with them.
 Exit code 1 if a figure misses its target.
@@ -40,7 +41,6 @@ from table import markdown, shown
 from dfs.drive.scanner import EVERYTHING_S
 
 LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 5, 300.0, 30.0
-SHORT_RUNS = 3  # with the smaller number of files, whose times vary by a quarter
 CHANGE, FROM_MOUNT = "a small change, s", "… from a mount, s"
 UP, DOWN = "an insertion into 200 MB: the writer's link, KB", "… the reader's link, KB"
 SMALL, IDLE_SHARE, IDLE_MB = "small files, s", "then idle, % of a core", "then idle, MB"
@@ -258,16 +258,25 @@ def measure(system: System, work: Path, files: int) -> dict[str, float]:
     return found | {SMALL: time.monotonic() - began_s}
 
 
-def compare(work: Path, names: Sequence[str], files: int) -> bool:
-    found = {}
-    for name in names:
-        print(f"measuring {name} …", file=sys.stderr)
-        for folder in "ab":
-            (work / name / folder).mkdir(parents=True)
-            (work / name / folder / "first").touch()  # rclone refuses an empty folder
-        with ExitStack() as stack:
-            found[name] = measure(SYSTEMS[name](stack, work / name), work / name, files)
-        shutil.rmtree(work / name)
+def medians(runs: Sequence[dict[str, float]]) -> dict[str, float]:
+    return {line: statistics.median(run[line] for run in runs) for line in runs[0]}
+
+
+def one_run(work: Path, name: str, files: int) -> dict[str, float]:
+    for folder in "ab":
+        (work / folder).mkdir(parents=True)
+        (work / folder / "first").touch()  # rclone refuses an empty folder
+    print(f"measuring {name} …", end=" ", file=sys.stderr, flush=True)
+    with ExitStack() as stack:
+        found = measure(SYSTEMS[name](stack, work), work, files)
+    print(*map(shown, found.values()), file=sys.stderr)
+    shutil.rmtree(work)
+    return found
+
+
+def compare(work: Path, names: Sequence[str], files: int, runs: int) -> bool:
+    turns = [{name: one_run(work / name, name, files) for name in names} for _ in range(runs)]
+    found = {name: medians([turn[name] for turn in turns]) for name in names}
     peer = found.get("syncthing", {})
     targets = {CHANGE: min(1, peer.get(CHANGE, 1)), FROM_MOUNT: 1, UP: 400, DOWN: 400}
     targets[SMALL] = peer.get(SMALL, PATIENCE_S)
@@ -319,13 +328,12 @@ def up_and_down(work: Path, port: int, token: str, count: int, run: int) -> dict
     return found
 
 
-def scale(work: Path, files: int) -> bool:
+def scale(work: Path, files: int, runs: int) -> bool:
     with ExitStack() as stack:
         measured = partial(up_and_down, work, *cluster(stack, work))
         turn_dumps_off(work / "root")
-        runs = [measured(files, run) for run in range(SHORT_RUNS)]
+        few = medians([measured(files, run) for run in range(runs)])
         many = measured(10 * files, 0)
-    few = {line: statistics.median(run[line] for run in runs) for line in many}
     rows = [[line, *map(shown, (few[line], many[line], many[line] / few[line]))] for line in few]
     head = ["", f"{files:,} files", f"{10 * files:,} files", "factor (≤ 12)"]
     print(markdown([head, ["---", *["---:"] * 3], *rows]))
@@ -342,6 +350,7 @@ def main() -> int:
     )
     parser.add_argument("--only", default=",".join(SYSTEMS), metavar="NAME,...")
     parser.add_argument("--files", type=int, default=10_000, help="small ones, of 4 KiB")
+    parser.add_argument("--runs", type=int, default=3, help="with --scale: of the smaller size")
     parser.add_argument("--scale", type=int, metavar="N")
     parser.add_argument("--work", type=Path, metavar="DIR", help="where the folders are")
     arguments = parser.parse_args()
@@ -351,8 +360,8 @@ def main() -> int:
             parser.error(f"{name} is no installed system of {', '.join(SYSTEMS)}")
     with tempfile.TemporaryDirectory(dir=arguments.work) as work:
         if arguments.scale:
-            return not scale(Path(work), arguments.scale)
-        return not compare(Path(work), names, arguments.files)
+            return not scale(Path(work), arguments.scale, arguments.runs)
+        return not compare(Path(work), names, arguments.files, arguments.runs)
 
 
 if __name__ == "__main__":
