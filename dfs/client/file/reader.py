@@ -25,23 +25,29 @@ from dfs.runtime.network import Buffer
 
 MOST_EVICTED = 64  # slots of the cache, beyond which all of the file is evicted
 NEAR_SLOTS = 2  # by how much the reads of a stream may be out of order
+NEAR_READS = 3  # in a row that begin a stream, although they skip more than they read
 
 
 class ReadAhead:
     """How far to read ahead of one handle: nothing for random access, ever more for sequential.
 
     A kernel that reads ahead has several requests in flight, in no strict order. So an offset near
-    the expected one counts as sequential.
+    the expected one counts as sequential. Random reads also fall there by chance, but rarely
+    several in a row, and each false stream costs as much as a dozen of them.
     """
 
     def __init__(self, limits: ClientLimits) -> None:
         self._limits = limits
-        self._expected = self._window_bytes = 0
+        self._expected = self._window_bytes = self._near_reads = 0
         self.loaded = 0  # up to there a replica on this machine was asked to load its data
 
     def note(self, start: int, stop: int) -> int:
         """Note a read of [start, stop). Returns how many bytes beyond `stop` to fetch."""
-        if abs(start - self._expected) > NEAR_SLOTS * self._limits.packet_bytes:
+        gap_bytes = abs(start - self._expected)
+        is_near = gap_bytes <= NEAR_SLOTS * self._limits.packet_bytes
+        self._near_reads = self._near_reads + 1 if is_near else 0
+        is_likely = self._near_reads >= NEAR_READS or gap_bytes <= NEAR_SLOTS * (stop - start)
+        if not (is_near and (self._window_bytes or is_likely)):
             self._expected, self._window_bytes, self.loaded = stop, 0, 0
             return 0
         if stop > self._expected or not self._window_bytes:
