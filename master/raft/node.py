@@ -675,13 +675,13 @@ class RaftNode:
         if packed is not None:
             log.info("%s: founds a cluster of masters %s", self._env.name, sorted(self.members()))
             self._take_founding(packed, 0)
-            self._links.broadcast(self._hello())
 
     def _take_founding(self, packed: bytes, lineage: int) -> None:
         membership.found(self._store, packed)
         membership.take_lineage(self._store, lineage)
         self._flush_wanted = True
         self._start_core()
+        self._links.broadcast(self._hello())  # the founder may not reach all the others
 
     def _start_core(self) -> None:
         self._core = self.core_class(self._env, self.id, self.limits, self._store, self, self.meter)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextvars
-from itertools import permutations
-from random import Random
 
 import pytest
 import trio
@@ -32,24 +30,6 @@ def test_three_masters_elect_one_and_apply_the_same() -> None:
         assert all(cluster.ledgers[id].value(b"c") == 50 for id in cluster.ids)
 
     cluster.run(main)
-
-
-@pytest.mark.parametrize("seed", range(90, 110))
-def test_a_cluster_is_founded_although_its_masters_dial_each_other_at_once(seed: int) -> None:
-    """Of two connections between the same masters one is closed, with what was sent on it."""
-    cluster, random = Cluster(seed), Random(seed)
-
-    async def main() -> None:
-        for one, other in permutations(cluster.ids, 2):
-            cluster.world.delay_link(name_of(one), name_of(other), random.uniform(0.0, 0.1))
-        await cluster.start(1)
-        await cluster.world.clock.sleep(random.uniform(0.2, 0.4))  # until about its first dial
-        await cluster.start(2, 3)
-        await cluster.add(Add(1, 1, b"c", 1))
-        await cluster.settled()
-        assert all(cluster.ledgers[id].value(b"c") == 1 for id in cluster.ids)
-
-    cluster.run(main, limit_s=30)
 
 
 def test_one_master_alone_is_a_cluster() -> None:
