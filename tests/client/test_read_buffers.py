@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from dfs.client.chunks import reader
+from dfs.client.file.reader import ReadAhead
 from dfs.config import ClientLimits
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
@@ -69,6 +70,40 @@ def test_reads_of_many_packets_fetch_each_once(tmp_path) -> None:
             await file.close()
 
     play(tmp_path, main)
+
+
+def test_a_database_that_rewrites_its_pages_does_not_fetch_them_again(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.mount(limits=LIMITS) as client:
+            file = await create(client)
+            await file.write(0, DATA[:PACKET])
+            await file.flush()
+            assert await file.read(0, 16_384) == DATA[:16_384]
+            for number in range(20):
+                page = bytes([number]) * 4096
+                await file.write(0, page)
+                await file.write(PACKET - 4096, page)
+                await file.sync(only_data=True)
+                assert await file.read(0, 16_384) == page + DATA[4096:16_384]
+            assert s.doors.count(ReadChunk) == 1
+            await file.close()
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize(
+    ("pages", "reads_ahead"),
+    [
+        ((0, 1), [True, True]),
+        ((900, 901, 903, 902), [False, True, True, True]),
+        ((900, 950, 5000, 4960, 4990), [False] * 5),
+        ((900, 920, 940, 960, 980), [False, False, False, True, True]),
+    ],
+    ids=["from the start", "out of order", "near by chance", "strided"],
+)
+def test_only_streams_are_read_ahead(pages, reads_ahead) -> None:
+    ahead = ReadAhead(LIMITS)
+    assert [ahead.note(page * 4096, (page + 1) * 4096) > 0 for page in pages] == reads_ahead
 
 
 def lend_for_ever(pool: BufferPool, length_bytes: int) -> memoryview:

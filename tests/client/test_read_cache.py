@@ -41,6 +41,16 @@ def test_dropping_a_file_leaves_the_others() -> None:
     assert bytes(found) == b"two"
 
 
+def test_a_page_that_is_rewritten_counts_once() -> None:
+    cache = ReadCache(1000)
+    cache.put(1, 0, 0, bytes(100))
+    for number in range(200):
+        cache.evict(1, 0, 10, 20)
+        cache.add(1, 0, 10, bytes([number]) * 10)
+        assert cache.get(1, 0, 5, 25) == bytes(5) + bytes([number]) * 10 + bytes(5)
+    assert cache.used_bytes == 110
+
+
 @given(
     st.lists(
         st.tuples(

@@ -7,6 +7,8 @@ the range that it covers. Pure bookkeeping without I/O.
 from __future__ import annotations
 
 from collections import OrderedDict
+from dataclasses import dataclass, field
+from operator import itemgetter
 
 from dfs.runtime.network import Buffer
 
@@ -15,13 +17,19 @@ PIECES_PER_SLOT = 64  # a slot that is fragmented more finely is dropped
 Piece = tuple[int, memoryview]  # where it begins in the file, and its data
 
 
+@dataclass(slots=True)
+class _Slot:
+    pieces: list[Piece] = field(default_factory=list)
+    held_bytes: int = 0  # of the buffers under them
+    stop: int = 0  # no piece ends later
+
+
 class ReadCache:
     """Clean data of all files, at most `limit_bytes`."""
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        self._slots: OrderedDict[tuple[int, int], list[Piece]] = OrderedDict()
-        self._held: dict[tuple[int, int], int] = {}  # bytes of the buffers under each slot
+        self._slots: OrderedDict[tuple[int, int], _Slot] = OrderedDict()
         self._by_inode: dict[int, dict[int, None]] = {}
         self.used_bytes = 0
         self._reserved_bytes = 0
@@ -39,49 +47,66 @@ class ReadCache:
         self._reserved_bytes -= size_bytes
 
     def get(self, inode: int, slot: int, start: int, stop: int) -> memoryview | None:
-        """Return bytes [start, stop) of the file, if one piece has them all."""
-        for begin, data in self._slots.get((inode, slot), ()):
-            if begin <= start and stop <= begin + len(data):
-                self._slots.move_to_end((inode, slot))
-                return data[start - begin : stop - begin]
-        return None
+        """Return bytes [start, stop) of the file, if all of them are cached."""
+        parts = self.parts(inode, slot, start, stop)
+        if not parts:
+            return None
+        return parts[0] if len(parts) == 1 else memoryview(b"".join(parts))
+
+    def parts(self, inode: int, slot: int, start: int, stop: int) -> list[memoryview]:
+        """Like `get`, but without a copy. The list is empty if any byte is missing."""
+        found, parts = self._slots.get((inode, slot)), []
+        for begin, data in sorted(found.pieces, key=itemgetter(0)) if found else ():
+            if begin <= start < begin + len(data):
+                parts.append(data[start - begin : stop - begin])
+                if (start := begin + len(data)) >= stop:
+                    self._slots.move_to_end((inode, slot))
+                    return parts
+        return []
 
     def put(self, inode: int, slot: int, start: int, data: Buffer) -> None:
         """Keep data that begins at `start`, in place of what the slot had."""
         self._remove((inode, slot))
         if len(data) <= self._limit_bytes:
-            self._slots[inode, slot], self._held[inode, slot] = [], 0
+            self._slots[inode, slot] = _Slot()
             self._by_inode.setdefault(inode, {})[slot] = None
             self.add(inode, slot, start, data)
 
     def add(self, inode: int, slot: int, start: int, data: Buffer) -> None:
         """Keep data beside what the slot has, none of which may be older."""
-        pieces = self._slots.get((inode, slot))
-        if pieces is None or len(pieces) >= PIECES_PER_SLOT:
+        found = self._slots.get((inode, slot))
+        if found is None or len(found.pieces) >= PIECES_PER_SLOT:
             self.put(inode, slot, start, data)
             return
-        pieces.append((start, memoryview(data)))
-        self._held[inode, slot] += len(data)
+        found.pieces.append((start, memoryview(data)))
+        found.held_bytes += len(data)
+        found.stop = max(found.stop, start + len(data))
         self.used_bytes += len(data)
         self._free_up_space()
 
     def evict(self, inode: int, slot: int, start: int, stop: int) -> None:
         """Evict bytes [start, stop), which have been overwritten."""
-        pieces = self._slots.get((inode, slot))
-        if pieces is None:
+        found = self._slots.get((inode, slot))
+        if found is None or start >= found.stop:
             return
-        left: list[Piece] = []
-        for piece in pieces:
+        left, is_changed = list[Piece](), False
+        for piece in found.pieces:
             begin, data = piece
             if stop <= begin or begin + len(data) <= start:
                 left.append(piece)
                 continue
+            is_changed = True
             if begin < start:
                 left.append((begin, data[: start - begin]))
             if stop < begin + len(data):
                 left.append((max(begin, stop), data[max(stop - begin, 0) :]))
+        if not is_changed:
+            return
         if left and len(left) <= PIECES_PER_SLOT:
-            self._slots[inode, slot] = left
+            buffers = {id(data.obj): memoryview(data.obj).nbytes for _, data in left}
+            freed_bytes = max(0, found.held_bytes - sum(buffers.values()))
+            found.pieces, found.held_bytes = left, found.held_bytes - freed_bytes
+            self.used_bytes -= freed_bytes
         else:
             self._remove((inode, slot))
 
@@ -97,9 +122,9 @@ class ReadCache:
             self._remove(next(iter(self._slots)))
 
     def _remove(self, key: tuple[int, int]) -> None:
-        if self._slots.pop(key, None) is None:
+        if (found := self._slots.pop(key, None)) is None:
             return
-        self.used_bytes -= self._held.pop(key)
+        self.used_bytes -= found.held_bytes
         slots = self._by_inode[key[0]]
         del slots[key[1]]
         if not slots:

@@ -115,9 +115,10 @@ class FileReader:
         self._shared.cache.evict(self._inode, slot, start, stop)
 
     def sent(self, packet: Packet) -> None:
-        """A packet is on its replicas now. Caches the last one of a file.
+        """A packet is on its replicas now. Caches it, unless it is one of a stream.
 
-        The kernel keeps the pages that it has written, except a last page that is not full.
+        The kernel does not keep a last page that is not full. And it drops all pages when it sees
+        a new mtime, so a database reads again what it has just written.
         """
         is_newest = not self._overlay(packet.start, packet.stop)
         if is_newest and packet.length_bytes < self._shared.grid.packet_bytes:
@@ -218,7 +219,7 @@ class FileReader:
             first, end = grid.bounds(slot)
             low = max(first, start - start % BLOCK_BYTES)
             high = min(end, size_bytes)
-            if cache.get(self._inode, slot, max(low, start), high) is not None:
+            if cache.parts(self._inode, slot, max(low, start), high):
                 continue
             if not cache.reserve(high - low):
                 return

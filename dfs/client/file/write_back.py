@@ -43,6 +43,7 @@ from dfs.runtime.network import Buffer
 log = logging.getLogger(__name__)
 
 CLEARED_AT_ONCE = 256  # blocks: 16 MiB that a chain may have to write
+CACHED_PACKETS = 8  # of one message: the pages of a small transaction
 
 
 class WriteBack:
@@ -363,7 +364,8 @@ class WriteBack:
             self._deferred_size.sent(last)
             for packet in message:
                 self._uncommitted.add(packet.oldest, packet.stop, packet.newest)
-            self._on_sent(last)
+            for packet in message[-CACHED_PACKETS:]:
+                self._on_sent(packet)
 
     def _synced(self, index: int, covers: int, location: ChunkLocation | None) -> None:
         if not self._unsynced.synced(index, covers, location):
