@@ -4,7 +4,8 @@ pyfuse3 runs up to `max_tasks` tasks. Each waits until /dev/fuse is readable, re
 handles it. pyfuse3's own waiter takes a lock, registers with epoll and reschedules for every
 request, which costs about 20 µs. The waiter in this module looks first: if there is a request
 already, the task goes on at once. After an answer it keeps looking for 50 µs. A busy program asks
-again as soon as it is awake, and to sleep and be woken costs as much.
+again as soon as it is awake, and to sleep and be woken costs as much. Then it waits in place, if
+the event loop is idle (`dfs.runtime.real.scheduler`).
 
 The waiter replaces a private function of pyfuse3, which pyfuse3 looks up by name for each request.
 If that name is missing, the mount runs with pyfuse3's waiter.
@@ -38,6 +39,7 @@ from contextlib import contextmanager
 import pyfuse3
 import trio
 
+from dfs.runtime.real.scheduler import InPlace
 from fuse.runs import Runs
 
 log = logging.getLogger(__name__)
@@ -59,6 +61,7 @@ class Waiter:
         self._descriptor = descriptor
         self._poll = select.poll()
         self._poll.register(descriptor, select.POLLIN)
+        self._in_place = InPlace(descriptor)
         self._parked: deque[trio.lowlevel.Task] = deque()
         self._begun: dict[trio.lowlevel.Task, None] = {}
         self._watched = False  # a task is in wait_readable, or was woken to go there
@@ -86,7 +89,7 @@ class Waiter:
                 self._since_yield += 1
                 self._hand_over()
                 return True
-            if not self._ended:
+            if not self._ended and not (self._watched and self._in_place.wait(is_shared=True)):
                 await (self._park() if self._watched else self._watch())
                 self._looks_on = 0  # this task has answered nothing, and others may have work
         return False

@@ -28,7 +28,7 @@ from dfs.daemon import hangups, logs
 from dfs.daemon.logs import LogHandler
 from dfs.daemon.reloading import Reloading
 from dfs.errors import Code, Failure, first_failure
-from dfs.runtime.real import RealEnv, sd_notify
+from dfs.runtime.real import RealEnv, scheduler, sd_notify
 from dfs.runtime.real.clock import RealClock
 from dfs.runtime.real.usage import allow_open_files
 
@@ -163,7 +163,8 @@ async def _until_signalled(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_watch_signals, stop, hurry)
         nursery.start_soon(_watch_hangups, reload)
-        await main(stop)
+        with scheduler.installed():
+            await main(stop)
         nursery.cancel_scope.cancel()
 
 

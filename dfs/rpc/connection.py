@@ -4,7 +4,8 @@ Its parts are `Inbox` and `Outbox`, which receive and send bytes, `Calls`, which
 calls, and `Service`, which runs handlers. It has three tasks. The reader handles what the peer
 sends. The writer is idle unless the stream is full. The watchdog sleeps until the earliest
 deadline, or until the peer has been silent for too long. Then it sends a PING and closes the
-connection if no answer comes.
+connection if no answer comes. While the event loop has nothing else to do, a caller receives a
+small answer itself, so that no task has to be woken (`dfs.runtime.real.scheduler`).
 
 Invariants: a frame is always sent completely, unless the stream ends. After the end of the
 connection every call fails at once with CONNECTION_LOST. A peer that sends invalid data causes one
@@ -14,6 +15,7 @@ log line and the end of this connection, and nothing else.
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -38,6 +40,8 @@ log = logging.getLogger(__name__)
 _EMPTY = memoryview(b"")
 _SMALL_BYTES = 16 << 10  # requests up to this size may be delayed a little, to be sent together
 _TOGETHER = 3  # this happens from so many outstanding calls on
+# A thread that decrypts writes costs a server a tenth more processor time in all.
+_HAS_SPARE_CORES = len(os.sched_getaffinity(0)) > 2
 
 
 class Connection:
@@ -76,6 +80,7 @@ class Connection:
         self._meter = endpoint.meter
         self._scope = trio.CancelScope()
         self._is_closed = False
+        self._is_between_frames = False  # the reader waits for the next one
         inbox.before_receive = self._uncork
         if not (self.is_encrypted or stream.is_loopback):
             self._meter.in_clear += 1
@@ -148,6 +153,9 @@ class Connection:
 
     async def answer(self, call: Call) -> Received:
         """Return the answer to a request that `begin` has sent. Raises as `call`."""
+        is_small = call.into is None or len(call.into) <= _SMALL_BYTES
+        if call.result is None and is_small and self._is_between_frames:
+            await self._guard(self._receive_in_place)
         if call.result is None:
             await self._park(call, call.number)
         if call.outgoing is not None:  # the answer came before the whole request was sent
@@ -398,7 +406,9 @@ class Connection:
         inbox, outbox, limits = self._inbox, self._outbox, self._frame_limits
         while not self._is_closed:
             if inbox.end - inbox.start < PREFIX_BYTES:
+                self._is_between_frames = True
                 await inbox.need(PREFIX_BYTES)
+                self._is_between_frames = False
             prefix = frame.parse(inbox.data, inbox.start, limits)
             frame_bytes = PREFIX_BYTES + prefix.header_bytes + prefix.payload_bytes
             outbox.corked |= inbox.end - inbox.start > frame_bytes  # more answers will follow
@@ -409,6 +419,18 @@ class Connection:
                 await self._receive_request(prefix)
             else:
                 await self._receive_control(prefix)
+
+    async def _receive_in_place(self) -> None:
+        """Receive one whole answer in the task of a caller. No other task runs meanwhile."""
+        inbox = self._inbox
+        if self._outbox.queued_bytes or not inbox.receive_in_place():
+            return
+        if inbox.end >= PREFIX_BYTES:
+            prefix = frame.parse(inbox.data, 0, self._frame_limits)
+            frame_bytes = PREFIX_BYTES + prefix.header_bytes + prefix.payload_bytes
+            if prefix.kind is Kind.REPLY and frame_bytes <= inbox.end:
+                await self._receive_reply(prefix)
+        inbox.hand_back()
 
     async def _header(self, prefix: Prefix) -> Buffer:
         """Return the header's bytes, which are valid until the inbox is used again."""
@@ -497,7 +519,7 @@ class Connection:
             self._uncork()
             buffer = await self._service.borrow(count)
             payload = memoryview(buffer)[:count]
-            await inbox.fill(payload, _always)
+            await inbox.fill(payload, _always, in_thread=_HAS_SPARE_CORES)
         self._service.dispatch(prefix.request_id, message, payload, buffer)
 
     async def _receive_control(self, prefix: Prefix) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Callable
 import trio
 
 from dfs.runtime.network import Stream
+from dfs.runtime.real.network import RealStream
 from dfs.runtime.real.tls import CompiledTlsStream
 
 _BURST = 16  # receives in a row without waiting, before other tasks may run
@@ -39,6 +40,7 @@ class Inbox:
         self._view = memoryview(self.data)
         self._stream = stream
         self._threaded = stream if isinstance(stream, CompiledTlsStream) else None
+        self._real = stream if isinstance(stream, RealStream | CompiledTlsStream) else None
         self._burst = 0
         self._is_dry = False  # the last receive emptied the stream
 
@@ -52,8 +54,28 @@ class Inbox:
             self.before_receive()
             if self._is_dry or self._burst == _BURST:
                 await self._wait()
+                if self.end - self.start >= count:  # see `hand_back`; the stream may have ended
+                    return
             free = self._view[self.end :] if self.end else self._view
             self.end += self._count(self._stream.recv_nowait(free), free)
+
+    def receive_in_place(self) -> bool:
+        """Receive instead of the reading task, which is parked in `need`. Raises like that.
+
+        After True, take what is wanted and call `hand_back`, before any other task runs.
+        """
+        if self._real is None or self.end or not self._real.wait_in_place(is_shared=True):
+            return False
+        self._burst = 0
+        self.end = self._count(self._real.recv_nowait(self._view), self._view)
+        return True
+
+    def hand_back(self) -> None:
+        """Wake the reading task if anything is left for it, here or in the stream's buffers."""
+        assert self._real is not None
+        self._compact()
+        if self.end or not self._is_dry:
+            self._real.wake()
 
     def take(self, count: int) -> memoryview:
         """Take the next `count` available bytes.
@@ -64,7 +86,9 @@ class Inbox:
         self.start += count
         return taken
 
-    async def fill(self, destination: memoryview, wanted: Callable[[], bool]) -> bool:
+    async def fill(
+        self, destination: memoryview, wanted: Callable[[], bool], *, in_thread: bool = True
+    ) -> bool:
         """Fill the destination with the next bytes of the stream. Raises EOFError.
 
         If `wanted` returns False, the destination is no longer written, the remaining bytes are
@@ -80,7 +104,7 @@ class Inbox:
             if not wanted():
                 await self.skip(len(rest))
                 return False
-            if self._threaded is not None and len(rest) >= THREAD_BYTES:
+            if in_thread and self._threaded is not None and len(rest) >= THREAD_BYTES:
                 filled += self._count(await self._threaded.recv_in_thread(rest), rest)
                 self._burst = 0
             else:
@@ -120,4 +144,7 @@ class Inbox:
     async def _wait(self) -> None:
         """Wait for more data, or after a burst only let other tasks run."""
         self._burst = 0
-        await (self._stream.wait_readable if self._is_dry else trio.lowlevel.checkpoint)()
+        if not self._is_dry:
+            await trio.lowlevel.checkpoint()
+        elif self._real is None or not self._real.wait_in_place(is_shared=False):
+            await self._stream.wait_readable()

@@ -17,7 +17,7 @@ from dfs.rpc.handshake import admit, greet
 from dfs.rpc.inbox import Inbox
 from dfs.runtime import Env, Stream
 from dfs.runtime.network import Buffer, send_all
-from dfs.runtime.real import RealEnv
+from dfs.runtime.real import RealEnv, scheduler
 from tests.simulation.world import World
 
 KEY = b"the cluster's key in these tests"
@@ -56,8 +56,16 @@ class Stage:
         return Endpoint(self.client, key, Identity("client", 7, ""), limits)
 
 
+def run_as_daemon(main: Callable[[], Awaitable[None]]) -> None:
+    async def waiting_in_place() -> None:
+        with scheduler.installed():
+            await main()
+
+    trio.run(waiting_in_place)
+
+
 def real_stage() -> Stage:
-    return Stage(RealEnv("master-1"), RealEnv("client-7"), trio.run)
+    return Stage(RealEnv("master-1"), RealEnv("client-7"), run_as_daemon)
 
 
 def simulated_stage(seed: int = 1) -> Stage:

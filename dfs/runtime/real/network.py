@@ -25,6 +25,7 @@ from dfs.runtime.real.addresses import (
     resolve,
     split_address,
 )
+from dfs.runtime.real.scheduler import InPlace
 
 log = logging.getLogger(__name__)
 
@@ -63,6 +64,7 @@ class RealStream:
     def __init__(self, sock: socket.socket, peer: str) -> None:
         self._socket = sock
         self._peer = peer
+        self._in_place = InPlace(sock.fileno())
 
     @property
     def peer(self) -> str:
@@ -97,7 +99,16 @@ class RealStream:
     async def wait_readable(self) -> None:
         await _parked(trio.lowlevel.wait_readable, self._socket)
 
+    def wait_in_place(self, *, is_shared: bool) -> bool:
+        """See `InPlace.wait`."""
+        return self._in_place.wait(is_shared=is_shared)
+
+    def wake(self) -> None:
+        """Let the tasks go on that are parked for this stream, although it may not be ready."""
+        trio.lowlevel.notify_closing(self._socket)
+
     def close(self) -> None:
+        self._in_place.close()
         _close(self._socket)
 
 
@@ -327,7 +338,8 @@ async def _parked(wait: Callable[[socket.socket], Awaitable[None]], sock: socket
     try:
         await wait(sock)
     except trio.ClosedResourceError:
-        raise OSError(errno.EBADF, "the stream was closed meanwhile") from None
+        if sock.fileno() < 0:  # otherwise it was only `wake`
+            raise OSError(errno.EBADF, "the stream was closed meanwhile") from None
 
 
 def _close(sock: socket.socket) -> None:

@@ -74,6 +74,12 @@ class CompiledTlsStream:
         else:
             await self._stream.wait_readable()
 
+    def wait_in_place(self, *, is_shared: bool) -> bool:
+        return not self._session.is_readable() and self._stream.wait_in_place(is_shared=is_shared)
+
+    def wake(self) -> None:
+        self._stream.wake()
+
     async def recv_in_thread(self, buffer: memoryview) -> int | None:
         """Like `recv_nowait`, but waits up to 50 ms to fill the buffer, while other tasks run.
 
