@@ -528,8 +528,8 @@ class DataDir:
         """Count new data of a chunk. Raises OSError ENOSPC if it would need a reserve."""
         if self.free_for(handle) < length_bytes:
             self.measure()
-        if self.free_for(handle) < length_bytes:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), self.path)
+            if self.free_for(handle) < length_bytes:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), self.path)
         self._written_bytes += length_bytes
 
     def must_be_writable(self) -> None:

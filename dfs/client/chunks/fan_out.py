@@ -126,7 +126,7 @@ class FanOut:
                 calls.append((replica, connection, call))
             except Failure as failure:
                 failed.append((replica, failure))
-        for replica, connection, call in reversed(calls):  # so that this task mostly wakes once
+        for replica, connection, call in calls:
             try:
                 with self._shared.pool.doubting(replica.address):
                     answer = await connection.answer(call)

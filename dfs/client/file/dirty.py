@@ -93,8 +93,7 @@ class DirtyBuffer:
 
     def make_all_due(self) -> None:
         """Let everything that was written go out."""
-        for slot in self._slots:
-            self.due[slot] = None
+        self.due |= dict.fromkeys(self._slots)
 
     def mark_syncs(self, covers: int, most: int = 1) -> bool:
         """Have chunks with one message to go, and none in flight, synced along with it.

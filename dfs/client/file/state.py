@@ -202,7 +202,8 @@ class FileState(ChangingFile):
         """
         await self._shared.commit(for_data=only_data)
         patiently = self._shared.patiently
-        row = await patiently(self._look)  # without a lease others' writes go unreported
+        # Without a lease others' writes go unreported.
+        row = self._look_at_once() or await patiently(self._look)
         synced = self.history.others_synced
         chunks = () if synced else await patiently(partial(chunks_with_data, self._shared, row))
         errors, invalidations = self.errors.count, self._invalidations

@@ -48,7 +48,7 @@ def fan_out_large_writes(taps: Taps) -> None:
 @directed("what_was_synced_survives_a_power_loss_of_all")
 def await_one_answer(taps: Taps) -> None:
     """A write that fans out is done when one replica has answered."""
-    taps.edit(FanOut._send, "reversed(calls)", "calls[-1:]")
+    taps.edit(FanOut._send, "in calls:", "in calls[-1:]:")
 
 
 @directed("a_write_without_a_note_leaves_no_difference")
