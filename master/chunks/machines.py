@@ -5,8 +5,8 @@ Unlike a zone, a machine is not used twice for lack of others. A server without 
 machine of its own, wherever it runs.
 
 The names are in the replicated state, so that a new leader knows them for dead servers, too. Below
-the level for that, it knows only those that were sent to it. `placement`, `repair_plan` and
-`master.packs` apply the rule.
+the level for that, it knows only those that were sent to it. `placement`, `repair_plan`,
+`resync_plan` and `master.packs` apply the rule.
 """
 
 from __future__ import annotations

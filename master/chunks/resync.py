@@ -302,6 +302,7 @@ class Resync:
                     full=server in entry.full,
                     old=note.old,
                     given_up=live is None and self._is_given_up(server),
+                    machine=self._chunkservers.machines.name_of(server),
                 )
             )
         return members

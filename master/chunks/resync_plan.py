@@ -42,6 +42,7 @@ class Member:
     full: bool = False
     old: bool = False  # LOST, on an old copy of its disk
     given_up: bool = False  # it is dead, and an operator wants it replaced
+    machine: str = ""  # "": one of its own
 
     @property
     def present(self) -> bool:
@@ -110,9 +111,18 @@ def decide(
     if left_s > 0:
         return Wait(left_s, "more replicas may come back")
     part = [m for m in usable if m.complete or m.state == ReplicaState.JOINING or fresh]
-    if sum(m.complete for m in part) < least:
+    if not _are_enough([m for m in part if m.complete], members, least):
         part = [m for m in members if m in part or _may_be_reached(m)]
     return _order(members, source, part, least)
+
+
+def _are_enough(some: Sequence[Member], members: Sequence[Member], least: int) -> bool:
+    """Whether these are `least` replicas, and on as many machines if the whole set is."""
+    return len(some) >= least and _machines(some) >= min(least, _machines(members))
+
+
+def _machines(members: Sequence[Member]) -> int:
+    return len({m.machine or m.server for m in members})
 
 
 def _may_be_reached(member: Member) -> bool:
@@ -158,8 +168,8 @@ def _order(members: Sequence[Member], source: Member, part: list[Member], least:
     out = [m for m in members if m not in part]
     leaving: list[Member] = []
     for member in out:
-        spare = len(members) - len(leaving) - least
-        if member.present and not member.ahead and _may_leave(member, members, part, least, spare):
+        rest = [m for m in members if m is not member and m not in leaving]
+        if member.present and not member.ahead and _may_leave(member, members, part, least, rest):
             leaving.append(member)
     staying = [m for m in members if m is not source and m not in leaving]
     chain = tuple(m.server for m in part if m is not source)
@@ -169,12 +179,12 @@ def _order(members: Sequence[Member], source: Member, part: list[Member], least:
         joining=tuple(m.server for m in part if not m.complete),
         left_out=tuple(m.server for m in staying if m.server not in chain),
         lost=source.state == ReplicaState.LOST,
-        suffices=sum(m.present for m in part) >= least,
+        suffices=_are_enough([m for m in part if m.present], members, least),
     )
 
 
 def _may_leave(
-    member: Member, members: Sequence[Member], part: list[Member], least: int, spare: int
+    member: Member, members: Sequence[Member], part: list[Member], least: int, rest: list[Member]
 ) -> bool:
     """Whether a member that is present but takes no part may leave the set (C1).
 
@@ -184,8 +194,9 @@ def _may_leave(
     but fails may leave if enough others are present.
     """
     if member.state == ReplicaState.JOINING:
-        return spare > 0
+        return _are_enough(rest, members, least)
     if not member.complete:
         others = [m for m in members if m.complete and m.failures < FAILURES_MAX]
-        return len(others) >= least
-    return sum(m.complete and m.present and m.state != ReplicaState.LOST for m in part) >= least
+        return _are_enough(others, members, least)
+    sound = [m for m in part if m.complete and m.present and m.state != ReplicaState.LOST]
+    return _are_enough(sound, members, least)

@@ -196,3 +196,17 @@ def test_whatever_the_members(members: list[Member], fresh: bool, least: int) ->
     gone = [m for m in members if m.server not in found.servers and m.complete]
     here = [m for m in members if m.present and m.complete and m.failures < FAILURES_MAX]
     assert not gone or len(here) >= least
+
+
+@pytest.mark.parametrize(
+    "third",
+    [
+        member(3, failures=FAILURES_MAX),
+        member(3, version=0),
+        member(3, JOINING, failures=FAILURES_MAX),
+    ],
+)
+def test_a_member_does_not_leave_the_others_on_one_machine(third: Member) -> None:
+    assert order(member(1), member(2), third).servers == (1, 2)
+    found = order(*(replace(member(server), machine="a") for server in (1, 2)), third)
+    assert (found.servers, found.suffices) == ((1, 2, 3), False)
