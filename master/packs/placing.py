@@ -13,6 +13,7 @@ import errno
 from collections import Counter
 from collections.abc import Collection, Sequence
 
+from dfs.admin.formatting import counted
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.classes import StorageClass
@@ -94,8 +95,13 @@ class Placing:
         return layouts.form_for(one, zones, self.copies(), is_small=is_small)
 
     def copies(self) -> int:
-        """How many a replicated body gets, whichever servers are away."""
-        return min(self._limits.chunk_replicas, max(1, self._chunkservers.machines.registered()))
+        """How many a replicated body gets, whichever servers are away.
+
+        Too few machines for a write are too few for a pack: their names may be a mistake.
+        """
+        least = min(self._limits.min_replicas, len(queries.servers(self._tables)))
+        machines = self._chunkservers.machines.registered()
+        return min(self._limits.chunk_replicas, max(1, least, machines))
 
     def must_carry(self, one: StorageClass) -> None:
         """Raise Failure UNAVAILABLE unless there are enough servers for the class's packs."""
@@ -103,11 +109,10 @@ class Placing:
         if not one.bucket and not layouts.fits(form, zones):
             tier = f" of tier {one.tier}" if one.tier else ""
             spread = f", at most {form.m} of them in one zone" if form.m else ""
-            what = "machines" if len(zones) < len(self.members(one)) else "chunkservers"
-            text = f"class {one.name} needs {form.servers} {what}{tier} for {form}{spread}"
-            raise Failure(
-                Code.UNAVAILABLE, f"{text}; {len(zones)} in {len(set(zones))} zones serve"
-            )
+            what = "machine" if len(zones) < len(self.members(one)) else "chunkserver"
+            text = f"class {one.name} needs {counted(form.servers, what)}{tier} for {form}{spread}"
+            text += f"; it has {len(zones)} in {counted(len(set(zones)), 'zone')}"
+            raise Failure(Code.UNAVAILABLE, text)
 
     def choose(self, one: StorageClass, length_bytes: int) -> tuple[Form, tuple[int, ...]]:
         """Return form and servers of a new body. Raises Failure UNAVAILABLE, or DISK if full."""

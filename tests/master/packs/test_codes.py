@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import errno
+from contextlib import suppress
 from dataclasses import replace
 from itertools import combinations
 
 import pytest
 
+from dfs.client import classes
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.cluster import ServerMode, SetServerMode
@@ -130,6 +132,31 @@ def test_pieces_are_parted_once_their_servers_name_a_machine(tmp_path, expected_
         await p.until(lambda: sorted(s % 4 for s in p.servers(p.packs()[0])) == [0, 1, 2, 3])
 
     simulate(tmp_path, 5, scenario)
+
+
+def test_one_machine_name_on_all_servers_does_not_pack_into_one_copy(tmp_path, expected_logs):
+    expected_logs(NOISE + "|needs 2 machines")
+
+    async def scenario(p: Packs) -> None:
+        await p.change(k=0, m=0)
+        await p.write(b"f", content(1, 200_000))
+        await name_machines(p, 1)
+        with suppress(Failure):
+            await classes.freeze(p.client)
+            await classes.apply(p.client, None)
+        assert [p.servers(pack) for pack in p.packs()] == []
+        await name_machines(p, 3)
+        await p.apply()
+        assert [sorted(p.servers(pack)) for pack in p.packs()] == [[1, 2, 3]]
+
+    async def name_machines(p: Packs, count: int) -> None:
+        p.cluster.knobs = replace(CHUNKS, machines=count)
+        for server in (1, 2, 3):
+            p.world.crash(f"chunkserver-{server}", power_loss=False)
+            p.world.restart(f"chunkserver-{server}")
+        await p.world.clock.sleep(5)
+
+    simulate(tmp_path, 3, scenario)
 
 
 def test_auto_codes_from_seven_zones_on_and_replicates_again_for_a_drain(tmp_path) -> None:
