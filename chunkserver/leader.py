@@ -183,6 +183,7 @@ class ControlConnection:
                 check_master(connection.peer, address)
                 await self._use_new_disks(connection)
                 await self._register(connection)
+                self._log_missing_disks()
                 self._connection, registered, self._refusal = connection, True, ""
                 self._unregistered_since = None
                 await self._report_all(connection, address)
@@ -292,6 +293,9 @@ class ControlConnection:
             await self._disks.use_empty()
             if not self._has_had_disk:
                 self._store.must_be_usable()
+
+    def _log_missing_disks(self) -> None:
+        """Only once registered: a server with another one's id seems to lack that one's disks."""
         for directory in self._disks.missing():
             text = "%s: %s is not used: %s, and this server lacks a disk that it has had. Mount "
             text += "the disk. If this is its replacement, run `dfs disk accept %d %s`"

@@ -390,12 +390,15 @@ def why_stuck(assessment: Assessment, fleet: Fleet, stranded: int = 0) -> str:
     if assessment.possible or not (waiting or stranded):
         return ""
     if waiting and waiting == sourceless:
-        text = f"{waiting} chunks are on failed disks alone, from which nothing is copied"
+        chunks = "1 chunk is" if waiting == 1 else f"{waiting} chunks are"
+        text = f"{chunks} on failed disks alone, from which nothing is copied"
         return f"{text}: start servers that have other copies, or try those disks with a new start"
     takers = sum(view.takes for view in fleet.values())
     rule = ", and a machine gets one copy" * any(view.machine for view in fleet.values())
+    count = waiting or stranded
+    chunks, them = ("1 chunk waits", "it") if count == 1 else (f"{count} chunks wait", "them")
     return (
-        f"{waiting or stranded} chunks wait, and no further chunkserver can take them:"
+        f"{chunks}, and no further chunkserver can take {them}:"
         f" {takers} of {len(fleet)} take new replicas{rule}"
     )
 

@@ -1,4 +1,7 @@
-"""Formats sizes, time spans, counts and tables for people. Pure."""
+"""Formats sizes, time spans, counts and tables for people. Pure.
+
+It also has the one sentence that both `dfs status` and a refused write say.
+"""
 
 from __future__ import annotations
 
@@ -51,3 +54,19 @@ def duration(seconds: float) -> str:
 def counted(count: int, noun: str) -> str:
     """Format a number with a noun that takes an s: `1 chunk`, `12 chunks`."""
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def too_few_machines(names: Sequence[str], needed: int) -> str:
+    """Return cause and remedy if there are enough servers for a write, but too few machines.
+
+    `names` has the `machine` of each registered chunkserver. Otherwise this returns "".
+    """
+    machines = len({name or at for at, name in enumerate(names)})
+    if not machines < needed <= len(names):
+        return ""
+    found = f'all {len(names)} chunkservers have `machine = "{names[0]}"`'
+    if machines > 1:
+        found = f"the {len(names)} chunkservers name {machines}"
+    text = f"data cannot be written: it needs {needed} machines (`limits.min_replicas`)"
+    remedy = "give each machine its own name and restart its chunkservers, or add a machine"
+    return f"{text}, and {found}: {remedy}"

@@ -31,7 +31,7 @@ from dfs.admin.findings import STALLED_S
 from dfs.admin.findings import Finding as Finding
 from dfs.admin.findings import Health as Health
 from dfs.admin.findings import State as State
-from dfs.admin.formatting import counted, duration
+from dfs.admin.formatting import counted, duration, too_few_machines
 from dfs.admin.master_health import AWAITED_MAX as AWAITED_MAX
 from dfs.admin.master_health import CLOCK_OFF_S as CLOCK_OFF_S
 from dfs.admin.master_health import LATE_S as LATE_S
@@ -82,6 +82,8 @@ def _writing(status: ClusterStatus) -> Iterator[Finding]:
     if not status.servers:
         text = "no chunkserver has registered yet: only names and small files can be written"
         yield Finding(State.SAFE, "NO_CHUNKSERVERS", text)
+    elif text := too_few_machines([s.machine for s in status.servers], status.min_copies):
+        yield Finding(State.DEGRADED, "CANNOT_WRITE", text)
     elif able < status.min_copies:
         text = f"data cannot be written: it needs {counted(status.min_copies, unit)} with"
         text += f" a working disk and free space (`limits.min_replicas`), and has {able}"

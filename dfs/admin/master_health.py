@@ -21,6 +21,7 @@ CLOCK_JUMP_NOTED_S = 86_400.0  # a shorter clock jump is probably a night withou
 LATE_S = 300.0  # a scheduled snapshot may take that long
 BEHIND_ENTRIES = 5000
 SLOW_SYNC_S = 0.25
+NEW_NS = 600 * 10**9  # for so long a cluster is being set up
 AWAITED_MAX = 6  # nodes named in a sentence
 
 
@@ -36,7 +37,8 @@ def without_leader(answers: Sequence[Answer], view: ClusterStatus | None) -> Fin
     members = len(view.masters) if view is not None else len(answers)
     text = "no master leads"
     if answering <= members // 2:
-        text += f": {answering} of {members} masters answer, {members // 2 + 1} are needed"
+        needed = "1 is" if members < 2 else f"{members // 2 + 1} are"
+        text += f": {answering} of {counted(members, 'master')} answer, {needed} needed"
     if not answering:
         text += "; if they run, check the network and `masters` in this machine's client.toml"
     return Finding(State.UNAVAILABLE, "NO_LEADER", text)
@@ -186,7 +188,9 @@ def _refusing(leader: ClusterStatus) -> Iterator[Finding]:
 
 def _upgrade(status: ClusterStatus) -> Iterator[Finding]:
     awaited = status.level_awaits
-    if awaited:
+    is_new = status.time is not None and 0 <= status.time.clock_ns - status.born_ns < NEW_NS
+    # A new cluster's level rises, too, once all its nodes have been started.
+    if awaited and not (is_new and all(node.endswith("(away)") for node in awaited)):
         more = f" and {len(awaited) - AWAITED_MAX} more" if len(awaited) > AWAITED_MAX else ""
         text = f"an upgrade is not finished: it waits for {', '.join(awaited[:AWAITED_MAX])}{more}"
         yield Finding(State.SAFE, "UPGRADE", text)

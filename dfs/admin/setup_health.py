@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from dfs.admin.chunkservers import count_machines
 from dfs.admin.findings import Finding, State
-from dfs.admin.formatting import counted
+from dfs.admin.formatting import counted, too_few_machines
 from dfs.client.masters.direct_queries import Answer, is_member
 from dfs.daemon.setup_report import names_loopback
 from dfs.messages.cluster import ClusterStatus, ServerStatus, Setup
@@ -75,6 +75,8 @@ def _machines(view: ClusterStatus) -> Iterator[Finding]:
         if count_machines(servers) > 1:
             text = f"the {len(servers)} chunkservers at {host} may get several copies of a chunk: "
             yield Finding(State.SAFE, "SHARED_MACHINE", text + "give them all the same `machine`")
+    if too_few_machines([server.machine for server in view.servers], view.min_copies):
+        return  # CANNOT_WRITE says so
     if (machines := count_machines(view.servers)) < min(view.copies, len(view.servers)):
         text = f"{view.copies} copies need as many machines, and the chunkservers name "
         text += f"{counted(machines, 'machine')}: add one, or correct their `machine`"

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import reduce
 from operator import and_
 
+from dfs.admin.formatting import counted
 from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, runs_in
 from dfs.messages.chunks import ListedReplica, ReplicaState
@@ -143,8 +144,9 @@ def _state(replica: ListedReplica) -> str:
 def _redundancy(chunk: Chunk, servers: Servers) -> Iterator[Found]:
     machines = len({servers.machines.get(s) or s for s in chunk.servers})
     if chunk.redundancy.lacks(machines):
-        apart = " on different machines" * (machines < len(chunk.servers))
-        text = f"{machines} replicas{apart} where {chunk.redundancy.copies} are wanted"
+        apart = f" on {counted(machines, 'machine')}" * (machines < len(chunk.servers))
+        replicas = counted(len(chunk.servers), "replica")
+        text = f"{replicas}{apart} where {chunk.redundancy.copies} are wanted"
         yield _about(chunk, Kind.TOO_FEW_COPIES, text)
     used = frozenset(servers.zones[s] for s in chunk.servers if s in servers.zones)
     living = sum(s in servers.zones for s in chunk.servers)

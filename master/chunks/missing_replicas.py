@@ -9,7 +9,7 @@ through them in rounds, some at a time, and each complete round replaces the las
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import astuple, dataclass
 
 from dfs.chunk.redundancy import Redundancy
@@ -37,9 +37,13 @@ class Lacks:
 
 
 class MissingReplicas:
-    """The chunks with absent members, counted by set and members."""
+    """The chunks with absent members, counted by set and members.
 
-    def __init__(self) -> None:
+    `count_machines` returns on how many machines some servers are: each counts as one copy.
+    """
+
+    def __init__(self, count_machines: Callable[[list[int]], int] = len) -> None:
+        self._count_machines = count_machines
         self._counted: Counter[Holders] = Counter()  # from the last complete round
         self._counting: Counter[Holders] = Counter()
         self.packs = Lacks(0, 0, 0)  # of coded packs, from the last walk through them
@@ -88,7 +92,8 @@ class MissingReplicas:
             if holders.redundancy.is_piece:  # the next walk through the packs counts them
                 lacking = lacking or int(holders.servers[0] not in living)
                 continue
-            copies = sum(s in living and s not in holders.absent for s in holders.servers)
+            having = [s for s in holders.servers if s in living and s not in holders.absent]
+            copies = self._count_machines(having)
             is_last = not copies and any(s in living for s in holders.readable)
             lacking += chunks * (holders.redundancy.lacks(copies) > 0)
             endangered += chunks * (holders.redundancy.is_endangered(copies) or is_last)

@@ -19,6 +19,7 @@ from typing import Any
 
 import trio
 
+from dfs.admin.formatting import counted, too_few_machines
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FenceSession
 from dfs.messages.classes import Storage
@@ -152,7 +153,7 @@ class Chunkservers:
         self.refusals = Refusals(shared.env.clock, REFUSED_S)
         self.machines = Machines(shared)
         self.notes = ReplicaNotes()
-        self.missing_replicas = MissingReplicas()  # the notes, counted by replica set
+        self.missing_replicas = MissingReplicas(self.machines.count)  # the notes, by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
         self.frees_space: Callable[[], bool] = lambda: False  # whether the trash can free any
         self.on_heartbeat: Callable[[int, int], None] = lambda *_: None  # server, client bytes
@@ -467,7 +468,8 @@ class Chunkservers:
             return
         text = f"id {old.id} is in use by the live chunkserver at {old.address}"
         if old.address != address:
-            raise Failure(Code.CONFIG, f"{text}; give {address} another one")
+            text += f": set another `id` in the configuration of the one at {address}"
+            raise Failure(Code.CONFIG, f"{text}, and restart it")
         if not self._is_silent(old) and await _answers(old.connection):
             text += ", and a second process registers with that id and address"
             raise Failure(Code.CONFIG, f"{text}: stop the clone, or give it its own of both")
@@ -524,6 +526,9 @@ class Chunkservers:
             machines = by_machine(self._live[server] for server in chosen)
             chosen = tuple(first.id for first, *_ in machines[: self._limits.min_replicas])
         if len(chosen) < self._limits.min_replicas:
+            names = [self.machines.name_of(id) for id, _, _ in queries.servers(self._tables)]
+            if text := too_few_machines(names, self._limits.min_replicas):
+                raise Failure(Code.OVERLOADED, text)  # not final: mounts must keep their data
             failure = _too_few(alive, len(chosen), self._limits.min_replicas)
             if failure.errno == errno.ENOSPC and self.frees_space():
                 raise Failure(Code.OVERLOADED, f"{failure.message}; the trash frees space")
@@ -589,8 +594,8 @@ def _too_few(servers: list[LiveServer], chosen: int, needed: int) -> Failure:
     """
     alive = len(by_machine(servers))
     with_space = len(by_machine(s for s in servers if s.free_bytes > 0))
-    what = "machines" if alive < len(servers) else "chunkservers"
-    text = f"a chunk needs {needed} {what}, {chosen} can take it ({alive} are alive)"
+    what = "machine" if alive < len(servers) else "chunkserver"
+    text = f"a chunk needs {counted(needed, what)}, {chosen} can take it ({alive} alive)"
     if alive >= needed and with_space < needed:
         return Failure(Code.DISK, text, errno=errno.ENOSPC)
     return Failure(Code.OVERLOADED, text)

@@ -349,6 +349,17 @@ async def a_configuration_was_copied_with_its_machine(site: Site) -> None:
         site.restart(name, machine="first")
 
 
+async def name_each_machine(site: Site) -> None:
+    for name in site.storing:
+        site.restart(name, machine=name)
+
+
+@row(DEGRADED, "CANNOT_WRITE", '`machine = "a"`', writes=False, remedy=name_each_machine, masters=1)
+async def all_chunkservers_name_one_machine(site: Site) -> None:
+    for name in site.storing:
+        site.restart(name, machine="a")
+
+
 @row(UNAVAILABLE, "NO_LEADER", "1 of 3 masters answer", writes=False)
 async def two_of_three_masters_are_stopped(site: Site) -> None:
     for name in (site.follower(), site.leader()):
@@ -468,6 +479,7 @@ async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
 
 # These take longest, mostly because a client tries again and again while no write succeeds.
 SLOW_ROWS = (
+    "all_chunkservers_name_one_machine",
     "there_is_one_chunkserver_and_two_are_needed",
     "empty_chunkservers_are_stopped",
     "all_chunkservers_are_behind_firewalls",
@@ -512,3 +524,38 @@ def test_an_election_is_waited_for(tmp_path: Path, expected_logs: ExpectedLogs) 
         assert (health.state, health.is_seen) == (DEGRADED, True)
 
     at_site(tmp_path, scenario)
+
+
+def test_a_copied_id_is_not_taken_for_a_missing_disk(
+    tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
+) -> None:
+    expected_logs("")
+
+    async def scenario(site: Site) -> None:
+        site.world.crash("chunkserver-3")
+        site.unmount("chunkserver-3", "/disk")
+        site.restart("chunkserver-3", id=2)
+        await site.wait(3)
+        assert "dfs disk accept" not in caplog.text
+        assert "set another `id`" in caplog.text
+        site.restart("chunkserver-3", id=3)
+        await site.wait(3)
+        assert "dfs disk accept 3" in caplog.text
+
+    at_site(tmp_path, scenario, masters=1)
+
+
+def test_a_new_cluster_that_lacks_a_master_reports_no_upgrade(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+
+    async def scenario(site: Site) -> None:
+        site.world.crash(site.follower())
+        await site.wait(3)
+        assert site.leadership().upgrade.awaits()
+        codes = [finding.code for finding in (await site.status()).findings]
+        assert "MASTER_SILENT" in codes
+        assert "UPGRADE" not in codes
+
+    at_site(tmp_path, scenario, is_new=True)

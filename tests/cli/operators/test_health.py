@@ -10,7 +10,7 @@ from dfs.admin.chunkservers import joined
 from dfs.admin.health import Health, State, judge
 from dfs.client.masters.direct_queries import Answer, leader_among
 from dfs.messages.classes import PackStatus
-from dfs.messages.cluster import History, RepairStatus, ServerMode, Setup
+from dfs.messages.cluster import ClusterTime, History, RepairStatus, ServerMode, Setup
 from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
@@ -64,6 +64,12 @@ def test_an_upgrade_that_is_not_finished_is_a_note_with_whom_it_waits_for() -> N
     assert found(health) == [(SAFE, "UPGRADE")]
     assert "waits for chunkserver 1 (0.1), chunkserver 2 (0.1)" in texts(health)
     assert texts(health).endswith("and 3 more")
+
+
+@pytest.mark.parametrize(("age_s", "awaited"), [(5, "master 3 (0.1)"), (5000, "master 3 (away)")])
+def test_an_older_node_or_cluster_may_be_in_an_upgrade(age_s: int, awaited: str) -> None:
+    told = status(level_awaits=(awaited,), born_ns=1, time=ClusterTime(age_s * 10**9, 0.0))
+    assert found(judge(answers(told))) == [(SAFE, "UPGRADE")]
 
 
 def test_early_removals_are_a_note_with_their_reason() -> None:
@@ -349,7 +355,7 @@ def test_each_trouble_of_each_server_is_told() -> None:
     [
         ("10.0.0.1", ("", "", ""), ["SHARED_MACHINE"]),
         ("10.0.0.1", ("a", "a", ""), ["SHARED_MACHINE", "FEW_MACHINES"]),
-        ("10.0.0.1", ("a", "a", "a"), ["CANNOT_WRITE", "FEW_MACHINES"]),
+        ("10.0.0.1", ("a", "a", "a"), ["CANNOT_WRITE"]),
         ("127.0.0.1", ("", "", ""), []),
     ],
 )

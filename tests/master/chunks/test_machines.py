@@ -75,8 +75,9 @@ def test_the_copies_of_a_dead_machine_do_not_go_to_the_two_others(tmp_path: Path
 def test_one_machine_is_too_few_for_a_write(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster, _: FakeWriter) -> None:
         servers = cluster.leadership().chunkservers
-        with pytest.raises(Failure, match="needs 2 machines, 1 can"):
+        with pytest.raises(Failure, match='all 3 chunkservers have `machine = "a"`: ') as raised:
             servers.place(1, ())
+        assert raised.value.retryable  # mounts keep their data until that is corrected
         assert servers.space() == (0, 0)
 
     simulate(tmp_path, scenario, "aaa")
@@ -136,6 +137,36 @@ def test_a_writer_cannot_drop_all_other_machines(tmp_path: Path) -> None:
         await rename(cluster, "aab")
         assert sorted(servers_of(await writer.drop(await writer.chunk(), 3))) == [1, 2, 3]
         assert sorted(servers_of(await writer.drop(await writer.chunk(), 2))) == [1, 3]
+
+    simulate(tmp_path, scenario, "---")
+
+
+def test_a_resync_cannot_drop_all_other_machines(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("has lost its replica")
+
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        await writer.make()
+        await rename(cluster, "aab")
+        cluster.kill(3)
+        cluster.servers[3].replicas.clear()
+        cluster.servers[3].disk_bytes = 0
+        await cluster.back(3)
+        await cluster.world.clock.sleep(8)
+        assert await layouts(writer) == {"aab"}
+
+    simulate(tmp_path, scenario, "---")
+
+
+def test_replicas_on_one_machine_are_reported_as_one_copy(tmp_path: Path) -> None:
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        await writer.make()
+        await rename(cluster, "aaa")
+        await cluster.world.clock.sleep(3)
+        told = await writer.client.cluster_call(GetClusterStatus())
+        assert (told.under_replicated, told.endangered) == (1, 1)
+        assert (await status(writer)).stuck.startswith("1 chunk waits,")
 
     simulate(tmp_path, scenario, "---")
 
