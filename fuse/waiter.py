@@ -7,8 +7,8 @@ already, the task goes on at once. After an answer it keeps looking for 50 µs. 
 again as soon as it is awake, and to sleep and be woken costs as much. Then it waits in place, if
 the event loop is idle (`dfs.runtime.real.scheduler`).
 
-The waiter replaces a private function of pyfuse3, which pyfuse3 looks up by name for each request.
-If that name is missing, the mount runs with pyfuse3's waiter.
+The waiter replaces two private functions of pyfuse3, which pyfuse3 looks up by name at each use.
+If a name is missing, the mount runs with pyfuse3's waiter.
 
 The read that follows may block the whole event loop if there is nothing to read. So these rules
 must hold:
@@ -16,8 +16,8 @@ must hold:
 2. If a task leaves with a request and nobody watches the descriptor, one parked task is woken to
    watch it. Otherwise new requests would wait for the first task's handler.
 3. A task that keeps finding requests yields now and then, so that other tasks run.
-4. Requests go to as few tasks as possible. pyfuse3 starts another task with each request, up to
-   `max_tasks`, and each keeps the memory of the largest request that it has read.
+4. Requests go to as few tasks as possible. pyfuse3 asks for another task with each request, up to
+   `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task.
 5. When the connection has ended (error condition on the descriptor, `end`, or pyfuse3 closing it),
    all tasks return. Otherwise pyfuse3's main would never return.
 
@@ -33,8 +33,9 @@ import logging
 import os
 import select
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pyfuse3
 import trio
@@ -44,13 +45,15 @@ from fuse.runs import Runs
 
 log = logging.getLogger(__name__)
 
-STOCK_NAME = "_wait_fuse_readable"
+STOCK_NAME, LOOP_NAME = "_wait_fuse_readable", "_session_loop"
 REQUESTS_PER_YIELD = 32  # at some 15 µs each, other tasks wait half a millisecond at most
 LOOKS_MAX = 20
 # Looks after an answer, of a little less than 1 µs each. With a single processor the programs need
 # that time.
 LOOKS_ON = 60 if len(os.sched_getaffinity(0)) > 1 else 0
 _ENDED = select.POLLERR | select.POLLHUP | select.POLLNVAL
+
+Loop = Callable[..., Awaitable[None]]  # of a task: it gets a nursery for more tasks, and limits
 
 
 class Waiter:
@@ -63,20 +66,28 @@ class Waiter:
         self._poll.register(descriptor, select.POLLIN)
         self._in_place = InPlace(descriptor)
         self._parked: deque[trio.lowlevel.Task] = deque()
-        self._begun: dict[trio.lowlevel.Task, None] = {}
+        self._nursery: trio.Nursery | None = None
+        self._unstarted: deque[tuple[Loop, str]] = deque()
         self._watched = False  # a task is in wait_readable, or was woken to go there
         self._ended = False
         self.ended = trio.Event()  # set when `_ended` becomes true
         self._since_yield = 0
         self._looks_on = 0  # looks left since the last request
 
+    async def run_task(self, loop: Loop, nursery: trio.Nursery | Waiter, *limits: int) -> None:
+        """Run the loop of one of pyfuse3's tasks, with this waiter as its nursery."""
+        if isinstance(nursery, trio.Nursery):
+            self._nursery = nursery
+        self._watched = False  # this task was to watch; `wait` decides anew
+        await loop(self, *limits)
+
+    def start_soon(self, loop: Loop, *arguments: object, name: str) -> None:
+        """Start another task when it is needed."""
+        self._unstarted.append((partial(loop, *arguments), name))
+        self._hand_over()
+
     async def wait(self) -> bool:
         """Returns True when a request can be read at once, False when there will be no more."""
-        task = trio.lowlevel.current_task()
-        if task not in self._begun:
-            self._begun[task] = None
-            if self._watched and not self._ended:
-                await self._park(is_new=True)
         while not self._ended:
             if self._since_yield >= REQUESTS_PER_YIELD:
                 self._since_yield = 0
@@ -133,9 +144,15 @@ class Waiter:
 
     def _hand_over(self) -> None:
         """Have another task watch the descriptor while the current one is busy."""
-        if self._parked and not self._watched:
+        if self._watched:
+            return
+        if self._parked:
             self._watched = True
             trio.lowlevel.reschedule(self._parked.pop())
+        elif self._unstarted and self._nursery is not None:
+            self._watched = True
+            loop, name = self._unstarted.popleft()
+            self._nursery.start_soon(loop, name=name)
 
     async def _watch(self) -> None:
         self._watched = True
@@ -147,16 +164,10 @@ class Waiter:
         finally:
             self._watched = False
 
-    async def _park(self, *, is_new: bool = False) -> None:
-        """Sleep until woken.
-
-        The woken task then watches the descriptor. New tasks are woken last.
-        """
+    async def _park(self) -> None:
+        """Sleep until woken. The woken task then watches the descriptor."""
         task = trio.lowlevel.current_task()
-        if is_new:
-            self._parked.appendleft(task)
-        else:
-            self._parked.append(task)
+        self._parked.append(task)
 
         def abort(_: object) -> trio.lowlevel.Abort:
             self._parked.remove(task)
@@ -172,8 +183,8 @@ def installed(descriptor: int | None, runs: Runs | None = None) -> Iterator[Wait
 
     Yields None if that is not possible.
     """
-    stock = getattr(pyfuse3, STOCK_NAME, None)
-    if stock is None or descriptor is None:
+    stock, loop = getattr(pyfuse3, STOCK_NAME, None), getattr(pyfuse3, LOOP_NAME, None)
+    if stock is None or loop is None or descriptor is None:
         log.warning(
             "this pyfuse3 (%s) cannot take the faster waiter: using its own", pyfuse3.__version__
         )
@@ -181,7 +192,9 @@ def installed(descriptor: int | None, runs: Runs | None = None) -> Iterator[Wait
         return
     waiter = Waiter(descriptor, runs)
     setattr(pyfuse3, STOCK_NAME, waiter.wait)
+    setattr(pyfuse3, LOOP_NAME, partial(waiter.run_task, loop))
     try:
         yield waiter
     finally:
         setattr(pyfuse3, STOCK_NAME, stock)
+        setattr(pyfuse3, LOOP_NAME, loop)

@@ -211,3 +211,32 @@ def test_requests_in_turn_are_read_by_few_tasks(device: Device) -> None:
             device.kernel.close()
 
     trio.run(main)
+
+
+def test_tasks_start_only_when_all_others_are_busy(device: Device) -> None:
+    allowed, answer = iter(range(9)), trio.Event()
+
+    async def loop(nursery: Waiter) -> None:
+        while await device.waiter.wait():
+            waits = device.ours.recv(1) == b"w"
+            if next(allowed, None) is not None:
+                nursery.start_soon(device.waiter.run_task, loop, nursery, name="more")
+            device.handled += 1
+            if waits:
+                await answer.wait()
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(device.waiter.run_task, loop, nursery)
+            for handled in range(1, 101):
+                device.request()
+                await settled(device, handled)
+            assert len(nursery.child_tasks) == 2
+            device.kernel.send(b"w" * 15)
+            await settled(device, 110)
+            assert (len(nursery.child_tasks), device.handled) == (10, 110)
+            answer.set()
+            await settled(device, 115)
+            device.kernel.close()
+
+    trio.run(main)
