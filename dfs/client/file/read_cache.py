@@ -89,22 +89,19 @@ class ReadCache:
         found = self._slots.get((inode, slot))
         if found is None or start >= found.stop:
             return
-        left, is_changed = list[Piece](), False
+        left, freed_bytes = list[Piece](), 0
         for piece in found.pieces:
             begin, data = piece
             if stop <= begin or begin + len(data) <= start:
                 left.append(piece)
                 continue
-            is_changed = True
+            if start <= begin and begin + len(data) <= stop and _is_whole_buffer(data):
+                freed_bytes += len(data)
             if begin < start:
                 left.append((begin, data[: start - begin]))
             if stop < begin + len(data):
                 left.append((max(begin, stop), data[max(stop - begin, 0) :]))
-        if not is_changed:
-            return
         if left and len(left) <= PIECES_PER_SLOT:
-            buffers = {id(data.obj): memoryview(data.obj).nbytes for _, data in left}
-            freed_bytes = max(0, found.held_bytes - sum(buffers.values()))
             found.pieces, found.held_bytes = left, found.held_bytes - freed_bytes
             self.used_bytes -= freed_bytes
         else:
@@ -129,3 +126,8 @@ class ReadCache:
         del slots[key[1]]
         if not slots:
             del self._by_inode[key[0]]
+
+
+def _is_whole_buffer(data: memoryview) -> bool:
+    """Otherwise another piece may keep the buffer alive."""
+    return len(data) == memoryview(data.obj).nbytes
