@@ -125,6 +125,7 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
         "No space left|the request names|is removed early: the chunkservers were nearly full"
     )
     expected_logs("is yet to be resynced here")  # a write that is repeated after a full disk
+    expected_logs("has no replica of chunk")  # a full disk could not create it
     monkeypatch.setattr(retention, "PROTECTED_NS", 0)
     size = 4 * MIB
 
@@ -146,7 +147,8 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
             assert s.cluster.leadership().trash.lacks_space()
             before = (await snapshots.listed(client)).snapshots
             assert len(before) == 5  # nobody has asked for space
-            await write_file(client, b"new", content(2, size - MIB), sync=True)
+            # The reserve for packs takes a third of what one snapshot frees.
+            await write_file(client, b"new", content(2, size // 2), sync=True)
             with pytest.raises(Failure) as caught:
                 await write_file(client, b"more", content(3, 4 * size), sync=True)
             assert caught.value.errno == errno.ENOSPC
