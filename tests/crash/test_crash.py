@@ -61,7 +61,7 @@ def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None
         assert not outcome.facts, str(outcome)
 
 
-REFUSED = re.compile("would delete|is truncated")
+REFUSED = re.compile("would delete|is truncated|differs from the one applied")
 LOSS = re.compile(
     r"is lost|are safe|due is|bytes are there|No such file|not the file|the file was synced"
     r"|should not be"
