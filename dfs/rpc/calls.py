@@ -3,6 +3,7 @@
 Each call is a parked task. The reader wakes it with its answer or failure, the watchdog wakes it at
 its deadline, and cancellation wakes it, too. Calls have no timers of their own, because few ever
 reach their deadline. Instead the connection's watchdog sleeps until the earliest deadline.
+A caller that has received its own answer does not park, so a call is not always a checkpoint.
 
 Most calls have a fixed timeout. That does not suit calls with data, which may wait behind other
 data for as long as the link needs. So a call may have a `silence_s`. It then fails when one of

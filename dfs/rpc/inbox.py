@@ -3,7 +3,8 @@
 One system call receives everything available, up to the buffer's size, so many small frames are
 parsed at a time. The rest of a large payload is received directly into its destination. If a call
 returns less than the buffer could hold, the stream is empty. The inbox then waits for new data
-before the next call. Only one task reads at a time.
+before the next call. Only one task reads at a time. While it is parked, another may receive in
+its place (`receive_in_place`).
 
 A thread receives and decrypts large payloads, if the stream can do that. The event loop then spends
 the same time on a payload, whatever its size.
