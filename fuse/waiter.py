@@ -18,8 +18,9 @@ must hold:
 3. A task that keeps finding requests yields now and then, so that other tasks run.
 4. Requests go to as few tasks as possible. pyfuse3 asks for another task with each request, up to
    `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task.
-5. When the connection has ended (error condition on the descriptor, `end`, or pyfuse3 closing it),
-   all tasks return. Otherwise pyfuse3's main would never return.
+5. When the connection has ended (error condition on the descriptor, an aborted read, `end`, or
+   pyfuse3 closing it), all tasks return. Otherwise pyfuse3's main would never return, or would
+   raise before the mount has made its data durable.
 
 If a caller dies between the look and the read, the kernel withdraws its request. The read then
 returns at once (`fuse.calls.never_block`), unless the compiled part is missing.
@@ -79,7 +80,10 @@ class Waiter:
         if isinstance(nursery, trio.Nursery):
             self._nursery = nursery
         self._watched = False  # this task was to watch; `wait` decides anew
-        await loop(self, *limits)
+        try:
+            await loop(self, *limits)
+        except ConnectionAbortedError:  # from a read while the kernel ends the connection
+            self.end()
 
     def start_soon(self, loop: Loop, *arguments: object, name: str) -> None:
         """Start another task when it is needed."""

@@ -4,9 +4,9 @@
  *
  *     CALL ERRNO PREFIX
  *
- * CALL is read, write or sync; a call of that kind on a file whose path begins with PREFIX fails
- * with that errno; with ENOSPC only one that makes the file longer. An empty or missing file: no
- * faults. This is how a test gives one server of a
+ * CALL is read, write, sync, or receive (a read without an offset). A call of that kind on a file whose
+ * path begins with PREFIX fails with that errno; with ENOSPC only one that makes the file longer.
+ * An empty or missing file: no faults. This is how a test gives one server of a
  * running cluster a disk that cannot read, or write, or sync, without a switch in the product.
  */
 #define _GNU_SOURCE
@@ -82,6 +82,7 @@ static int fault_of(int fd, const char *call, off_t end)
 
 typedef ssize_t (*vector_at)(int, const struct iovec *, int, off_t);
 typedef ssize_t (*vector_at_flags)(int, const struct iovec *, int, off_t, int);
+typedef ssize_t (*read_on)(int, void *, size_t);
 typedef ssize_t (*read_at)(int, void *, size_t, off_t);
 typedef ssize_t (*write_at)(int, const void *, size_t, off_t);
 typedef int (*on_file)(int);
@@ -121,6 +122,10 @@ FILE_CALL(fsync, "sync")
 CUT(ftruncate)
 CUT(ftruncate64)
 
+ssize_t read(int fd, void *to, size_t size)
+{
+    FAIL_OR_CALL("receive", fd, 0, "read", read_on, fd, to, size);
+}
 ssize_t pread(int fd, void *to, size_t size, off_t at)
 {
     FAIL_OR_CALL("read", fd, at + size, "pread", read_at, fd, to, size, at);

@@ -30,6 +30,7 @@ from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from fuse.processes import identity_of
 from fuse.xattrs import MOUNT_NAME
 from tests.conftest import ExpectedLogs
+from tests.disks import rig
 from tests.fuse.memory import MemoryClient
 from tests.fuse.processes import MountProcess, is_mounted, mount_process, unmount
 from tests.support.syscalls import opened, refused
@@ -69,6 +70,19 @@ def test_unmounting_ends_the_process_in_order(running: MountProcess, place: Path
     code, said = running.wait_end()
     assert (code, said) == (0, "closed 1")
     assert not is_mounted(place)
+
+
+def test_a_read_that_meets_the_unmount_does_not_skip_the_final_sync(
+    place: Path, tmp_path: Path
+) -> None:
+    """The kernel fails such a read with ECONNABORTED, within a microsecond or so."""
+    faults = tmp_path / "faults"
+    within = "env", f"LD_PRELOAD={rig.build(tmp_path)}", f"DFS_FAULTS={faults}"
+    with mount_process(place, tmp_path / "log", within=within) as running, held(place / "f"):
+        faults.write_text(f"receive {errno.ECONNABORTED} /dev/fuse")
+        with refused(errno.ECONNABORTED):
+            os.mkdir(place / "d")
+        assert running.wait_end() == (0, "closed 1")
 
 
 def test_sigterm_unmounts_an_idle_mount(running: MountProcess, place: Path) -> None:
