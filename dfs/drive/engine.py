@@ -19,13 +19,14 @@ import trio
 
 from dfs.drive import follower, planner
 from dfs.drive.api import REPAIRS, STAMP, Api
-from dfs.drive.executor import Executor, changes_cluster, size_of
+from dfs.drive.executor import Executor, changes_cluster
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
 from dfs.drive.names import Rules
 from dfs.drive.nodes import LOCAL, TOP, Pair, Remote
 from dfs.drive.outcomes import Outcomes
+from dfs.drive.progress import Progress
 from dfs.drive.remote_steps import RemoteSteps
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
@@ -77,7 +78,7 @@ class Engine:
         self._state = state = State(setup.database, lambda: env.run_blocking(folder.sync))
         self._woken, self._followed = trio.Event(), trio.Event()
         self._orders: list[Callable[[], None]] = []
-        self._done_bytes, self._began_s, self._tidied_s = 0, 0.0, -math.inf
+        self._progress, self._tidied_s = Progress(lambda: setup.report(self.status)), -math.inf
         self._offered = self._accepted = 0  # the id of another folder at the cluster
         self._is_undoing = state.setting(UNDOING, bool, False)
         self._sums: dict[tuple[int, int], bytes] = {}  # of remote versions
@@ -90,12 +91,13 @@ class Engine:
         api, self._outcomes = Api(setup.transport, state, env.random), Outcomes(env.clock)
         self._scanner = Scanner(env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE))
         self._follower = follower.Follower(env, state, api, setup.rules)
-        transfers = Transfers(env, state, folder, api, self._advance)
+        advance = self._progress.advance
+        transfers = Transfers(env, state, folder, api, advance)
         parts = setup.device, self._scanner, transfers, self._outcomes, self._jobs(SUMS_AT_ONCE)
         self._local = LocalSteps(env, state, folder, *parts)
         self._remote = RemoteSteps(state, api, self._follower, transfers, self._outcomes)
         sides = self._local, self._remote
-        work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, self._advance
+        work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, advance
         self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
         self._removals = MassRemovals(env.clock, state)
         self._planned: list[Step] = []
@@ -171,6 +173,7 @@ class Engine:
                 self.failure, self._follower.is_due = failure, True
                 phase = "offline" if failure.retryable else "stopped"
                 sleep_s, pause_s = pause_s, min(2 * pause_s, OFFLINE_MAX_S)
+                self._progress.restart()
                 await self._scanner.scan()  # so that the status names what is not synced
                 self._plan()
             await self._state.commit()
@@ -197,6 +200,9 @@ class Engine:
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
+        self._progress.follow(due, began_s)
+        if due:
+            self.phase = "syncing"  # on a slow link this round may take long
         if self._is_undoing and not self._scanner.is_busy and not self._follower.is_due:
             self._is_undoing = False
             state.set_setting(UNDOING, False)
@@ -239,7 +245,7 @@ class Engine:
 
     def _rest(self) -> None:
         """Forget what was needed only while there was work."""
-        self._done_bytes = 0
+        self._progress.restart()
         self._state.tidy_made()
         self._state.tidy_begun()
         if not self._planned:
@@ -318,12 +324,6 @@ class Engine:
 
     # -- status
 
-    def _advance(self, length_bytes: int) -> None:
-        if not self._done_bytes:
-            self._began_s = self._clock.monotonic()
-        self._done_bytes += length_bytes
-        self._setup.report(self.status)
-
     def _problem(self, step: Step) -> str:
         if isinstance(step, Wait):
             return step.reason
@@ -338,13 +338,14 @@ class Engine:
         shown = [one for one in problems if one[1] or self.phase not in ("synced", "incomplete")]
         shown.sort(key=lambda one: bool(one[1]))
         files = {one.path: one for one in (unsynced(self._state, *both) for both in shown)}
-        left = sum(size_of(step) for step, problem in problems if not problem)
-        done, took_s = self._done_bytes, self._clock.monotonic() - self._began_s
-        left_s = left * took_s / done if left and done and took_s > 1 else None
+        due = [step for step, problem in problems if not problem]
+        left = self._progress.left(
+            due, self._setup.transport.in_flight_bytes(), self._clock.monotonic()
+        )
         message = self.failure.message if self.failure else ""
         if self.failure and self.failure.code is Code.UNAUTHENTICATED:
             message += "; `dfs drive login` again"
-        numbers = self._removals.numbers()
+        numbers, done = self._removals.numbers(), self._progress.done_bytes
         return Status(
-            self.phase, message, list(files.values()), numbers, done, left, left_s, self._offered
+            self.phase, message, list(files.values()), numbers, done, *left, self._offered
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -23,7 +23,7 @@ from dfs.drive.remote_steps import RemoteSteps, Request
 from dfs.drive.seams import Env, Folder
 from dfs.drive.state import State
 from dfs.drive.steps import Compare, Download, Merge, Step, Upload
-from dfs.drive.transfers import Staged, Transfers, upload_key
+from dfs.drive.transfers import Advance, Staged, Transfers, upload_key
 from dfs.errors import Code, Failure
 from dfs.sync import messages
 from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES
@@ -61,7 +61,7 @@ class Executor:
         transfers: Transfers,
         jobs: Jobs,
         sums: dict[tuple[int, int], bytes],
-        advance: Callable[[int], None],
+        advance: Advance,
     ) -> None:
         self._clock, self._state, self._folder, self._api = env.clock, state, folder, api
         self._follower, (self._local, self._remote) = follower, sides
@@ -120,7 +120,8 @@ class Executor:
         if requests:
             self._folder.identity()  # or else the folder's removal would empty the cluster (D5)
         await self._remote.carry_out(requests)
-        self._advance(sum(map(size_of, batch)))
+        for step in batch:
+            self._advance(step, 0, size_of(step))
 
     async def _fetch(self, wanted: Sequence[Compare | Download | Merge], to: list[Action]) -> None:
         with_data = not any(isinstance(step, Compare) for step in wanted)

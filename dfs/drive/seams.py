@@ -50,6 +50,10 @@ class Transport(Protocol):
         """Return the answer's body. Raises Failure, whose `detail` is the API's error code."""
         ...
 
+    def in_flight_bytes(self) -> int:
+        """Return how many bytes the unfinished requests have sent and received."""
+        ...
+
 
 class Stat(NamedTuple):
     """What lstat says. The kind `mount` is a directory on another file system."""

@@ -53,7 +53,10 @@ class Status(Struct, frozen=True):
 
 
 def unsynced(state: State, step: steps.Step, problem: str) -> Unsynced:
-    """Describe the file of a step."""
-    side = LOCAL if step.at.keys[LOCAL] in state.local.folders else 1 - LOCAL
-    path = state.trees[side].path(step.at.on(side))
+    """Describe the file of a step, by the name that it has here."""
+    at = step.at
+    if isinstance(step, steps.MoveFile | steps.MoveFolder) and step.side != LOCAL:
+        at = step.to
+    side = LOCAL if at.keys[LOCAL] in state.local.folders else 1 - LOCAL
+    path = state.trees[side].path(at.on(side))
     return Unsynced(path, problem or _DOING.get(type(step), "is being recorded"), bool(problem))

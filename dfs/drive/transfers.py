@@ -21,7 +21,7 @@ from dfs.drive.executable_bit import to_download
 from dfs.drive.nodes import Local, Remote
 from dfs.drive.seams import STAGING, Env, File, Folder, Name, Stat
 from dfs.drive.state import State
-from dfs.drive.steps import Download, Upload
+from dfs.drive.steps import Download, Step, Upload
 from dfs.errors import Failure
 from dfs.sync import deltas, messages
 from dfs.sync.deltas import Part, Span
@@ -35,6 +35,7 @@ SEGMENTS_AT_ONCE_BYTES = 64 << 20
 SPARE_BYTES = 32 << 20  # that downloads leave free, for the database
 PAUSE_S, PAUSE_MAX_S, PATIENCE_S = 0.5, 15.0, 600.0
 UploadKey = tuple[int, bytes]  # the remote folder, and the sum
+Advance = Callable[[Step, int, int], None]
 
 
 class Staged(NamedTuple):
@@ -56,11 +57,9 @@ def with_bit(mode: int, is_executable: bool) -> int:
 
 
 class Transfers:
-    """`advance` is called with the number of bytes that a transfer has finished."""
+    """`advance` is called with offset and length of each piece that a transfer has finished."""
 
-    def __init__(
-        self, env: Env, state: State, folder: Folder, api: Api, advance: Callable[[int], None]
-    ) -> None:
+    def __init__(self, env: Env, state: State, folder: Folder, api: Api, advance: Advance) -> None:
         self._env, self._state, self._folder, self._api = env, state, folder, api
         self._advance = advance
         self._uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
@@ -109,18 +108,18 @@ class Transfers:
             if base is not None and old is not None and old.size_bytes >= SMALL_BYTES:
                 found = await self._common(base, old, wanted, outline, is_upload=False)
                 spans = deltas.covering(found, size_bytes)
-            sum = await self._assemble(file, base, wanted, spans)
+            sum = await self._assemble(step, file, base, spans)
             if sum != outline.sum and spans != whole:
-                sum = await self._assemble(file, base, wanted, whole)
+                sum = await self._assemble(step, file, base, whole)
             if sum != outline.sum:
                 raise nonsense("a download has another SHA-256")
             remote = to_download(step.remote, old, self._state.synced(step.at.spot))
             return Staged(staged, _finish(file, sum, remote, base.stat() if base else None))
 
     async def _assemble(
-        self, file: File, base: File | None, wanted: messages.File, spans: list[Span]
+        self, step: Download, file: File, base: File | None, spans: list[Span]
     ) -> bytes:
-        found = hashlib.sha256()
+        found, wanted = hashlib.sha256(), file_of(step, step.remote)
 
         def write(piece: list[Span], fetched: Iterator[bytes]) -> None:
             for offset, length, source in piece:
@@ -134,7 +133,7 @@ class Transfers:
             ranges = [(span.offset, span.length) for span in piece if span.source is None]
             data = await self._patiently(self._api.ranges, "read", wanted, ranges) if ranges else []
             await self._env.run_blocking(partial(write, piece, iter(data)))
-            self._advance(sum(span.length for span in piece))
+            self._advance(step, piece[0].offset, sum(span.length for span in piece))
         return found.digest()
 
     # -- uploads
@@ -172,7 +171,7 @@ class Transfers:
                 parts = await self._env.run_blocking(partial(_parts, file, piece))
                 delta = messages.Piece(self._api.top, upload.id, index, base, parts)
                 await self._patiently(self._api.put_delta, delta)
-            self._advance(length)
+            self._advance(step, piece[0].offset, length)
         return upload.id
 
     async def _begin(self, step: Upload, spans: list[Span]) -> messages.Upload:

@@ -101,6 +101,9 @@ class Link:
             raise errors.of_answer(answer.status, answer.data, "the gateway", "")
         return answer.data
 
+    def in_flight_bytes(self) -> int:
+        return 0
+
     async def find(self, path: bytes) -> list[int]:
         if not path.startswith(b"/"):
             return self.shared

@@ -34,9 +34,7 @@ def gateway(tmp_path_factory):
 
 
 def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:
-    with dfs.connect(gateway[0], token=gateway[1]) as files:
-        files.mkdir(f"{HOME}/both")
-    one, two = (Laptop(tmp_path / name, gateway).begin(name, "both") for name in ("one", "two"))
+    one, two = (Laptop(tmp_path / n, gateway).begin(n, "both", "--create") for n in ("one", "two"))
     large = Random(1).randbytes(10 << 20)
     (one.folder / "a").mkdir()
     (one.folder / "a" / "large").write_bytes(large)
@@ -70,17 +68,16 @@ def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_exclude
         files.mkdir(f"{HOME}/first")
         laptop.begin("laptop", f"{HOME}/first", "--exclude", "big")
         files.mkdir(f"{HOME}/first/big")
-        for number in range(6):
-            (laptop.folder / str(number)).write_bytes(Random(number).randbytes(1 << 20))
-        laptop.ok("limit", "--up", "2MB")
+        (laptop.folder / "large").write_bytes(Random(1).randbytes(3 << 20))  # one request
+        laptop.ok("limit", "--up", "1MB")
         (terminal, far), shown = pty.openpty(), b""
         with subprocess.Popen(laptop.command("run", "--once"), env=laptop.variables, stderr=far):
             os.close(far)
             with suppress(OSError), open(terminal, "rb", buffering=0) as screen:
                 while text := screen.read(4096):
                     shown += text
-        assert re.search(rb"\d names? left, [\d.]+M, about", shown), shown
-        assert sorted(one.name for one in files.scandir(f"{HOME}/first")) == [*"012345", "big"]
+        assert len(set(re.findall(rb"1 name left, ([\d.]+[KM]), about", shown))) > 1, shown
+        assert sorted(one.name for one in files.scandir(f"{HOME}/first")) == ["big", "large"]
     assert not (laptop.folder / "big").exists()
     assert "big: excluded" in laptop.ok("status")
 
@@ -135,10 +132,12 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
     laptop.begin("laptop")
     refused(2, "is a file", "add", __file__)
     refused(2, "has no folder", "add", tmp_path / "other", "/missing")
+    refused(1, "No such file", "add", tmp_path / "other", "/missing/too", "--create")
     refused(2, "cannot be nested", "add", laptop.folder / "inner")
     refused(2, "no shared folder", "add", tmp_path / "other", "--share", "x")
     refused(2, "in no synced folder", "exclude", tmp_path / "other")
     refused(2, "waits for a confirmation", "confirm", laptop.folder)
     assert not (tmp_path / "other").exists()
+    assert "there is no such file" in laptop.ok("status", laptop.folder / "typo")
     (laptop.folder / ".dfsignore").write_text("[a-Z]*.log\n")
     refused(1, ".dfsignore cannot be used", "run", "--once")

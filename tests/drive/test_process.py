@@ -1,4 +1,4 @@
-"""The client's process after much work: it reports the end at once, and returns its memory."""
+"""The client's process: it reports a sync's end at once, follows limits, and returns its memory."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dfs.drive.real import memory, process
+from dfs.drive.real import memory, process, settings
 from dfs.drive.real.machine import Limit
 from dfs.drive.status import Status
 from tests.simulation.world import World
@@ -39,6 +39,18 @@ def test_a_slow_status_delays_the_next_one_unless_the_sync_has_ended(tmp_path, p
             nursery.cancel_scope.cancel()
 
     world.run(main)
+
+
+def test_a_new_limit_holds_for_the_very_next_request(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    syncer = process.Syncer(str(tmp_path), limits := (Limit(), Limit()), lambda *_: None)
+    with settings.changing_machine():
+        pass
+    marks = syncer._marks()
+    with settings.changing_machine() as machine:
+        machine.up, machine.down = 10_000, 20_000
+    assert syncer._marks() == marks  # what a connection asks before each request
+    assert [limit.bytes_per_s for limit in limits] == [10_000, 20_000]
 
 
 def test_memory_is_returned_once_the_work_is_over(monkeypatch):

@@ -532,6 +532,9 @@ async def test_edits_in_a_share_for_viewing_stay_local(drives):
     bob.remove("f")
     await bob.sync()
     assert bob.files() == {"f": b"ann's"}
+    bob.move("f", "g")
+    assert list(reasons(await bob.sync("incomplete"))) == ["g"]
+    bob.move("g", "f")
     drives.nursery.start_soon(lambda: bob.run(once=False))
     await drives.clock.sleep(2)
     share = {"users": ["bob"], "permission": "edit"}

@@ -42,13 +42,13 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")
             top = shlex.quote(own.folder)
             found.append(f"  `dfs drive confirm {top}` does it; `undo` copies them back.")
-    with suppress(OSError, Failure):
-        found += [] if inner else [f"  {quoted(one)}: excluded" for one in own.read().excluded]
     files = sorted(status.unsynced, key=lambda one: (not one.is_problem, one.path))
     most = len(files) if path else SHOWN_MAX
     found += [f"  {quoted(one.path)}: {printable(one.reason)}" for one in files[:most]]
     if len(files) > most:
         found.append(f"  … and {len(files) - most} more; `dfs drive status FOLDER` names all")
+    with suppress(OSError, Failure):
+        found += [] if inner else [f"  ({quoted(one)}: excluded)" for one in own.read().excluded]
     return found
 
 
@@ -84,10 +84,10 @@ def narrowed(own: Own, status: Status, inner: bytes) -> Status:
         one for one in status.unsynced if _is_below(one.path, inner) or _is_below(inner, one.path)
     ]
     near += _by_rules(own, inner)
-    if status.phase not in ("synced", "syncing", "incomplete"):
-        return replace(status, unsynced=near)
     if not near and not os.path.lexists(os.path.join(own.folder, os.fsdecode(inner))):
         near = [Unsynced(inner, "there is no such file", True)]
+    if status.phase not in ("synced", "syncing", "incomplete"):
+        return replace(status, unsynced=near)
     phase: Phase = "incomplete" if all(one.is_problem for one in near) else "syncing"
     return Status(phase if near else "synced", unsynced=near)
 

@@ -73,8 +73,7 @@ async def _until_signal(show: process.Show) -> None:
 
 def _sync(own: Own, show: process.Show) -> Status:
     """Sync a folder, or have the client do it that is running."""
-    machine, limits = settings.read_machine(), (Limit(), Limit())
-    limits[0].bytes_per_s, limits[1].bytes_per_s = machine.up, machine.down
+    limits = Limit(), Limit()
     while True:
         try:
             status = trio.run(lambda: process.Syncer(own.folder, limits, show).attempt(once=True))
@@ -126,7 +125,7 @@ def _last(own: Own) -> Status:
     with suppress(OSError):
         if own.is_running() or last.phase == "stopped":
             return last
-    since = "" if report is None else f"; it was last {last.phase}"
+    since = "" if report is None else f'; its last state was "{last.phase}"'
     return replace(last, phase="stopped", message=f"`dfs drive run` is not running{since}")
 
 

@@ -17,7 +17,7 @@ from dfs.drive.real import autostart as starting
 from dfs.drive.real import settings
 from dfs.drive.real.machine import Connection, Limit
 from dfs.drive.real.settings import FolderSettings, Machine, Own
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, quoted
 
 RATE_MIN = 8 << 10  # below it a gateway takes the connection for dead
 
@@ -27,7 +27,10 @@ RATE_MIN = 8 << 10  # below it a gateway takes the connection for dead
 @click.argument("path", required=False)
 @click.option("--share", metavar="NAME", help="A folder that was shared with you, or MAKER/NAME.")
 @click.option("--exclude", metavar="PATH", multiple=True, help="Leave out this path below it.")
-def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ...]) -> None:
+@click.option("--create", is_flag=True, help="Make PATH at the cluster if it is missing.")
+def add(
+    folder: str, path: str | None, share: str | None, exclude: tuple[str, ...], create: bool = False
+) -> None:
     """Sync FOLDER with the cluster's PATH, by default your home.
 
     Both may have files already: equal ones are joined, and nothing is deleted. A PATH without a
@@ -41,7 +44,7 @@ def add(folder: str, path: str | None, share: str | None, exclude: tuple[str, ..
     _check_place(own.folder)
     connection = Connection(machine.url, machine.tokens[machine.url], Limit(), Limit())
     with closing(connection.rest):
-        top, found = trio.run(_source, connection, path, share)
+        top, found = trio.run(_source, connection, path, share, create)
     excluded = [_below(own.folder, one) for one in exclude]
     wanted = FolderSettings(machine.url, top, found, excluded=excluded)
     with settings.changing_machine() as machine:
@@ -75,7 +78,9 @@ def _below(folder: str, path: str) -> bytes:
     return os.fsencode(os.path.normpath(path).replace(os.sep, "/").strip("/"))
 
 
-async def _source(connection: Connection, path: str | None, share: str | None) -> tuple[int, bytes]:
+async def _source(
+    connection: Connection, path: str | None, share: str | None, create: bool
+) -> tuple[int, bytes]:
     rest = connection.rest
     if share is not None:
         found = await connection.shared_folders(share)
@@ -96,11 +101,13 @@ async def _source(connection: Connection, path: str | None, share: str | None) -
             return int(home), above.encode()
         path = f"{above.rstrip('/')}/{path}"
     assert path is not None
-    if not (top := await connection.find(os.fsencode(path))):
-        raise Failure(
-            Code.CONFIG, f"the cluster has no folder {path} for you: name a folder, or make it"
-        )
-    return top[0], os.fsencode(path)
+    wanted = os.fsencode(path)
+    if create and not await connection.find(wanted):
+        await rest.call("POST", "/posix/mkdir", {"path": wanted.rstrip(b"/")}, about=quoted(wanted))
+    if not (top := await connection.find(wanted)):
+        text = f"the cluster has no folder {path} for you: name another, or make it with --create"
+        raise Failure(Code.CONFIG, text)
+    return top[0], wanted
 
 
 def _is_new(own: Own, machine: Machine, wanted: FolderSettings) -> bool:

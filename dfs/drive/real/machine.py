@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from threading import Lock
 from typing import TypeVar
 
@@ -71,11 +72,25 @@ class Connection:
     def __init__(self, url: str, token: str, up: Limit, down: Limit) -> None:
         self.rest, self._limits = RestClient(url, token, RETRY_FOR_S), (up, down)
         self.is_current: Callable[[], bool] = lambda: True
+        self._in_flight: dict[object, list[int]] = {}  # for each request, the lengths of its blocks
 
     async def send(self, method: str, route: str, body: bytes) -> bytes:
         while not self.is_current():  # noqa: ASYNC110 -- a new rule may ignore what is to be sent
             await trio.sleep(STALE_S)
-        return await self.rest.send(method, route, body, *self._limits)
+        blocks = self._in_flight[request := object()] = []
+
+        def pace(limit: Limit, length_bytes: int) -> None:
+            limit(length_bytes)
+            blocks.append(length_bytes)
+
+        try:
+            paces = (partial(pace, limit) for limit in self._limits)
+            return await self.rest.send(method, route, body, *paces)
+        finally:
+            del self._in_flight[request]
+
+    def in_flight_bytes(self) -> int:
+        return sum(map(sum, self._in_flight.values()))
 
     async def find(self, path: bytes) -> list[int]:
         """Return the id of the folder at a path, or those of the shares with that name."""

@@ -37,6 +37,7 @@ GONE = (
     "the folder or its .dfs is gone, and nothing is deleted meanwhile; "
     "mount its disk, or `dfs drive add` it where it is now"
 )
+TAKEN = "another `dfs drive` syncs this folder, and this one takes over when that ends"
 Show = Callable[[str, Status], None]
 
 
@@ -72,7 +73,7 @@ class Syncer:
         except Timeout:
             if once:
                 raise
-            status = Status("stopped", "another `dfs drive run` syncs this folder")
+            status = Status("stopped", TAKEN)
         except OSError as error:
             status = Status("stopped", _explained(error))
         self._show(self._own.folder, status)
@@ -131,10 +132,15 @@ class Syncer:
     def _marks(self) -> object:
         """Return what changes when the engine has to begin again."""
         ignored = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
+        self._follow_machine()
+        return _mark(self._own.settings_path), _mark(ignored), self._login[1]
+
+    def _follow_machine(self) -> None:
+        """This precedes each request, so a new limit holds as soon as its command has returned."""
         if self._login[0] != (mark := _mark(settings.machine_path())):
             machine = settings.read_machine()
-            self._login = mark, (machine.tokens, machine.device)  # limits change without that
-        return _mark(self._own.settings_path), _mark(ignored), self._login[1]
+            self._login = mark, (machine.tokens, machine.device)
+            self._limits[0].bytes_per_s, self._limits[1].bytes_per_s = machine.up, machine.down
 
     async def _obey(self, engine: Engine, marks: object, scope: trio.CancelScope) -> None:
         while True:
@@ -146,6 +152,8 @@ class Syncer:
                 scope.cancel()
                 return
             self._take_orders(engine)
+            if engine.phase == "syncing":  # requests make progress that the engine does not see
+                self._changed(engine.status)
 
     def _take_orders(self, engine: Engine) -> None:
         for name, order in self._own.take_orders().items():
@@ -193,7 +201,6 @@ async def run_all(show: Show) -> NoReturn:
         while True:
             if mark != (mark := _mark(settings.machine_path())):
                 machine = settings.read_machine()
-                limits[0].bytes_per_s, limits[1].bytes_per_s = machine.up, machine.down
                 for folder in [folder for folder in scopes if folder not in machine.folders]:
                     scopes.pop(folder).cancel()
                 for folder in (folder for folder in machine.folders if folder not in scopes):
