@@ -312,8 +312,7 @@ class Engine:
 
     def _begin_anew(self, top: int) -> None:
         state = self._state
-        for key in list(state.pairs):
-            state.forget_pair(key)
+        state.forget_history()
         state.remote.reset(Remote(top, top))
         state.set_pair(TOP, Pair((TOP, top), (0, b"")))
         state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))

@@ -267,30 +267,41 @@ class _Planner:
         own = [one and self._is_own_move(side, one[0], synced) for side, one in enumerate(new)]
         new = [new[side] if own[side] or seen.on(side) is None else None for side in SIDES]
         targets = [one[0] for one in new if one is not None]
-        if not targets or synced.removing is not None or self._is_in_the_way(seen):
+        ours = targets[0] if len(set(targets)) == 2 else None  # it has to move on from there
+        if not targets or synced.removing is not None or self._is_in_the_way(seen, ours):
             return
         is_summed = not any(one and isinstance(one[1], Local) and not one[1].sum for one in new)
         places = (at, *targets)
         is_known = all(one.pair and self._is_known(one, side) for one in places for side in SIDES)
-        found: list[Step] = [Wait(at)]
+        aside = self._make_way(ours, synced) if ours and is_summed else []
+        found = aside or [Wait(at)]
         if is_summed and is_known:
-            found = self._before_move(seen, synced, new) or self._for_move(seen, synced, new)
+            before = self._before_move(seen, synced, new)
+            found = before or aside or self._for_move(seen, synced, new)
         if found:
             self._decided[at.spot] = found
         if found and synced.remote.id not in self._unmovable:
             self._decided |= {one.spot: found for one in targets if one.pair}
 
-    def _is_in_the_way(self, seen: _Seen) -> bool:
+    def _is_in_the_way(self, seen: _Seen, moved_to: At | None) -> bool:
         """Whether a local file might wait for something whose name it takes in another spelling.
 
-        A folder makes way by itself, unless a file in it was edited.
+        A folder makes way by itself, unless a file in it was edited or has moved there.
         """
         tree, names = self._state.local, self._state.in_the_way
-        if not names or seen.local is None:
+        if not names:
             return False
-        above = (tree.where.get(key) for key in tree.above(seen.at.keys[LOCAL]))
-        is_edited = not is_unchanged(seen.local, seen.synced)
-        return seen.at.local in names or (is_edited and not names.isdisjoint(above))
+        is_edited = seen.local is not None and not is_unchanged(seen.local, seen.synced)
+        keeping = filter(None, (seen.at if is_edited else None, moved_to))
+        above = (tree.where.get(key) for at in keeping for key in tree.above(at.keys[LOCAL]))
+        return (seen.local is not None and seen.at.local in names) or not names.isdisjoint(above)
+
+    def _make_way(self, at: At, synced: Synced) -> list[Step]:
+        """A file that both sides have moved frees its name if another spelling waits for that."""
+        file = self._state.local.get(at.local)
+        if file and at.local in self._state.in_the_way and at.pair and self._is_known(at, LOCAL):
+            return [steps.KeepBoth(at, file, synced.remote.permissions)]
+        return []
 
     def _is_own_move(self, side: int, to: At, synced: Synced) -> bool:
         note = self._state.note(to.local)

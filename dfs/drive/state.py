@@ -197,10 +197,25 @@ class State:
     def tidy_begun(self) -> None:
         """Forget the steps that had no effect on a clean spot. A user may do the same later."""
         query = "SELECT 1 FROM dirty WHERE pair=? AND name=?"
-        for folder, name in self._query("SELECT folder, name FROM notes").fetchall():
-            note, key = self.note((folder, name)), self.paired[LOCAL].get(folder)
-            if key and (note.sent or note.fetched) and not self.run(query, (key, name)).fetchone():
-                self.set_note((folder, name), Note(permissions=note.permissions))
+        for folder, name in self._with_begun_steps():
+            key = self.paired[LOCAL].get(folder)
+            if key and not self.run(query, (key, name)).fetchone():
+                self._forget_begun((folder, name))
+
+    def forget_history(self) -> None:
+        """Forget all that was synced, and the begun steps, which would count as synced (D7)."""
+        for key in list(self.pairs):
+            self.forget_pair(key)
+        for place in self._with_begun_steps():
+            self._forget_begun(place)
+        self.tidy_made()
+
+    def _with_begun_steps(self) -> list[Place]:
+        places = self._query("SELECT folder, name FROM notes").fetchall()
+        return [place for place in places if (note := self.note(place)).sent or note.fetched]
+
+    def _forget_begun(self, place: Place) -> None:
+        self.set_note(place, Note(permissions=self.note(place).permissions))
 
     def tidy_notes(self) -> None:
         """Remove the notes of work that has come to nothing."""

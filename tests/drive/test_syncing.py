@@ -22,6 +22,7 @@ from master.state import feed
 from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import Device, Drives, in_turn, two_devices, with_drives
 from tests.drive.fake_folder import FakeFolder
+from tests.drive.test_interruptions import kill_at_batch
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.taps import Taps
 from tests.support import sim_recovery
@@ -316,6 +317,35 @@ async def test_a_file_that_both_have_moved_is_reported_if_its_name_collides(driv
         "this file system takes its name for another one"
     ]
     assert two.files() == {"a": b"a", "g": b"f"}
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours", "phase", "wanted"),
+    [
+        ({"f": "a/f"}, {"f": "A"}, "synced", {"a/f": b"f", "g": b"g", "X/h": b"h"}),
+        (
+            {"X": None, "f": "x/f"},
+            {"f": "X/f"},
+            "incomplete",
+            {"x/f": b"f", "g": b"g", "X/f": b"f"},
+        ),
+        ({"f": "b", "g": "a"}, {"f": "A", "g": "B"}, "synced", {"b": b"f", "a": b"g", "X/h": b"h"}),
+    ],
+)
+def test_a_file_that_both_have_moved_does_not_wait_for_itself(
+    tmp_path, theirs, ours, phase, wanted
+):
+    async def work(drives):
+        one, two = await two_devices(drives, {"f": b"f", "g": b"g", "X/h": b"h"}, "apfs")
+        for device, moves in ((one, theirs), (two, ours)):
+            for old, new in moves.items():
+                device.move(old, new)
+        await one.sync()
+        await two.sync(phase)
+        assert await drives.files() == wanted
+        assert two.files().items() <= wanted.items()
+
+    with_drives(tmp_path, work)
 
 
 @on_drives
@@ -656,10 +686,13 @@ async def test_what_a_repair_takes_away_returns_from_a_device(drives):
 
 
 async def restored_cluster(drives):
-    one, _ = await two_devices(drives, {"f": b"old", "g": b"g"})
+    one, two = await two_devices(drives, {"f": b"old", "g": b"g"})
     cluster = drives.site.scene.cluster
     dump = await sim_recovery.make_dump(cluster)
     one.write("f", b"new")
+    await drives.site.put(ANN, "/ann/fetched", b"only on pc2")
+    await kill_at_batch(two, 1)  # its download is noted, but not recorded
+    await drives.site.mount.perform(Unlink(drives.home, b"fetched", ROOT))
     one.write("a/later", b"later")
     await one.sync()
     await sim_recovery.lose_masters(cluster, 1, disks=True)
@@ -671,6 +704,8 @@ async def restored_cluster(drives):
     await one.sync()
     wanted = {"f": b"old", "f (conflict, pc1)": b"new", "g": b"g", "a/later": b"later"}
     assert plain(one.files()) == plain(await drives.files()) == wanted
+    await two.sync()
+    assert plain(await drives.files()) == wanted | {"fetched": b"only on pc2"}
 
 
 def test_a_restored_cluster_deletes_nothing(tmp_path, expected_logs):
