@@ -22,7 +22,7 @@ from master.state import feed
 from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import Device, Drives, in_turn, two_devices, with_drives
 from tests.drive.fake_folder import FakeFolder
-from tests.drive.test_interruptions import kill_at_batch
+from tests.drive.kills import kill_at_batch
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.taps import Taps
 from tests.support import sim_recovery
