@@ -1,7 +1,8 @@
 """`dfs info`: shows where a file's chunks are, and whether their replicas are equal.
 
 Each server returns its replica's version, length and digest (a hash of its block checksums). So
-differing replicas are found without reading their data.
+differing replicas are found without reading their data. A write reaches the replicas one after the
+other, so they count as differing only if a second look finds each of them unchanged.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import click
@@ -27,6 +28,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, Replica
 
 CHUNKS_PER_REQUEST = 256
+LOOK_AGAIN_S = 0.1
 
 
 @dataclass(frozen=True)
@@ -45,6 +47,16 @@ class Chunk:
     location: ChunkLocation
     replicas: tuple[Inspected, ...]
     bases: tuple[Chunk, ...] = ()  # in the order of `location.bases`
+    is_changing: bool = False  # it is being written, so its replicas cannot be compared
+
+    @property
+    def has_other_digests(self) -> bool:
+        return len({r.found.digest for r in self.replicas if r.found is not None}) > 1
+
+    def with_second_look(self, replicas: tuple[Inspected, ...]) -> Chunk:
+        pairs = zip(self.replicas, replicas, strict=True)
+        is_changing = any(old.found and new.found and old.found != new.found for old, new in pairs)
+        return replace(self, replicas=replicas, is_changing=is_changing)
 
     @property
     def borrowed(self) -> list[tuple[Chunk, int]]:
@@ -61,7 +73,7 @@ class Chunk:
         ]
         if any(info.version != self.location.version for info in found):
             problems.append(f"versions differ from the master's {self.location.version}")
-        if len({info.digest for info in found}) > 1:
+        if self.has_other_digests and not self.is_changing:
             problems.append("contents of the replicas differ")
         for base in self.bases:
             problems += [f"base {base.location.handle:#x}: {text}" for text in base.problems]
@@ -75,7 +87,7 @@ class Chunk:
 def command(target: Target, paths: tuple[str, ...], as_json: bool) -> int:
     """Show the chunks of files, their replicas, versions and checksums.
 
-    Exit code 1 when replicas differ or cannot be asked.
+    Exit code 1 when replicas differ or cannot be asked; 4 if that concerns only some of the files.
     """
     return target.run(lambda session: show(session, paths, as_json))
 
@@ -115,9 +127,16 @@ async def chunks_of(session: CommandSession, attributes: Attributes) -> AsyncIte
 
 async def _inspected(session: CommandSession, location: ChunkLocation) -> Chunk:
     replicas = location.replicas if location.recipe is None else ()  # a packed chunk has none
-    inspected = [await _inspect(session, location, replica) for replica in replicas]
+
+    async def look() -> tuple[Inspected, ...]:
+        return tuple([await _inspect(session, location, replica) for replica in replicas])
+
     bases = [await _inspected(session, one.base) for one in location.bases]
-    return Chunk(location, tuple(inspected), tuple(bases))
+    chunk = Chunk(location, await look(), tuple(bases))
+    if not chunk.has_other_digests:
+        return chunk
+    await session.env.clock.sleep(LOOK_AGAIN_S)
+    return chunk.with_second_look(await look())
 
 
 async def _inspect(session: CommandSession, location: ChunkLocation, replica: Replica) -> Inspected:
@@ -155,6 +174,8 @@ def report(
             made.append(
                 f"  chunk {chunk.location.index} borrows {size} from {base.location.handle:#x}"
             )
+        if chunk.is_changing:
+            made.append(f"  chunk {chunk.location.index} is being written, and was not compared")
         made += [f"  ! chunk {chunk.location.index}: {problem}" for problem in chunk.problems]
     return made
 
@@ -202,6 +223,7 @@ def _chunk_dict(chunk: Chunk) -> dict[str, Any]:
         "generation": location.generation,
         "cut_bytes": location.cut_bytes,
         "problems": chunk.problems,
+        "being_written": chunk.is_changing,
         "packed": location.recipe and dict(zip(("pack", "item"), location.recipe, strict=True)),
         "replicas": [_replica_dict(inspected) for inspected in chunk.replicas],
         "bases": [

@@ -25,6 +25,12 @@ def test_differing_contents_and_versions_are_told() -> None:
     assert chunk(5, 5, 5, version=1).problems == ["versions differ from the master's 2"]
 
 
+def test_replicas_that_change_between_two_looks_do_not_count_as_differing() -> None:
+    first = chunk(5, 5, 6)
+    assert first.with_second_look(chunk(7, 8, 8).replicas).problems == []
+    assert first.with_second_look(first.replicas).problems == ["contents of the replicas differ"]
+
+
 def test_a_replica_that_cannot_be_asked_is_a_problem() -> None:
     silent = Chunk(LOCATION, (Inspected(REPLICAS[0], None, "refused"),))
     assert silent.problems == ["replica on server 1: refused"]
