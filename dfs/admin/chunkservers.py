@@ -193,6 +193,11 @@ def find_disk(server: Chunkserver, path: str) -> Disk:
     raise Failure(Code.CONFIG, f"{server.name} has no disk {path}; it has: {known}")
 
 
+def in_use(view: ClusterStatus, repair: RepairStatus | None) -> list[ServerStatus]:
+    """Return the registered servers, except those that are dead and hold nothing."""
+    return [one.status for one in joined(view, repair) if one.alive or one.replicas != 0]
+
+
 def count_machines(servers: Iterable[ServerStatus]) -> int:
     """Return how many copies of a chunk these servers can hold."""
     return len({server.machine or server.id for server in servers})

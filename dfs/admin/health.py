@@ -51,9 +51,9 @@ def judge(answers: Sequence[Answer]) -> Health:
     else:
         status, repair = leader.status, leader.repair
         found += master_health.of_leader(answers, status)
-        found += [*_repair(leader), *_writing(status), *_chunks(status, repair)]
+        found += [*_repair(leader), *_writing(status, repair), *_chunks(status, repair)]
         for server in chunkservers.joined(status, repair):
-            found += _server(server)
+            found += _server(server, is_stuck=bool(repair and repair.stuck))
     if view is not None:
         found += setup_health.of_servers(answers, view)
     found.sort(key=lambda finding: -finding.state)
@@ -69,7 +69,7 @@ def _repair(leader: Answer) -> Iterator[Finding]:
         yield Finding(State.SAFE, "REPAIR_UNKNOWN", text)
 
 
-def _writing(status: ClusterStatus) -> Iterator[Finding]:
+def _writing(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Finding]:
     """Report chunkservers that are refused, and too few of them for a new chunk."""
     for refusal in status.refused:
         if refusal.role == "chunkserver":
@@ -79,10 +79,11 @@ def _writing(status: ClusterStatus) -> Iterator[Finding]:
         return
     with_space = (s for s in status.servers if any(d.healthy and d.free_bytes for d in s.disks))
     able, unit = chunkservers.count_machines(with_space), chunkservers.unit_of(status.servers)
+    machines = [server.machine for server in chunkservers.in_use(status, repair)]
     if not status.servers:
         text = "no chunkserver has registered yet: only names and small files can be written"
         yield Finding(State.SAFE, "NO_CHUNKSERVERS", text)
-    elif text := too_few_machines([s.machine for s in status.servers], status.min_copies):
+    elif text := too_few_machines(machines, status.min_copies):
         yield Finding(State.DEGRADED, "CANNOT_WRITE", text)
     elif able < status.min_copies:
         text = f"data cannot be written: it needs {counted(status.min_copies, unit)} with"
@@ -129,10 +130,10 @@ def _chunks(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Find
 # -- chunkservers
 
 
-def _server(server: Chunkserver) -> Iterator[Finding]:
+def _server(server: Chunkserver, *, is_stuck: bool) -> Iterator[Finding]:
     if not server.alive:
         if not server.awaited:
-            yield _dead(server)
+            yield _dead(server, is_stuck)
         return
     if server.status.unreached:
         text = f"{server.name}: the leader cannot connect to it, nor to any other chunkserver: "
@@ -152,7 +153,7 @@ def _server(server: Chunkserver) -> Iterator[Finding]:
         yield from _disk(server, disk)
 
 
-def _dead(server: Chunkserver) -> Finding:
+def _dead(server: Chunkserver, is_stuck: bool) -> Finding:
     repair, holds = server.repair, server.replicas
     if server.status.problem:
         text = f"{server.name}: runs but cannot be reached there, so it counts as dead: "
@@ -167,7 +168,7 @@ def _dead(server: Chunkserver) -> Finding:
         left = f"for {duration(repair.until_s)} more" if repair.until_s > 0 else "for it to be back"
         text = f"{server.name}: down for maintenance with {chunks}; repair waits {left}"
         return Finding(State.DEGRADED, "SERVER_DOWN_FOR_MAINTENANCE", text)
-    when = "is in progress"
+    when = "is not finished" if is_stuck else "is in progress"
     if repair.repaired_in_s > 0:
         when = f"starts in {duration(repair.repaired_in_s)}, unless it returns"
     dead = f"dead for {duration(repair.dead_for_s)}"

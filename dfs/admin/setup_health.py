@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from dfs.admin.chunkservers import count_machines
+from dfs.admin.chunkservers import count_machines, in_use
 from dfs.admin.findings import Finding, State
 from dfs.admin.formatting import counted, too_few_machines
-from dfs.client.masters.direct_queries import Answer, is_member
+from dfs.client.masters.direct_queries import Answer, is_member, leader_among
 from dfs.daemon.setup_report import names_loopback
 from dfs.messages.cluster import ClusterStatus, ServerStatus, Setup
 
@@ -36,7 +36,8 @@ def of_servers(answers: Sequence[Answer], view: ClusterStatus) -> Iterator[Findi
     servers = [_Server(f"{who} at {at}", at, setup) for who, at, setup in found if setup]
     yield from _keys(servers)
     yield from _addresses(servers)
-    yield from _machines(view)
+    leader = leader_among(answers)
+    yield from _machines(view, in_use(view, leader.repair if leader else None))
 
 
 def _is_of(answer: Answer, view: ClusterStatus) -> bool:
@@ -65,19 +66,19 @@ def _addresses(servers: Sequence[_Server]) -> Iterator[Finding]:
             yield Finding(State.DEGRADED if is_spread else State.SAFE, "LOOPBACK", text)
 
 
-def _machines(view: ClusterStatus) -> Iterator[Finding]:
+def _machines(view: ClusterStatus, used: Sequence[ServerStatus]) -> Iterator[Finding]:
     """Only notes: servers behind one address may be on different machines all the same."""
     by_host: dict[str, list[ServerStatus]] = {}
-    for server in view.servers:
+    for server in used:
         if server.setup and not server.setup.loopback and not names_loopback(server.address):
             by_host.setdefault(server.address.rpartition(":")[0], []).append(server)
     for host, servers in by_host.items():
         if count_machines(servers) > 1:
             text = f"the {len(servers)} chunkservers at {host} may get several copies of a chunk: "
             yield Finding(State.SAFE, "SHARED_MACHINE", text + "give them all the same `machine`")
-    if too_few_machines([server.machine for server in view.servers], view.min_copies):
+    if too_few_machines([server.machine for server in used], view.min_copies):
         return  # CANNOT_WRITE says so
-    if (machines := count_machines(view.servers)) < min(view.copies, len(view.servers)):
+    if (machines := count_machines(used)) < min(view.copies, len(used)):
         text = f"{view.copies} copies need as many machines, and the chunkservers name "
         text += f"{counted(machines, 'machine')}: add one, or correct their `machine`"
         yield Finding(State.SAFE, "FEW_MACHINES", text)

@@ -115,7 +115,8 @@ def _pace(repair: RepairStatus, left_bytes: int) -> str:
     if repair.bytes_per_s < 1:
         return f"{human_bytes(left_bytes)} to copy, nothing copied lately{cap and ','}{cap}"
     rate = f"{human_bytes(int(repair.bytes_per_s))}/s{cap}"
-    eta = "time left unknown" if repair.eta_s < 0 else f"about {duration(repair.eta_s)} left"
+    is_known = repair.eta_s >= 0 and not repair.stuck
+    eta = f"about {duration(repair.eta_s)} left" if is_known else "time left unknown"
     return f"{human_bytes(left_bytes)} to copy at {rate}, {eta}"
 
 

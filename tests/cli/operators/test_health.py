@@ -366,3 +366,20 @@ def test_chunkservers_of_one_host(host: str, machines: tuple[str, ...], codes: l
     )
     health = judge(answers(status(servers=on_host, copies=3, min_copies=2)))
     assert [code for _, code in found(health)] == codes
+
+
+@pytest.mark.parametrize(
+    ("second", "text"), [("a", "all 3 chunkservers"), ("b", "name 2 machines")]
+)
+def test_a_dead_and_empty_server_counts_as_no_machine(second: str, text: str) -> None:
+    dead = but(SERVERS[0], alive=False, disks=(), machine="c")
+    live = (but(SERVERS[1], id=at, machine=name) for at, name in enumerate(("a", second, "a"), 2))
+    told = status(servers=(dead, *live), copies=3, min_copies=2)
+    health = judge(answers(told, said(replicas=0)))
+    assert text in texts(health)
+    assert len(health.findings) == 2
+
+
+def test_a_repair_that_is_stuck_is_not_in_progress() -> None:
+    health = judge(answers(DEAD, but(said(), stuck="no server can take them")))
+    assert "repair of its 8 chunks is not finished" in texts(health)
