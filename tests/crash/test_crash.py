@@ -61,10 +61,10 @@ def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None
         assert not outcome.facts, str(outcome)
 
 
-REFUSED = re.compile("would delete|is truncated|differs from the one applied")
+REFUSED = re.compile("would delete|is truncated|differs from the one applied|have no valid header")
 LOSS = re.compile(
     r"is lost|are safe|due is|bytes are there|No such file|not the file|the file was synced"
-    r"|should not be"
+    r"|should not be|read +file .*Input/output error"
 )
 
 
