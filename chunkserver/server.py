@@ -145,6 +145,7 @@ class ChunkServer:
         except OSError as error:
             why = str(error.strerror or error).removeprefix(f"listening on {self._config.listen}: ")
             text = f"cannot listen on {self._config.listen}: {why}"
+            text += "; set `listen` to an address of this machine and a port of this server's own"
             raise Failure(Code.CONFIG, text) from None
         return address
 

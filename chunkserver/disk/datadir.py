@@ -181,7 +181,8 @@ class DataDir:
             if error.errno not in (errno.EAGAIN, errno.EACCES):
                 raise
             text = f"data directory {self.path} is in use by another process"
-            raise Failure(Code.CONFIG, text) from None
+            remedy = "stop that one, or give each chunkserver its own `data_dirs`"
+            raise Failure(Code.CONFIG, f"{text}: {remedy}") from None
 
     def _check_identity(self, cluster: str, server: int) -> None:
         path = f"{self.path}/identity.json"

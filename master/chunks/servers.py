@@ -598,7 +598,8 @@ def _too_few(servers: list[LiveServer], chosen: int, needed: int) -> Failure:
     text = f"a chunk needs {counted(needed, what)}, {chosen} can take it ({alive} alive)"
     if alive >= needed and with_space < needed:
         return Failure(Code.DISK, text, errno=errno.ENOSPC)
-    return Failure(Code.OVERLOADED, text)
+    remedy = f"start or add a {what}" if alive < needed else "`dfs disk list` shows their disks"
+    return Failure(Code.OVERLOADED, f"{text}: {remedy}")
 
 
 def statuses(

@@ -147,7 +147,8 @@ class Leases:
         """
         with self._env.clock.move_on_after(self._limits.recall_wait_s):
             return await self._reply_when_free(request, scans)
-        text = "the client that owns these rows does not answer; ask again"
+        text = "another client has changes here that it cannot write out, or it does not answer"
+        text += "; see `dfs status` and `dfs session list`"
         raise Failure(Code.OVERLOADED, text)
 
     async def _reply_when_free(self, request: Request, scans: Scans) -> Rows:

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import Callable
 from pathlib import Path
 
@@ -105,6 +106,35 @@ def test_the_log_tells_when_writing_stalls_and_when_it_goes_on(
     assert all("0.5 MiB written here cannot go out" in line for line in told[:4])
     assert "chunkserver-" in told[0]
     assert "goes out again" in told[4]
+
+
+def test_the_log_tells_when_a_new_chunk_finds_too_few_servers(
+    tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
+) -> None:
+    expected_logs("")
+    caplog.set_level(logging.INFO, "dfs.client")
+
+    async def scene(s: Scene) -> None:
+        impatient = ClientLimits(retry_for_s=15)
+        async with s.mount() as client, s.command(limits=impatient) as command:
+            s.kill(s.servers[1:])
+            await s.clock.sleep(30)
+            file = await create(client)
+            await file.write(0, WRITTEN)
+            await s.clock.sleep(20)
+            [told] = [line for line in caplog.messages if "has postponed a request" in line]
+            assert "(1 alive): start or add a chunkserver" in told
+
+            with pytest.raises(Failure, match=r"^the leader postponed .* cannot write out"):
+                await command.attributes(file.inode)
+            await s.clock.sleep(40)
+            assert 70 < client.shared.stalls.seconds < 80
+            s.restart(s.servers[1:])
+            await file.sync()
+            assert await s.content(file, "a") == WRITTEN
+            await file.close()
+
+    play(tmp_path, scene)
 
 
 def test_a_command_gives_up_in_time(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

@@ -39,12 +39,17 @@ class Stalls:
         """Whether it has taken longer than a failover."""
         return self.seconds >= LOG_AFTER_S
 
-    def failed(self, request: Hashable, failure: Failure, servers: Iterable[str]) -> None:
-        """An attempt at the request has failed, at these servers or because no master answers."""
-        now = self._env.clock.monotonic()
+    def failed(
+        self, request: Hashable, failure: Failure, servers: Iterable[str], waited_s: float = 0.0
+    ) -> None:
+        """An attempt at the request has failed, at these servers or at the masters.
+
+        `waited_s` is for how long the attempt has asked the masters in vain.
+        """
+        since = self._env.clock.monotonic() - waited_s
         if not self._waiting:
-            self._since = now
-        self._waiting.setdefault(request, now)
+            self._since = since
+        self._waiting.setdefault(request, since)
         self._servers.update(dict.fromkeys(servers))
         if self.seconds >= self._log_next_s:
             self._log(failure)

@@ -89,6 +89,7 @@ class _Request:
     change: Change | None = None
     taken: int = 0  # borrowed blocks that the latest attempt changes
     location: ChunkLocation | None = None  # of the latest attempt; None while masters are asked
+    tried_at: float = 0.0  # when the latest attempt began
     redialled: bool = False
     timeouts: int = 0
     mismatches: int = 0
@@ -230,6 +231,7 @@ class ChunkWriter:
     async def _try(self, request: _Request) -> ChunkLocation | None:
         while True:
             request.location, request.taken = None, 0
+            request.tried_at = self._shared.env.clock.monotonic()
             self._must_go_on()
             location = await self._locate(request)
             if location is None or location.recipe is not None:  # a packed chunk is durable
@@ -402,7 +404,9 @@ class ChunkWriter:
         request.backoff.extend()
         servers = () if location is None else _to_blame(location, failure)
         at = [r.address for r in location.replicas if r.server in servers] if location else []
-        self._shared.stalls.failed(request, failure, at)
+        is_at_masters = request.location is None
+        waited_s = self._shared.env.clock.monotonic() - request.tried_at if is_at_masters else 0.0
+        self._shared.stalls.failed(request, failure, at, waited_s)
         return True
 
     async def _repair_in_turn(

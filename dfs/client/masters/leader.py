@@ -41,6 +41,7 @@ A = TypeVar("A")
 AMBIGUOUS = frozenset({Code.OUTCOME_UNKNOWN, Code.CONNECTION_LOST, Code.TIMEOUT})
 
 LOG_AFTER_S = 10.0  # without any answer, until the log says so: longer than an election takes
+LOG_EVERY_S = 60.0  # at most, about requests that the leader postpones
 
 
 @dataclass(slots=True)
@@ -52,6 +53,7 @@ class Attempts:
     doubtful: int = 0  # how many may have taken effect without an answer
     asked: set[str] = field(default_factory=set)  # addresses that failed
     strangers: set[str] = field(default_factory=set)  # addresses, lately, with another key
+    postponed_at: float = math.inf  # when a leader first answered that the call has to wait
 
 
 class Leader:
@@ -74,6 +76,7 @@ class Leader:
         self._answered = Broadcast()
         self._has_met_one = False  # a master of ours, so our key is right
         self._last_logged = ""  # in the log: which master leads; "" for none
+        self._postponed_logged_at = -math.inf
         self.waits_for_first = False  # without end: no master has answered this client yet
 
     async def call(self, message: Message, answer: type[A]) -> A:
@@ -163,6 +166,8 @@ class Leader:
             if self._is_final(failure, attempts):
                 raise failure
             self._note_failure(failure)
+            if _is_postponed(failure):
+                self._log_postponed(failure, attempts)
             attempts.doubtful += failure.code in AMBIGUOUS
             if backoff.is_over:
                 raise _gave_up(patience_s, failure) from failure
@@ -196,6 +201,16 @@ class Leader:
             self._last_logged = ""
             text = "%s: no master has led for %.0f s, programs wait; see `dfs status`: %s"
             log.info(text, self._env.name, LOG_AFTER_S, failure.message)
+
+    def _log_postponed(self, failure: Failure, attempts: Attempts) -> None:
+        """Log why a call has been waiting for long, although there is a leader."""
+        now = self._env.clock.monotonic()
+        attempts.postponed_at = min(attempts.postponed_at, now)
+        is_long = now - attempts.postponed_at >= LOG_AFTER_S
+        if is_long and now - self._postponed_logged_at >= LOG_EVERY_S:
+            self._postponed_logged_at = now
+            text = "%s: the leader has postponed a request for %.0f s; see `dfs status`: %s"
+            log.info(text, self._env.name, now - attempts.postponed_at, failure.message)
 
     def _log_leader(self, address: str) -> None:
         """Log each new leader once. In trouble clients introduce themselves many times a second."""
@@ -238,7 +253,7 @@ class Leader:
 
     def _follow(self, asked: str, failure: Failure) -> bool:
         """Decide which master to ask after `asked` failed. Whether to do so at once."""
-        if failure.code in (Code.OVERLOADED, Code.OUTCOME_UNKNOWN) or failure.detail == LEADS:
+        if _is_postponed(failure) or failure.code is Code.OUTCOME_UNKNOWN:
             return False
         if failure.code is Code.NOT_LEADER:
             self._introduced_on = None
@@ -253,6 +268,12 @@ class Leader:
         return False
 
 
+def _is_postponed(failure: Failure) -> bool:
+    """Whether the leader itself has answered that it cannot serve the request now."""
+    return failure.code is Code.OVERLOADED or failure.detail == LEADS
+
+
 def _gave_up(patience_s: float, last: Failure) -> Failure:
-    text = f"no leader answered for {patience_s:.0f} s: {last.message}"
+    what = "the leader postponed the request" if _is_postponed(last) else "no leader answered"
+    text = f"{what} for {patience_s:.0f} s: {last.message}"
     return Failure(last.code, text, errno=errno.EIO, detail=last.detail)
