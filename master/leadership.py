@@ -21,6 +21,7 @@ are:
     names         lists the names of an inode
     feed          lists what has changed
     snapshots     takes and removes them, as asked or scheduled
+    mirror        serves a second site, or follows one
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
     timekeeping   keeps the state's time in step with the clocks
@@ -63,7 +64,9 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import Heartbeat
-from dfs.messages.metadata import CloseInode
+from dfs.messages.metadata import CloseInode, GetChunks, OpenInode
+from dfs.messages.names import GetNames
+from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
 from master.check.service import CheckService
 from master.chunks.deletions import Deletions
@@ -92,16 +95,20 @@ from master.leases.overview import Overview
 from master.locks.overview import LocksOverview
 from master.locks.service import LockService
 from master.locks.table import LockTable
+from master.mirror.service import MirrorService
 from master.operators import Maintenance
 from master.packs.idleness import Idleness
 from master.packs.service import PackService
 from master.shared import Shared
 from master.state import queries
+from master.state.mirror.records import must_be_whole
 from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
 
 # Accepted without a lease: these messages are true whoever leads.
 _LEASE_FREE = (Heartbeat, CloseInode)
+# Refused while a mirror's round lands. `GetRows` and the feed may wait, so they look themselves.
+_OF_ONE_MOMENT = frozenset({GetChunks, OpenInode, GetNames, ListTouched, ReadEntries, GetParents})
 
 
 class Leadership:
@@ -109,6 +116,7 @@ class Leadership:
 
     def __init__(self, shared: Shared) -> None:
         self._env, self._raft, self._endpoint = shared.env, shared.raft, shared.endpoint
+        self._tables = shared.tables
         self._scope = trio.CancelScope()
         known, now = queries.sessions(shared.tables), shared.env.clock.boottime()
         self.sessions = LiveSessions(shared.limits.session_ttl_s, known, now)
@@ -128,6 +136,7 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
+        self.mirror = MirrorService(shared, self.leases, self.snapshots, self.trash.limits)
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions
         )
@@ -182,6 +191,7 @@ class Leadership:
             **self.trash.handlers(),
             **self.feed.handlers(),
             **self.snapshots.handlers(),
+            **self.mirror.handlers(),
             **self._timekeeping.handlers(),
             **AccessTimes(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),
@@ -194,6 +204,8 @@ class Leadership:
         message = type(request.message)
         if message not in _LEASE_FREE and not self._raft.may_read():
             raise self._raft.no_lease()
+        if message in _OF_ONE_MOMENT:
+            must_be_whole(self._tables)
         handler = self._handlers.get(message)
         if handler is None:
             text = f"{self._env.name} does not take {message.__name__}"
@@ -219,6 +231,7 @@ class Leadership:
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)
                 nursery.start_soon(self.snapshots.run)
+                nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer
+from dfs.messages.mirror import LinkReport
 from dfs.messages.operations import Operation
 from dfs.metrics.instruments import CountsByName, Timings
 
@@ -19,6 +20,9 @@ class MasterMeter:
         self.packed_bytes = self.unpacked_bytes = 0  # of chunks
         self.rewritten_bytes = 0  # of new bodies
         self.rebuilt_pieces = 0
+        self.copied_blocks = 0  # by clients, for copy-on-write
+        self.link: LinkReport | None = None  # the last report of `dfs mirror run` to this leader
+        self.link_at = 0.0  # monotonic: when it came, or when the leadership began
 
     def answered(self, operation: Operation, answer: Answer) -> None:
         """Count one answer."""

@@ -15,6 +15,7 @@ from typing import NoReturn
 from prometheus_client.core import Metric
 
 from dfs.messages.cluster import RepairStatus
+from dfs.messages.mirror import Role
 from dfs.metrics.families import Values, counter, gauge, histogram
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
@@ -23,6 +24,7 @@ from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.leadership import Leadership
 from master.leases.leases import Leases
+from master.mirror.site import status_of
 from master.packs.service import PackService
 from master.raft import RaftNode
 from master.raft.core import Core
@@ -50,7 +52,7 @@ class MasterMetrics:
     def __init__(self, shared: Shared, leadership: Callable[[], Leadership | None]) -> None:
         self._env, self._config = shared.env, shared.config
         self._raft, self._store, self._meter = shared.raft, shared.store, shared.meter
-        self._leadership = leadership
+        self._shared, self._leadership = shared, leadership
         self._disk: DiskSpace | None = None
 
     async def watch_disk(self) -> NoReturn:
@@ -67,6 +69,7 @@ class MasterMetrics:
         yield from self._raft_state()
         yield from self._log()
         yield from self._namespace()
+        yield from self._mirror()
         leadership = self._leadership()
         if leadership is not None and self._raft.may_read():
             yield from self._servers(leadership.chunkservers)
@@ -162,6 +165,23 @@ class MasterMetrics:
             "Time until a client answered a recall, or the waiting request was postponed.",
             self._meter.recalls,
         )
+
+    def _mirror(self) -> Iterator[Metric]:
+        """The lag comes from the state, so it grows when `dfs mirror run` is dead (M10)."""
+        status = status_of(self._shared)
+        site, is_mirror = status.site, status.site.role == Role.MIRROR
+        roles = {role.name.lower(): int(role == site.role) for role in Role}
+        yield gauge("dfs_mirror_role", "1 for the role of this cluster.", roles, ("role",))
+        about = "On a mirror: for how long it may have missed changes of its source."
+        yield gauge("dfs_mirror_lag_seconds", about, status.lag_s if is_mirror else None)
+        about = "On a mirror: chunks that it lacks, because the source could not read them."
+        yield gauge("dfs_mirror_lost_chunks", about, site.lost_chunks if is_mirror else None)
+        about = "On a mirror's leader: bytes that are known to be missing."
+        pending = status.link.pending_bytes if is_mirror and status.link else None
+        yield gauge("dfs_mirror_pending_bytes", about, pending)
+        about = "On a source's leader: 1 if the other site is writable, too."
+        is_split = int(status.link.peer_role == Role.SOURCE) if status.link else None
+        yield gauge("dfs_mirror_split", about, is_split if site.role == Role.SOURCE else None)
 
     # -- known only to the leader
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from dfs.daemon.setup_report import setup_of
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
     AddMaster,
@@ -38,6 +38,7 @@ from dfs.messages.cluster import (
     TransferLeadership,
 )
 from dfs.messages.common import Done, Refused
+from dfs.messages.mirror import MirrorStatus
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
 from master.chunks import repair_plan
@@ -52,6 +53,7 @@ from master.chunks.servers import Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
+from master.mirror.site import status_of
 from master.shared import Shared
 from master.state import clock_jumps, queries, recovery, snapshots
 from master.state.commands import SetMode, StrikeServer
@@ -82,7 +84,7 @@ class Operators:
         self._data_dir, self._store = shared.config.data_dir, shared.store
         self._keyring, self._meter = shared.endpoint.keyring, shared.meter
         self._chunkservers, self._level_awaits = chunkservers, level_awaits
-        self._pack_status = pack_status
+        self._shared, self._pack_status = shared, pack_status
 
     def handlers(self) -> Handlers:
         return {
@@ -139,7 +141,14 @@ class Operators:
             max_sessions=self._limits.max_sessions,
             lacks_lease=raft.is_leader() and not raft.may_read(),
             packs=self._pack_status(),
+            mirror=self._mirror(),
         )
+
+    def _mirror(self) -> MirrorStatus | None:
+        with ignoring(Code.DISK):  # the record is damaged, and the rest of the status is of use
+            status = status_of(self._shared)
+            return status if status.site.role or status.link else None
+        return None
 
     def _born_ns(self) -> int:
         try:

@@ -34,6 +34,7 @@ LAYERS = {
     "client": (),
     "files": ("client",),
     "admin": ("client",),
+    "mirror": ("client",),
     "retired": ("client", "files"),
     "gateway.common": _COMMON,
     **dict.fromkeys(_GATEWAYS, (*_COMMON, "admin", "gateway.accounts")),
@@ -43,7 +44,7 @@ LAYERS = {
     **dict.fromkeys(("aio", "fsspec"), ("library",)),
     **dict.fromkeys(
         ("cli", "local"),
-        (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local", "drive", "rest"),
+        (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local", "drive", "rest", "mirror"),
     ),
 }
 CYCLE_MODULES = 3  # no more may import each other in a circle

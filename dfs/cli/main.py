@@ -72,6 +72,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "lease": "What clients hold, and what they fight over.",
         "quota": "Limit what directories may have.",
         "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
+        "mirror": "A read-only copy at a second site: run, follow, status, promote.",
         "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
         "key": "The cluster's keys: which process uses which.",
         "info": "Where a file's chunks are, and whether its replicas agree.",

@@ -359,6 +359,8 @@ class Client(Files):
         """
         if write:
             read_only.check_inode(inode)
+            if self.shared.sessions.serves_until_ns:  # EROFS, unless the mirror is promoted by now
+                await self.shared.rows.fetch((Wanted(inode, own=True),))
             await self._until_few_leave()
         question = partial(queries.attributes, inode=inode)
         ask = partial(self.shared.rows.ask, question, Wanted(inode))

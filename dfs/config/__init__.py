@@ -147,6 +147,8 @@ class MasterLimits:
     servers_return_s: float = 2.5  # a new leader waits this long for known chunkservers to register
     hand_over_s: float = 10.0  # how long `dfs snapshot create` waits for a silent client
     pause_s: float = 0.8  # longest pause of all writers while a snapshot is taken
+    mark_gap_s: float = 5.0  # least time between two states that a mirror gets
+    mark_gap_max_s: float = 900.0  # most time between them, if writers have to copy much after each
     reap_batch: int = 256  # orphans, chunks and deletions that one log command cleans up
     reap_interval_s: float = 1.0  # interval of the cleanup of orphans and of unneeded replicas
     check_slice: int = 256  # records that `dfs fsck` reads at a time, outside the event loop

@@ -11,6 +11,7 @@ from __future__ import annotations
 import enum
 
 from dfs.messages.classes import PackStatus, Storage
+from dfs.messages.mirror import MirrorStatus
 from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -434,6 +435,7 @@ class ClusterStatus(Message, tag=173):
     max_sessions: int = 0
     lacks_lease: bool = False  # it leads, but a majority has not confirmed that recently
     packs: PackStatus | None = None  # from the leader, from release 0.5.0 on
+    mirror: MirrorStatus | None = None  # None without a second site
 
 
 class GetStateDigest(Message, tag=174):

@@ -109,7 +109,7 @@ class Snapshots:
 
     def _check_lookups(self, prefix: bytes, key_of: Callable[[Record], bytes]) -> Iterator[Event]:
         """Each snapshot must be found by its name and by its slot, and nothing else."""
-        expected = {key_of(record): record for record in self._records.values()}
+        expected = {key_of(record): record for record in self._records.values() if record.name}
         for at, value in starting_with(self._tables, prefix):
             yield 1
             number = _number(value[1:])

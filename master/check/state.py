@@ -17,7 +17,7 @@ from dfs.chunk.handles import number_of
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import Inode, key, key_number
 from master import tables as names
-from master.check import contents, findings
+from master.check import contents, findings, mirror
 from master.check.contents import Chunks, Extents, Record
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.links import check_links
@@ -50,6 +50,7 @@ _OF_INODES = (
 
 def check_state(tables: Tables, window: int = WINDOW_INODES) -> Iterator[Event]:
     """Yield all findings, and between them the number of records read."""
+    tables = yield from mirror.landed(tables)
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
     if stored is None:
         if any(next(tables.scan(table), None) for table in names.STATE_TABLES):
@@ -86,6 +87,7 @@ class _Pass:
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
         yield from Snapshots(tables, extents, self.counters.next_handle).check()
+        yield from mirror.check_records(tables, extents)
         chunks = Chunks(tables, extents)
         yield from chunks.check()
         yield from self._deletions(chunks)

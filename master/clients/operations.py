@@ -36,6 +36,7 @@ from dfs.messages.operations import (
     Create,
     DropReplicas,
     Operation,
+    ReplaceChunk,
     SetClass,
 )
 from dfs.namespace import read_only
@@ -52,6 +53,7 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
+from master.state.mirror import records as mirror
 from master.state.replicas import next_version
 
 
@@ -112,6 +114,7 @@ class Operations:
     async def _take_inodes(self, request: Request) -> InodesTaken:
         message: TakeInodes = request.message
         self._sessions.touch(message.session, self._leases.lease_clock.now())
+        mirror.must_be_writable(self._tables)
         taken = await self._raft.propose(TakeNumbers(message.count))
         if not isinstance(taken, NumbersTaken):
             raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be reserved")
@@ -160,10 +163,12 @@ class Operations:
         sends the same number again.
         """
         refused: dict[int, Refused] = {}
-        operations = []
+        operations, is_mirror = [], mirror.is_mirror(self._tables)
         for numbered in message.operations:
             try:
                 read_only.check(numbered.operation)
+                if is_mirror and not self._gate.is_repeated(sender.session, numbered.sequence):
+                    raise mirror.read_only()
                 if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
                     storage_classes.must_exist(self._tables, numbered.operation.storage_class)
                 self._check_space(sender.session, numbered)
@@ -215,6 +220,8 @@ class Operations:
         operation = numbered.operation
         if isinstance(operation, Create) and isinstance(answer, Attributes):
             self._sessions.open(session, answer.inode)
+        if isinstance(operation, ReplaceChunk) and isinstance(answer, ChunkMap):
+            self._meter.copied_blocks += operation.blocks
         if isinstance(answer, ClassSet):
             self.on_class_set()
         if isinstance(operation, DropReplicas) and isinstance(answer, ChunkMap):

@@ -24,6 +24,8 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ReapOrphans
+from master.state.mirror.records import site_of
+from master.state.past import is_named
 from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)
@@ -54,7 +56,7 @@ class Reaper:
 
     def is_reaping(self, inode: int) -> bool:
         """Whether the inode is being removed, and must not be opened any more."""
-        return inode in self._reaping
+        return inode in self._reaping and not is_named(self._tables, inode)  # again, at a mirror
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -75,7 +77,8 @@ class Reaper:
         try:
             self._expire_sessions()
             self._leases.note_silent()
-            return recovering(self._tables) is None and await self._reap()
+            is_whole = recovering(self._tables) is None and not site_of(self._tables).is_landing
+            return is_whole and await self._reap()
         except Failure as error:
             log.info("%s: housekeeping postponed: %s", self._env.name, error)
             return False

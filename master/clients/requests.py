@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import NoReturn
 
-from dfs.errors import REPORT_AGAIN, Code, Failure, os_failure
+from dfs.errors import REPORT_AGAIN, Code, Failure, ignoring, os_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import (
@@ -28,6 +28,7 @@ from dfs.messages.metadata import (
     SessionOpened,
     StatFs,
 )
+from dfs.messages.mirror import Role
 from dfs.messages.rows import Recall
 from dfs.namespace import queries as namespace
 from dfs.rpc import Connection, Handlers, Request
@@ -43,6 +44,7 @@ from master.shared import Shared
 from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
+from master.state.mirror.records import site_of
 
 log = logging.getLogger(__name__)
 
@@ -160,7 +162,16 @@ class Clients:
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
-        return Registered(introduced, holds, ttl_s, *about, *pause, True, self.use_report_s())
+        more = True, self.use_report_s(), *self._as_site()
+        return Registered(introduced, holds, ttl_s, *about, *pause, *more)
+
+    def _as_site(self) -> tuple[int, int]:
+        """Return `serves_until_ns` and `promotions`. A damaged record must not end all sessions."""
+        with ignoring(Code.DISK):
+            site = site_of(self._tables)
+            until_ns = site.current_ns + site.serve_for_s * 10**9 if site.landed else 1
+            return until_ns if site.role == Role.MIRROR else 0, site.promotions
+        return 0, 0
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

@@ -22,6 +22,7 @@ from master.state import feed, name_index
 from master.state.commands import PruneFeed, SetFeed
 from master.state.feed import Change
 from master.state.level import level_at_least
+from master.state.mirror.records import must_be_whole
 from master.state.recovery import recovering
 from master.tables import SETTINGS
 
@@ -62,6 +63,7 @@ class FeedReader:
         if message.waits:
             await self._raft.until(lambda: not self._is_last(message.number), WAIT_S)
             self._leases.check_leading()
+        must_be_whole(self._tables)
         now = feed.find(self._tables)
         if now is None and not message.feed:
             await self._leases.propose(SetFeed(True))

@@ -33,6 +33,7 @@ from dfs.runtime.write_ahead_log import merged
 from master.state import feed, snapshots, trash
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
+from master.state.mirror.records import site_of
 from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
@@ -40,7 +41,7 @@ OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChun
 LOSING_NAMES = (RemoveDirectory, Rename)
 
 
-class _Scratch:
+class Scratch:
     """A copy of the state. Changes of it are seen by nobody else."""
 
     def __init__(self, tables: Tables) -> None:
@@ -77,7 +78,7 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
     try:
         if not (isinstance(command, ApplyOperations) and _is_plain(tables, command)):
             batch = encode(CommandBatch(now_ns, (encode(command),)))
-            StateMachine(_Scratch(tables)).apply(batch)
+            StateMachine(Scratch(tables)).apply(batch)
     except Failure:
         raise
     except Exception as error:
@@ -96,7 +97,8 @@ def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
         return False
     if feed.find(tables) is not None and not feed.are_new_files(tables, command.operations):
         return False
-    Transaction(_Scratch(tables), 0).find_session(command.session)
+    Transaction(Scratch(tables), 0).find_session(command.session)
+    site_of(tables)
     catalog = snapshots.catalog(tables)
     least_inode = catalog.next_inode if catalog.newest else 0  # lower ones are in a snapshot
     if least_inode and any(inode < least_inode for one in operations for inode in named(one)):

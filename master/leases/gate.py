@@ -91,7 +91,7 @@ class Gate:
         self._in_flight: set[tuple[int, int]] = set()
         # Requests that wait for recalls: the session, its operations, and how to cancel the wait.
         self._waiting: dict[object, tuple[int, list[_Change], trio.CancelScope]] = {}
-        leases.on_held_up = self._let_go
+        leases.on_held_up, leases.forget_numbers = self._let_go, self._numbers.forget
         # Called with each operation that is applied, even if its client is gone by then.
         self.on_over: Callable[[Operation], None] = _ignore
 

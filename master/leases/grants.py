@@ -21,6 +21,8 @@ class LeaseSource(Protocol):
     table: LeaseTable
     size_recovery: SizeRecovery
 
+    def may_own(self) -> bool: ...
+
     def may_grant(self, session: int, connection: Connection) -> bool: ...
 
     def has_space(self) -> bool: ...
@@ -45,6 +47,7 @@ class LeaseGranter:
         """`missed`: inodes that do not exist, and whose possible creator has been asked already."""
         self._leases, self._session, self._missed = leases, session, missed
         self._may = leases.may_grant(session, connection)
+        self._may_own = leases.may_own()
         self.conflicts: Wants = {}
         # session -> what to ask for as well, if it is asked for anything
         self._besides: dict[int, list[Changing]] = {}
@@ -96,7 +99,7 @@ class LeaseGranter:
         Returns whether the session has one now, and whether it owns the inode.
         """
         table, session = self._leases.table, self._session
-        own = own and self._may and not is_history(inode)
+        own = own and self._may and self._may_own and not is_history(inode)
         if self._leases.size_recovery.is_stuck(inode) and not own:
             return False, False
         if self.owned_by_others(inode):
@@ -118,7 +121,7 @@ class LeaseGranter:
 
     def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Like `grant`, but no other session is asked to give anything up."""
-        own = own and not is_history(inode)
+        own = own and self._may_own and not is_history(inode)
         if not self._leases.table.holders(inode):
             if (
                 not self._may

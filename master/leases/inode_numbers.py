@@ -33,6 +33,10 @@ class InodeNumbers:
                     self._next = answer.first
                     self._end = answer.first + max(AT_ONCE, count)
 
+    def forget(self) -> None:
+        """Give up the reserved numbers: a mirror's source may have used them."""
+        self._next = self._end = 0
+
     def take(self) -> int:
         """The next number; 0 if other requests have taken all that were available."""
         if self._next == self._end:

@@ -16,7 +16,8 @@ import math
 from array import array
 from bisect import bisect_right
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator
+from contextlib import contextmanager
 from sys import byteorder
 from typing import Any, NoReturn
 
@@ -49,6 +50,7 @@ from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import EndSession, NoteSilence
+from master.state.mirror import records as mirror
 from master.state.repair import LOST_NAME
 
 log = logging.getLogger(__name__)
@@ -88,6 +90,7 @@ class Leases:
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
+        self._withholds_leases = self._withholds_ownership = False
         self._postponed = Postponed()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
@@ -103,6 +106,7 @@ class Leases:
         # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = lambda _, __: None
+        self.forget_numbers: Callable[[], None] = lambda: None  # that the gate has reserved
 
     def handlers(self) -> Handlers:
         return {GetRows: self._get_rows, ReturnLeases: self._return_leases}
@@ -121,6 +125,10 @@ class Leases:
         self, request: Request, missed: dict[int, None], scans: Scans
     ) -> tuple[Rows, LeaseGranter]:
         message: GetRows = request.message
+        if mirror.is_mirror(self._tables):
+            mirror.must_be_whole(self._tables)
+            if any(one.own and not one.along for one in message.wanted):
+                raise mirror.read_only()
         granter = LeaseGranter(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
         rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, granter)
@@ -174,6 +182,19 @@ class Leases:
         holders = self.holders
         return holders.connection(session) is connection and holders.all_reported()
 
+    def may_own(self) -> bool:
+        """Whether sessions may become owners. At a mirror they never do (M4)."""
+        return not (self._withholds_ownership or mirror.is_mirror(self._tables))
+
+    @contextmanager
+    def withholding(self, *, only_ownership: bool = False) -> Iterator[None]:
+        """Grant no leases on rows of the present meanwhile, or at least no ownership."""
+        self._withholds_leases, self._withholds_ownership = not only_ownership, True
+        try:
+            yield
+        finally:
+            self._withholds_leases = self._withholds_ownership = False
+
     def has_space(self) -> bool:
         """Whether more read leases may be granted. Leases for writers are not limited."""
         return self.table.count < self._limits.max_leases
@@ -206,7 +227,8 @@ class Leases:
                 not snapshot_inodes.is_leased(inode)
                 or self.closed_slots[snapshot_inodes.slot_of(inode)] > 0
             )
-        return inode in self._busy or self._postponed.is_busy(inode, session, self._now())
+        is_busy = self._withholds_leases or inode in self._busy
+        return is_busy or self._postponed.is_busy(inode, session, self._now())
 
     @property
     def busy_count(self) -> int:

@@ -129,6 +129,10 @@ class LeaseTable:
         """The number of sessions that hold a lease."""
         return len(self._held)
 
+    def all_owned(self) -> list[int]:
+        """The inodes that have an owner."""
+        return list(self._owners)
+
     def owned_by_session(self) -> Mapping[int, int]:
         """Session -> number of inodes that it owns; 0 for sessions that are missing."""
         return Counter(self._owners.values())

@@ -11,7 +11,7 @@ from itertools import chain
 
 from dfs.chunk import bitmaps
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
-from dfs.namespace import extents
+from dfs.namespace import extents, queries
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key, key_number
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
@@ -57,6 +57,17 @@ def describe(tables: Readable, inode: Inode, first: int, count: int) -> ChunkMap
         chunk.shared = chunk.shared or chunk.handle < frontier  # a snapshot may have it
         locations.append(_location(tables, index, extent, chunk, addresses))
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(locations))
+
+
+def describe_in(tables: Readable, rows: Readable, number: int, index: int) -> ChunkMap:
+    """As `describe`, for one chunk of a file in these rows. Raises ENOENT."""
+    inode = queries.inode_record(rows, number)
+    found = extents.between(rows, number, index, 1)
+    chunks = (
+        _location(tables, index, one, chunk_behind(tables, inode, index, one), {})
+        for _, one in found
+    )
+    return ChunkMap(inode.size_bytes, inode.data_version, tuple(chunks))
 
 
 def locate(tables: Readable, chunk: Chunk) -> ChunkLocation:

@@ -14,6 +14,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap
+from dfs.messages.mirror import NewChunk
 from dfs.messages.operations import AllocateChunks, CommitWrite, ReplaceChunk
 from dfs.namespace import attributes, extents
 from dfs.namespace.records import Extent, Inode, key, key2
@@ -68,7 +69,7 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
     replicas.check_servers(operation.servers)
     if not 0 < operation.wanted <= PIECES_MAX or not 0 <= operation.blocks <= BLOCKS_PER_CHUNK:
         raise refusal(errno.EINVAL, f"a copy of chunk {operation.old_handle:x}")
-    bases = _checked_map(transaction, operation)
+    bases = _checked_map(transaction, operation.bases, operation.old_handle)
     for _, extent in extents.between(rows, inode.number, index, 1):
         if (extent.handle, extent.generation) != (operation.old_handle, operation.generation):
             continue
@@ -86,11 +87,32 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
     return chunkmap.describe(transaction.tables, inode, index, 1)
 
 
-def _checked_map(transaction: Transaction, operation: ReplaceChunk) -> tuple[Base, ...]:
+def add_copy(
+    transaction: Transaction, handle: int, inode: Inode, index: int, new: NewChunk
+) -> None:
+    """Create a chunk that a mirror has written, and that nobody will change (M3).
+
+    The caller refers to it. Raises ENOENT if a base has gone.
+    """
+    replicas.check_servers(new.servers)
+    if not 0 < new.wanted <= PIECES_MAX or not handle:
+        raise refusal(errno.EINVAL, f"chunk {handle:x} with {new.wanted} replicas")
+    bases = _checked_map(transaction, new.bases, handle)
+    if not _can_lend(transaction, bases):
+        raise refusal(errno.ENOENT, f"a base of chunk {handle:x}")
+    _handles(transaction, handle, 1)
+    redundancy = Redundancy(max(new.wanted, len(new.servers)))
+    about = handle, inode, index, redundancy, new.servers
+    _new_chunk(transaction, *about, not new.has_replicas, bases, shared=True)
+
+
+def _checked_map(
+    transaction: Transaction, lent: tuple[tuple[int, bytes], ...], about: int
+) -> tuple[Base, ...]:
     """Return the new chunk's map. Raises EINVAL for an impossible one."""
-    bases = tuple(Base(handle, bitmaps.decode(blocks)) for handle, blocks in operation.bases)
+    bases = tuple(Base(handle, bitmaps.decode(blocks)) for handle, blocks in lent)
     if bases and (transaction.level < AT_REST or not is_possible_map(bases)):
-        raise refusal(errno.EINVAL, f"the map of an overlay of chunk {operation.old_handle:x}")
+        raise refusal(errno.EINVAL, f"the map of an overlay of chunk {about:x}")
     return bases
 
 
@@ -136,10 +158,13 @@ def _new_chunk(
     servers: tuple[int, ...],
     fresh: bool = True,
     bases: tuple[Base, ...] = (),
+    *,
+    shared: bool = False,
 ) -> None:
     """Create a chunk to which no extent refers yet."""
     transaction.counters.chunks += 1
-    chunk = Chunk(handle, 1, 0, 0, inode.number, index, fresh, redundancy, servers, bases=bases)
+    chunk = Chunk(handle, 1, 0, 0, inode.number, index, fresh, redundancy, servers, shared)
+    chunk.bases = bases
     if transaction.level >= AT_REST:
         chunk.storage_class, chunk.made_s = inode.storage_class, transaction.now_ns // 10**9
     for base in bases:

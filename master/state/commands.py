@@ -383,19 +383,25 @@ class TakeSnapshot(Message, tag=300):
     """Keep the rows as they are now, in a hidden snapshot. Answers `Snapshot`.
 
     `every_s` names its schedule, and `token` the request for it; 0 for none. `lineage` is that of
-    the masters, which is part of the feed's name.
+    the masters, which is part of the feed's name. From level 7 on, one without a name is for a mark
+    and stays hidden, and one that a mirror has received has the source's time, `taken_ns`.
     """
 
     name: bytes
     every_s: int
     token: int
     lineage: int = 0
+    taken_ns: int = 0
 
 
 class ShowSnapshot(Message, tag=301):
-    """The snapshot's data is durable, so clients may see it. Answers Done."""
+    """The snapshot's data is durable, so clients may see it. Answers Done.
+
+    From level 7 on, `name` makes an ordinary snapshot of a mark.
+    """
 
     number: int
+    name: bytes = b""
 
 
 class DropSnapshot(Message, tag=302):

@@ -37,12 +37,13 @@ from master.state.transaction import Transaction
 SWEPT_MAX = 65536  # records per command, whatever the command asks for
 
 
-def carry_out(transaction: Transaction, rows: Rows) -> None:
+def carry_out(transaction: Transaction, rows: Rows, *, has_trash: bool = True) -> None:
     """Write the rows that an operation has changed, and everything that follows from them."""
     touched = rows.touched()
     changes = rows.changes()
     name_index.follow(transaction, changes)
-    trash.follow(transaction, changes)
+    if has_trash:
+        trash.follow(transaction, changes)
     feed.follow(transaction, changes)
     references = _follow_snapshots(transaction, changes)
     _follow_inodes(transaction, changes.get(INODES, {}))

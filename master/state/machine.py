@@ -16,6 +16,7 @@ from dfs.messages import operations as ops
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
+from dfs.messages.mirror import StageExtent, StageRows
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
@@ -89,6 +90,9 @@ from master.state.commands import (
     TakeSnapshot,
     WakeKept,
 )
+from master.state.mirror import commands as mirror_commands
+from master.state.mirror import landing, staging
+from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import Tables
 
@@ -103,7 +107,9 @@ _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {
 }
 
 
-def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbered) -> Answer:
+def _perform(
+    transaction: Transaction, command: ApplyOperations, is_mirror: bool, numbered: Numbered
+) -> Answer:
     operation = numbered.operation
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
     transaction.operation, transaction.called_ns = operation, numbered.at_ns
@@ -115,6 +121,8 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode
     try:
+        if is_mirror:
+            raise mirror.read_only()
         if isinstance(operation, ops.DropReplicas):
             return replicas.drop_replicas(transaction, operation, command.least_replicas)
         if isinstance(operation, ops.TakeRoom):
@@ -135,7 +143,7 @@ def _perform(transaction: Transaction, command: ApplyOperations, numbered: Numbe
 
 def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Submitted:
     try:
-        perform = partial(_perform, transaction, command)
+        perform = partial(_perform, transaction, command, mirror.is_mirror(transaction.tables))
         return sessions.apply_operations(transaction, command, perform)
     finally:
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
@@ -210,6 +218,21 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
     pack_commands.PassOnIdle: idleness.pass_on,
+    mirror_commands.PutSite: staging.put_site,
+    mirror_commands.PutMark: staging.put_mark,
+    mirror_commands.PutReceived: staging.put_received,
+    StageRows: staging.stage_rows,
+    StageExtent: staging.stage_extent,
+    mirror_commands.SweepStaged: staging.sweep_staged,
+    mirror_commands.BeginLanding: landing.begin_landing,
+    mirror_commands.LandRows: landing.land_rows,
+}
+# What has to be true of a mirror before some commands. Operations are refused one by one.
+_GUARDS: dict[type, Callable[[Tables], None]] = {
+    **dict.fromkeys((RestoreName, pack_commands.PassOnIdle), mirror.must_be_writable),
+    **dict.fromkeys(
+        (TakeSnapshot, ReapOrphans, MendRecords, AdjustInode, AttachInode), mirror.must_be_whole
+    ),
 }
 
 
@@ -257,6 +280,8 @@ def _apply(transaction: Transaction, encoded: bytes) -> object:
         if handler is None:
             text = f"{type(command).__name__} is no command of the log"
             raise Failure(Code.BAD_MESSAGE, text)
+        if guard := _GUARDS.get(type(command)):
+            guard(transaction.tables)
         return handler(transaction, command)
     except Failure as failure:
         return _refused(failure)

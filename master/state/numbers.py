@@ -8,13 +8,14 @@ from dfs.namespace.records import TIME_MAX_NS, key
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
 from master.state.commands import NumbersTaken, TakeNumbers
+from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
 
 NUMBERS_MAX = 1 << 20  # per command
 
 
 def take_numbers(transaction: Transaction, command: TakeNumbers) -> NumbersTaken:
-    """Raises BAD_MESSAGE for too many numbers."""
+    """Raises BAD_MESSAGE for too many numbers, and EROFS for inode numbers of a mirror."""
     if not 0 < command.count <= NUMBERS_MAX:
         raise Failure(Code.BAD_MESSAGE, f"{command.count} inode numbers cannot be taken at once")
     counters = transaction.counters
@@ -22,6 +23,7 @@ def take_numbers(transaction: Transaction, command: TakeNumbers) -> NumbersTaken
         first = counters.next_handle
         counters.next_handle = first + command.count
     else:
+        must_be_writable(transaction.tables)  # the source gives out a mirror's numbers
         first = counters.next_inode
         counters.next_inode = first + command.count
     return NumbersTaken(first)

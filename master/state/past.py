@@ -155,7 +155,7 @@ def newest_with(tables: Readable, old: Old) -> snapshots.Record | None:
     """Return the newest snapshot that has this record; None if only removed ones do."""
     inode = key_number(old.row_key)
     for record in snapshots.up_to(tables, old.number):
-        if not _serves(tables, old, record.number) or inode >= record.next_inode:
+        if not serves(tables, old, record.number) or inode >= record.next_inode:
             break
         is_lost = old.table == INODES and tables.get(SETTINGS, PAST + old.encode()) is None
         if is_lost or is_named(AsOf(tables, record.number), inode):
@@ -163,7 +163,7 @@ def newest_with(tables: Readable, old: Old) -> snapshots.Record | None:
     return None
 
 
-def _serves(tables: Readable, old: Old, number: int) -> bool:
+def serves(tables: Readable, old: Old, number: int) -> bool:
     """Whether that snapshot reads this record, or would if damage had not removed it."""
     first = next(_records(tables, old.table, old.row_key, number), None)
     return first is None or first[0] >= old.number
@@ -282,7 +282,7 @@ class Past:
         older = next(snapshots.up_to(tables, deleting), None)
         for old in found:
             holder = 0 if older is None else self._next_holder(old, older)
-            if holder and _serves(tables, old, holder):
+            if holder and serves(tables, old, holder):
                 tables.delete(SETTINGS, INDEX + key(deleting) + old.encode())
                 tables.put(SETTINGS, INDEX + key(holder) + old.encode(), _ABSENT)
             else:

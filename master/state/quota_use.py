@@ -127,7 +127,7 @@ def add(transaction: Transaction, use: Use, promised_files: int, promised_bytes:
         if quota.files_used > 0 or not use.files:
             transaction.tables.put(names.QUOTAS, key(quota.directory), quota.encode())
         else:
-            _forget(transaction, quota)
+            remove(transaction, quota.directory)
             promised_files -= quota.promised_files  # the quotas above had counted these, too
             promised_bytes -= quota.promised_bytes
 
@@ -146,12 +146,12 @@ def follow_move(transaction: Transaction, rows: Rows, directory: Inode) -> None:
     transaction.tables.put(names.QUOTAS, key(quota.directory), quota.encode())
 
 
-def _forget(transaction: Transaction, quota: Quota) -> None:
+def remove(transaction: Transaction, directory: int) -> None:
     """Remove a quota against which nothing counts any more, with its reservations."""
-    transaction.tables.delete(names.QUOTAS, key(quota.directory))
+    transaction.tables.delete(names.QUOTAS, key(directory))
     reservations = [reservation_key for reservation_key, _ in transaction.tables.scan(names.ROOMS)]
     for reservation_key in reservations:
-        if key_number(reservation_key, 8) == quota.directory:
+        if key_number(reservation_key, 8) == directory:
             transaction.tables.delete(names.ROOMS, reservation_key)
 
 

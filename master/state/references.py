@@ -1,8 +1,9 @@
 """Counts what refers to a chunk, and removes chunks that nothing needs.
 
 Invariants:
-- `Chunk.references` counts extents, of the present and of snapshots. `Chunk.borrowers` counts the
-  maps that name the chunk as a base. A chunk exists as long as either is above 0.
+- `Chunk.references` counts extents, of the present, of snapshots, and those that a mirror has
+  staged. `Chunk.borrowers` counts the maps that name the chunk as a base. A chunk exists as
+  long as either is above 0.
 - Only a chunk with extents has a map. Nobody reads through the map of a base, and it would keep
   every older overlay alive. So removing one chunk removes at most its bases, and no chain.
 - A map only shrinks, and only while its overlay is neither shared nor frozen, or is dropped whole.
@@ -16,6 +17,7 @@ from dfs.namespace.tables import Readable
 from master import tables as names
 from master.state import leftovers, packs, records
 from master.state.chunkmap import find_chunk
+from master.state.mirror.records import forget_copy
 from master.state.records import Base, Chunk
 from master.state.transaction import Transaction
 
@@ -30,6 +32,7 @@ def refer(transaction: Transaction, handle: int, change: int) -> None:
     if chunk.references <= 0:
         chunk.references = 0
         drop_map(transaction, chunk)
+        forget_copy(transaction.tables, handle)
     _store_or_remove(transaction, chunk)
 
 

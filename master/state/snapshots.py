@@ -2,7 +2,8 @@
 
 A snapshot is the rows as they were when `TakeSnapshot` was applied. It is *hidden* until its data
 is durable (`ShowSnapshot`). A removed one is *being deleted* until `past` has dropped what only it
-needed.
+needed. A *mark* is one that a mirror reads (`master.state.mirror`). It needs no name: then it has
+no slot, and stays hidden. A snapshot that is removed while it is a mark becomes such a one.
 
 Chunks with handles below the *frontier* are frozen: the chunk map calls them shared, so writers use
 copy-on-write. The frontier never falls. A recovery from a dump may bring back a removed snapshot,
@@ -24,6 +25,7 @@ from __future__ import annotations
 import errno
 import struct
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import NamedTuple
 
 from dfs.errors import Code, ignoring
@@ -41,10 +43,11 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
-from dfs.upgrade.levels import SYNC
+from dfs.upgrade.levels import MIRROR, SYNC
 from master.state import evictions, feed
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
 from master.state.level import level_at_least
+from master.state.mirror import records as mirror
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -157,6 +160,14 @@ def _at(number: int) -> bytes:
     return BY_NUMBER + key(NUMBER_END - number)
 
 
+def count_shown(tables: Readable) -> int:
+    """Return how many snapshots clients see. Other hidden ones than marks are the newest."""
+    hidden = {one.number for one in takewhile(lambda one: not one.shown, up_to(tables))}
+    marked = (by_number(tables, number) for number in mirror.marks(tables))
+    hidden.update(one.number for one in marked if one and not one.shown)
+    return catalog(tables).kept - len(hidden)
+
+
 def deleting(tables: Readable) -> Iterator[int]:
     """Yield the numbers of removed snapshots whose records are not swept yet, the oldest first."""
     found = tables.scan(SETTINGS, DELETING, DELETING + b"\xff")
@@ -195,7 +206,8 @@ def put_catalog(tables: Tables, changed: Catalog) -> None:
 def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     """See `TakeSnapshot`. Raises as `check_new`."""
     tables, counters = transaction.tables, transaction.counters
-    check_new(tables, command.name)
+    if command.name or transaction.level < MIRROR:
+        check_new(tables, command.name)
     if counters.next_inode >= snapshot_inodes.INODE_END:
         raise refusal(errno.EOVERFLOW, "inode numbers have become too high for snapshots")
     before = catalog(tables)
@@ -204,15 +216,20 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
         number += 1
     borders = counters.next_inode, counters.next_handle
     about = command.every_s, command.token, False, command.name
-    record = Record._make((number, transaction.now_ns, *borders, *about))
-    tables.put(SETTINGS, _at(number), record.encode())
-    tables.put(SETTINGS, BY_NAME + record.name, encode_number(number))
-    tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(number))
+    record = Record._make((number, command.taken_ns or transaction.now_ns, *borders, *about))
+    _put(tables, record)
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
         tables.put(SETTINGS, CURSORS + key(number), cursor)
     return record.to_message(tables)
+
+
+def _put(tables: Tables, record: Record) -> None:
+    tables.put(SETTINGS, _at(record.number), record.encode())
+    if record.name:
+        tables.put(SETTINGS, BY_NAME + record.name, encode_number(record.number))
+        tables.put(SETTINGS, BY_SLOT + key(record.slot), encode_number(record.number))
 
 
 def _cursor(tables: Readable, number: int) -> tuple[int, int] | None:
@@ -237,7 +254,11 @@ def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:
     record = by_number(tables, command.number)
     if record is None:
         raise refusal(errno.ENOENT, f"snapshot {command.number}")
-    tables.put(SETTINGS, _at(record.number), record._replace(shown=True).encode())
+    if not record.name:
+        check_new(tables, command.name)
+        if by_slot(tables, record.slot) is not None:
+            raise refusal(errno.EEXIST, f"a snapshot in slot {record.slot}")
+    _put(tables, record._replace(shown=True, name=record.name or command.name))
     for schedule in schedules(tables):
         if schedule.every_s == record.every_s:
             every_ns = schedule.every_s * 10**9
@@ -250,9 +271,14 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
     """See `DropSnapshot`."""
     tables = transaction.tables
     record, before = by_number(tables, command.number), catalog(tables)
-    if record is not None:
-        for at in (_at(record.number), BY_NAME + record.name, BY_SLOT + key(record.slot)):
-            tables.delete(SETTINGS, at)
+    if record is not None and record.name:
+        tables.delete(SETTINGS, BY_NAME + record.name)
+        tables.delete(SETTINGS, BY_SLOT + key(record.slot))
+        tables.delete(SETTINGS, mirror.RECEIVED + key(record.number))
+    if record is not None and mirror.is_marked(tables, record.number):
+        _put(tables, record._replace(shown=False, name=b""))
+    elif record is not None:
+        tables.delete(SETTINGS, _at(record.number))
         tables.delete(SETTINGS, CURSORS + key(record.number))
         tables.put(SETTINGS, DELETING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)

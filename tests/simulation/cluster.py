@@ -93,7 +93,10 @@ SYNC_CHUNKS = Knobs(small_files=False, sync=True)
 
 
 class SimCluster:
-    """Masters `master-N` and chunkservers `chunkserver-N`, N from 1 on."""
+    """Masters `master-N` and chunkservers `chunkserver-N`, N from 1 on.
+
+    With a `prefix`, which all names have, it is a cluster with another key.
+    """
 
     def __init__(
         self,
@@ -103,11 +106,14 @@ class SimCluster:
         masters: int = 3,
         chunkservers: int = 3,
         knobs: Knobs | None = None,
+        prefix: str = "",
     ) -> None:
-        self.world = world
+        self.world, self._prefix, self._key = world, prefix, prefix.encode() + KEY
         self.knobs = knobs or Knobs()
-        self.masters = {n: f"master-{n}:{PORT}" for n in range(1, masters + 1)}
-        self.chunkservers = {n: f"chunkserver-{n}:{PORT}" for n in range(1, chunkservers + 1)}
+        self.masters = {n: f"{self._prefix}master-{n}:{PORT}" for n in range(1, masters + 1)}
+        self.chunkservers = {
+            n: f"{self._prefix}chunkserver-{n}:{PORT}" for n in range(1, chunkservers + 1)
+        }
         self._configured: dict[int, tuple[str, ...]] = {}  # the masters in their configurations
         # Of chunkservers with a changed configuration.
         self.data_dirs: dict[int, tuple[str, ...]] = {}
@@ -119,12 +125,12 @@ class SimCluster:
         # Events: the server has to stop; it has stopped.
         self._stops: dict[str, tuple[trio.Event, trio.Event]] = {}
         self._key_file = directory / "key"
-        self._key_file.write_bytes(KEY)
+        self._key_file.write_bytes(self._key)
 
     async def start(self) -> None:
         """Start all processes. Returns when all are listening."""
         for n in self.masters:
-            await self.world.start(f"master-{n}", partial(self._run_master, n))
+            await self.world.start(f"{self._prefix}master-{n}", partial(self._run_master, n))
         for n in self.chunkservers:
             await self.start_chunkserver(n)
 
@@ -132,14 +138,14 @@ class SimCluster:
         """Start another master with a new number. It is no member yet."""
         self._last_master += 1
         n = self._last_master
-        self.masters[n] = f"master-{n}:{PORT}"
-        await self.world.start(f"master-{n}", partial(self._run_master, n))
+        self.masters[n] = f"{self._prefix}master-{n}:{PORT}"
+        await self.world.start(f"{self._prefix}master-{n}", partial(self._run_master, n))
         return n
 
     def forget_master(self, n: int) -> None:
         """Forget a master that is no member any more."""
         del self.masters[n]
-        self.running.pop(f"master-{n}", None)
+        self.running.pop(f"{self._prefix}master-{n}", None)
 
     def configure(self, n: int) -> None:
         """Write a chunkserver's configuration, with the present masters."""
@@ -147,13 +153,13 @@ class SimCluster:
 
     async def start_chunkserver(self, n: int) -> None:
         self.configure(n)
-        await self.world.start(f"chunkserver-{n}", partial(self._run_chunkserver, n))
+        await self.world.start(f"{self._prefix}chunkserver-{n}", partial(self._run_chunkserver, n))
 
     async def _run_master(
         self, n: int, env: Env, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED
     ) -> None:
         try:
-            server = MasterServer(env, self._master_config(n), KEY)
+            server = MasterServer(env, self._master_config(n), self._key)
         except Failure as failure:
             self._could_not_start(env, failure)
             return
@@ -167,7 +173,7 @@ class SimCluster:
             if not env.disk.exists(path):
                 env.disk.make_directory(path.rpartition("/")[0])
                 env.disk.write_file(path, data)
-        server = ChunkServer(env, self._chunkserver_config(n), KEY)
+        server = ChunkServer(env, self._chunkserver_config(n), self._key)
         self.storing[env.name] = server
         await self._serve(env, server, task_status)
 
@@ -314,7 +320,7 @@ class SimCluster:
 
     def replicas(self, server: int) -> frozenset[int]:
         """Return the chunks of which a chunkserver has a replica."""
-        name = f"chunkserver-{server}"
+        name = f"{self._prefix}chunkserver-{server}"
         return frozenset(r.handle for r in self.storing[name].store.reports())
 
     def wanted_replicas(self, server: int) -> frozenset[int]:
@@ -424,7 +430,7 @@ class SimCluster:
 
         Its other disk may have another replica of the chunk, with an unreadable header.
         """
-        media = self.world.disk(f"chunkserver-{server}")
+        media = self.world.disk(f"{self._prefix}chunkserver-{server}")
         name = f"{handle:016x}"
         paths = [path for path in media.files("/") if path.endswith(name) and "/replicas/" in path]
         return [

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums
@@ -96,28 +97,10 @@ class Copies:
             full.clear()
 
     async def _copy(self, location: ChunkLocation, target: PreallocatedChunk) -> None:
-        chain = tuple(replica.address for replica in target.replicas)
-        blocks = 0  # of the copy, whose replicas are made by its first piece
         with_data = await self._data_map(location)
-        bases = await self._bases(await self._present(location), with_data)
-        for at, length in bitmaps.pieces(with_data & ~sum(bases.values()), PIECE_BYTES):
-            data = await self._reader.read(location.index, at, length)
-            message = WriteChunk(
-                target.handle,
-                1,
-                location.generation,
-                at,
-                piece_checksums(data, at),
-                chain[1:],
-                create=not blocks,
-                session=self._session.number,
-            )
-            answer = await self._call(location.handle, target, message, data)
-            assert isinstance(answer, ChunkChanged)
-            blocks = answer.blocks
-            self._shared.meter.copied_bytes += length
-        if blocks:
-            await self._call(location.handle, target, SyncChunk(target.handle, 1, chain[1:]))
+        bases = await self.bases(await self._present(location), with_data)
+        pieces = self._read(location.index, with_data & ~sum(bases.values()))
+        blocks = await self.fill(location.handle, target, location.generation, pieces)
         servers = tuple(replica.server for replica in target.replicas)
         about = self._locations.inode, location.index, location.handle, location.generation
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())
@@ -127,7 +110,35 @@ class Copies:
         self._shared.meter.borrowed_bytes += sum(bases.values()).bit_count() * BLOCK_BYTES
         self._on_copied(source)
 
-    async def _bases(self, location: ChunkLocation, with_data: int) -> dict[int, int]:
+    async def _read(self, index: int, blocks: int) -> AsyncGenerator[tuple[int, Buffer], None]:
+        for at, length in bitmaps.pieces(blocks, PIECE_BYTES):
+            yield at, await self._reader.read(index, at, length)
+            self._shared.meter.copied_bytes += length
+
+    async def fill(
+        self,
+        source: int,
+        target: PreallocatedChunk,
+        generation: int,
+        pieces: AsyncGenerator[tuple[int, Buffer], None],
+    ) -> int:
+        """Write pieces at their offsets, and sync them. Returns how many blocks the chunk has.
+
+        Its replicas are made by the first piece. `source` is the chunk that is copied.
+        """
+        chain, blocks = tuple(replica.address for replica in target.replicas), 0
+        async with aclosing(pieces):
+            async for at, data in pieces:
+                about = target.handle, 1, generation, at, piece_checksums(data, at), chain[1:]
+                message = WriteChunk(*about, create=not blocks, session=self._session.number)
+                answer = await self._call(source, target, message, data)
+                assert isinstance(answer, ChunkChanged)
+                blocks = answer.blocks
+        if blocks:
+            await self._call(source, target, SyncChunk(target.handle, 1, chain[1:]))
+        return blocks
+
+    async def bases(self, location: ChunkLocation, with_data: int) -> dict[int, int]:
         """Return the blocks that the new chunk borrows, by the chunk that has them."""
         if self._shared.sessions.level < AT_REST:
             return {}

@@ -12,6 +12,7 @@ import trio
 from dfs import config
 from dfs.client import Client, open_client
 from dfs.gateway.common.metrics import Meter
+from dfs.gateway.common.mirror import unless_mirror
 from dfs.http.proxies import Proxies
 from dfs.http.server import Server
 from dfs.http.tls import Certificate
@@ -33,7 +34,7 @@ class Listening:
 
 @dataclass(frozen=True)
 class Service:
-    """What a kind of gateway runs. `chores` run beside the server, as long as it does."""
+    """What a kind of gateway runs. `chores` run beside the server, except at a mirror."""
 
     server: Server
     meter: Meter
@@ -60,8 +61,7 @@ async def serve(
         monitor = Monitor(env, listening.metrics_listen, settings.metrics, meters, lambda: ())
         async with trio.open_nursery() as nursery:
             await nursery.start(monitor.run)  # first: whoever can connect finds it, too
-            for chore in service.chores:
-                nursery.start_soon(chore)
+            nursery.start_soon(unless_mirror, client, service.chores)
             address = await nursery.start(service.server.run, listening.listen)
             log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
             task_status.started(address)

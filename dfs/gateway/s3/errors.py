@@ -6,6 +6,7 @@ import errno
 
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
+from dfs.gateway.common.mirror import MirrorError
 from dfs.http.connection import Refusal
 
 _STATUS = {
@@ -112,6 +113,8 @@ def of_failure(failure: Failure) -> S3Error:
     """The S3 error for a failure of the cluster."""
     if isinstance(failure, OverloadedError):
         return S3Error("SlowDown", failure.message)
+    if isinstance(failure, MirrorError):
+        return S3Error("ServiceUnavailable", failure.message)
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
         return S3Error(*_OF_ERRNO[failure.errno])
     if failure.retryable or failure.code in (Code.UNAVAILABLE, Code.NO_SESSION, Code.TIMEOUT):

@@ -11,6 +11,7 @@ import logging
 from dfs.client import Client
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
+from dfs.gateway.common.mirror import must_be_current
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import cors, routing
 from dfs.gateway.s3.api.call import Call, Parts
@@ -53,7 +54,7 @@ class Gateway:
     """One gateway with an open client. A host below one of the `domains` names a bucket."""
 
     def __init__(self, env: Env, client: Client, domains: tuple[str, ...] = ()) -> None:
-        self._env, self._domains = env, domains
+        self._env, self._client, self._domains = env, client, domains
         buckets, objects = Buckets(env, client), Objects(env, client)
         uploads = Uploads(env, client, buckets, objects)
         versions = Versions(env, client, buckets, objects)
@@ -79,6 +80,7 @@ class Gateway:
         """The operation and its answer."""
         operation = "?"
         try:
+            must_be_current(self._client)
             bucket, key = routing.place_of(request, self._domains)
             if request.method == "OPTIONS":
                 response = await self._preflight(request, bucket)

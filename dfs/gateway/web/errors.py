@@ -7,6 +7,7 @@ import errno
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
 from dfs.files.encrypted import EncryptedError
+from dfs.gateway.common.mirror import MirrorError
 from dfs.http.connection import Refusal
 from dfs.http.server import OVERLOADED
 
@@ -72,6 +73,10 @@ def of_failure(failure: Failure) -> WebError:
     """Return the error for a failure of the cluster. It names no path and no server."""
     if isinstance(failure, OverloadedError):
         return _overloaded()
+    if isinstance(failure, MirrorError):
+        return WebError(
+            503, "unavailable", f"{failure.message}.", "Use the other site.", headers=RETRY
+        )
     if isinstance(failure, EncryptedError):
         return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
@@ -84,6 +89,8 @@ def of_failure(failure: Failure) -> WebError:
 
 def is_for_the_log(failure: Failure) -> bool:
     """Whether the operator needs to know more than the error of `of_failure` says."""
+    if isinstance(failure, MirrorError):
+        return False
     return failure.code is not Code.ERRNO or failure.errno not in _OF_ERRNO
 
 

@@ -13,9 +13,10 @@ from dfs.client import Client
 from dfs.errors import Failure
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.metrics import Meter
+from dfs.gateway.common.mirror import must_be_current, must_be_source
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import Error
-from dfs.gateway.web.call import Call, access_log, json_response
+from dfs.gateway.web.call import API, Call, access_log, json_response
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.routes import ROUTES, Router
@@ -50,7 +51,7 @@ class Gateway:
     def __init__(
         self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
     ) -> None:
-        self._env, self._router = env, Router(ROUTES)
+        self._env, self._client, self._router = env, client, Router(ROUTES)
         self.parts = Parts(env, client, machine, url)
         self.meter = Meter(METRICS)
 
@@ -78,6 +79,9 @@ class Gateway:
             return Response(204, PREFLIGHT)
         route, segments = self._router.find(request)
         request.operation = f"{route.method} {route.path}"
+        must_be_current(self._client)
+        if route.path.startswith(f"{API}/sync/"):
+            must_be_source(self._client)
         principal = await authentication.principal_of(self.parts, request)
         if principal is not None:
             request.who = str(principal.account.uid)

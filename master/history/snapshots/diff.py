@@ -69,18 +69,18 @@ class _Side:
 def touched(tables: Readable, asked: ListTouched) -> Touched:
     """See `ListTouched`."""
     older, newer = _Side(tables, asked.older), _Side(tables, asked.newer)
-    holder = asked.holder or _holder_below(tables, asked.newer or NUMBER_END)
+    holder = asked.holder or holder_below(tables, asked.newer or NUMBER_END)
     found = list(islice(past.held_by(tables, holder, asked.after), PAGE)) if holder > 0 else []
     pairs = list(_other_entries(older, newer, found))
     lost, gained = (tuple(filter(None, (pair[side] for pair in pairs))) for side in (0, 1))
     changed = tuple(_changed_inodes(older, newer, found))
     if len(found) == PAGE:
         return Touched(lost, gained, changed, holder, found[-1].encode())
-    following = _holder_below(tables, holder)
+    following = holder_below(tables, holder)
     return Touched(lost, gained, changed, following if following >= asked.older else 0, b"")
 
 
-def _holder_below(tables: Readable, number: int) -> int:
+def holder_below(tables: Readable, number: int) -> int:
     """Return the newest snapshot before that one, even if it is being deleted; 0 for none."""
     kept = [record.number for record in islice(snapshots.up_to(tables, max(0, number - 1)), 1)]
     return max((*kept, *(one for one in snapshots.deleting(tables) if one < number)), default=0)

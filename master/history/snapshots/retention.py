@@ -20,6 +20,7 @@ from dfs.namespace.tables import EXTENTS
 from master.history.trash_limits import TrashLimits
 from master.shared import Shared
 from master.state import past, queries, snapshots
+from master.state.mirror import records as mirror
 from master.state.references import freed_blocks
 from master.state.snapshots import Record
 
@@ -67,6 +68,10 @@ class Retention:
         self._evicted_at = self._clock.monotonic()
         return record, reason
 
+    def note_evicted(self) -> None:
+        """Something else has gone for lack of space, and may free enough."""
+        self._evicted_at = self._clock.monotonic()
+
     def _is_due(self) -> bool:
         """Whether the trash has failed to free enough since the last eviction took effect."""
         servers = queries.servers(self._tables)
@@ -77,10 +82,13 @@ class Retention:
     def staying(self) -> list[Record]:
         """Return the snapshots that are never evicted, the newest first."""
         evictable = {record.number for record in self._unprotected()}
-        return [one for one in snapshots.up_to(self._tables) if one.number not in evictable]
+        named = (one for one in snapshots.up_to(self._tables) if one.name)
+        return [one for one in named if one.number not in evictable]
 
     def _unprotected(self) -> list[Record]:
         """Return the scheduled snapshots that may be evicted, the oldest first."""
+        if mirror.is_mirror(self._tables):
+            return []  # a source must not be able to erase its history by flooding it (M5)
         scheduled = self.scheduled().values()
         before_ns = self._retention_ns() - PROTECTED_NS
         old = sorted(one for its in scheduled for one in its if one.taken_ns < before_ns)

@@ -17,8 +17,10 @@ from datetime import UTC, datetime
 from itertools import count, islice
 
 import trio
+from msgspec.structs import replace
 
-from dfs.errors import Code, Failure, quoted
+from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Done
 from dfs.messages.snapshots import (
     TOO_EARLY,
@@ -48,6 +50,8 @@ from master.shared import Shared
 from master.state import snapshots
 from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
 from master.state.level import level_at_least
+from master.state.mirror import records as mirror
+from master.state.mirror.commands import Marked, PutMark
 from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)
@@ -76,7 +80,7 @@ class SnapshotService:
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._leases, self._taking = shared.limits, leases, taking
-        self._turn = Lock()  # held while a snapshot is taken
+        self.turn = Lock()  # held while a snapshot is taken, or a mirror's round lands
         self._jobs: dict[int, _Job] = {}  # by token
         self._changed = Broadcast()  # of schedules and snapshots
         self._retention, self._disk_space = Retention(shared, trash.limits), DiskSpace(shared)
@@ -150,9 +154,7 @@ class SnapshotService:
 
     async def _remove(self, request: Request) -> Done:
         message: RemoveSnapshot = request.message
-        record = snapshots.by_number(self._tables, message.number)
-        if record is not None and record.shown:
-            await self._drop(record)
+        await self.remove(message.number)
         return Done()
 
     async def _set_schedule(self, request: Request) -> Done:
@@ -163,17 +165,50 @@ class SnapshotService:
 
     async def _set_access(self, request: Request) -> Done:
         self._must_be_possible()
-        await self._change_list(request.message)
+        await self.set_access(root_only=request.message.root_only)
         return Done()
 
     # -- changes
 
-    async def _take(self, taking: Taking, command: TakeSnapshot, patience_s: float) -> Snapshot:
-        async with self._turn:
+    async def remove(self, number: int) -> None:
+        record = snapshots.by_number(self._tables, number)
+        if record is not None and record.shown:
+            await self._drop(record)
+
+    async def set_access(self, *, root_only: bool) -> None:
+        await self._change_list(SetAccess(root_only))
+
+    async def take_mark(self, marked: Marked) -> snapshots.Record:
+        """Take a snapshot for a mirror. It waits for a silent client as a schedule does."""
+        async with self.turn:
             await self._drop_hidden()
-            name = command.name or self._name_for_now()
+            command = TakeSnapshot(b"", 0, 0, self._raft.lineage)
+            snapshot = await self._taking().run(command, self._limits.session_ttl_s)
+            await commit(self._leases, PutMark(snapshot.number, marked))
+            record = snapshots.by_number(self._tables, snapshot.number)
+        assert record is not None, "only its taker removes a new mark"
+        return record
+
+    async def name_mark(self, mark: snapshots.Record, name: bytes) -> None:
+        """Make an ordinary snapshot of a mark, unless it is one, or its slot is taken by now."""
+        with ignoring(errno.EEXIST, errno.ENOSPC):
+            await self._change_list(ShowSnapshot(mark.number, self._unused(name)))
+        self.on_change()
+
+    async def take_once(self, name: bytes, token: int, taken_ns: int) -> int:
+        """Take the snapshot with that token, unless it is there. Returns its number."""
+        for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
+            if record.shown and record.token == token:
+                return record.number
+        command = TakeSnapshot(self._unused(name), 0, token, 0, taken_ns)
+        return (await self._take(self._taking(), command, self._limits.hand_over_s)).number
+
+    async def _take(self, taking: Taking, command: TakeSnapshot, patience_s: float) -> Snapshot:
+        async with self.turn:
+            await self._drop_hidden()
+            name = command.name or self._unused(self.name_for_now())
             self._check_name(name)
-            command = TakeSnapshot(name, command.every_s, command.token, self._raft.lineage)
+            command = replace(command, name=name, lineage=self._raft.lineage)
             snapshot = await taking.run(command, patience_s)
             await self._change_list(ShowSnapshot(snapshot.number))
         log.info("%s: snapshot %r is taken", self._env.name, name.decode(errors="replace"))
@@ -191,15 +226,21 @@ class SnapshotService:
             raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
         snapshots.check_new(self._tables, name)
 
-    def _name_for_now(self) -> bytes:
+    def name_for_now(self) -> bytes:
         now = datetime.fromtimestamp(self._raft.clock.now_ns() // 10**9, UTC)
-        stem = now.strftime("%Y-%m-%dT%H.%MZ").encode()
-        names = (stem + (b"-%d" % number if number > 1 else b"") for number in count(1))
+        return now.strftime("%Y-%m-%dT%H.%MZ").encode()
+
+    def _unused(self, stem: bytes) -> bytes:
+        """Return that name, with a number after it if it is taken."""
+        suffixes = (b"-%d" % number if number > 1 else b"" for number in count(1))
+        names = (stem[: NAME_MAX_BYTES - len(suffix)] + suffix for suffix in suffixes)
         return next(name for name in names if snapshots.by_name(self._tables, name) is None)
 
     async def _drop_hidden(self) -> None:
-        """Drop the hidden snapshot of a failed attempt. Only the newest one can be hidden."""
+        """Drop the hidden snapshot of a failed attempt. That can only be the newest one."""
         while (record := next(snapshots.up_to(self._tables), None)) and not record.shown:
+            if mirror.is_marked(self._tables, record.number):
+                return
             await commit(self._leases, DropSnapshot(record.number))
 
     async def _change_list(self, command: object, slot: int = 0) -> None:
@@ -291,16 +332,25 @@ class SnapshotService:
         if next(snapshots.deleting(self._tables), 0):
             await commit(self._leases, SweepPast(self._limits.reap_batch))
             return True
-        if not self._turn.locked():
-            async with self._turn:
+        if not self.turn.locked():
+            async with self.turn:
                 await self._drop_hidden()
         if (surplus := self._retention.next()) is not None:
             await self._drop(surplus)
-        elif (evicted := self._retention.to_evict()) is not None:
+        elif not self._has_marks() and (evicted := self._retention.to_evict()) is not None:
             await self._drop(*evicted)
         return surplus is not None
+
+    def _has_marks(self) -> bool:
+        """They go before any snapshot (`master.mirror.source`)."""
+        return bool(mirror.marks(self._tables))
+
+    def note_evicted(self) -> None:
+        """Marks go for lack of space. No snapshot does until it is known what that has freed."""
+        self._retention.note_evicted()
+        self._trash_limits.note_evicted()
 
     def can_free_space(self, reason: Eviction) -> bool:
         """Whether a snapshot is being removed, or can be evicted to free that kind of space."""
         is_deleting = next(snapshots.deleting(self._tables), 0) > 0
-        return is_deleting or self._retention.evictable(reason) is not None
+        return is_deleting or self._has_marks() or self._retention.evictable(reason) is not None

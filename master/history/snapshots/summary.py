@@ -9,12 +9,8 @@ from master.tables import Tables
 
 def summary(tables: Tables, now_ns: int) -> History:
     """Return the figures of snapshots and trash. It reads a few records, however many there are."""
-    count, newest_ns = snapshots.catalog(tables).kept, 0
-    for record in snapshots.up_to(tables):
-        if record.shown:
-            newest_ns = record.taken_ns
-            break
-        count -= 1
+    count = snapshots.count_shown(tables)
+    newest_ns = next((one.taken_ns for one in snapshots.up_to(tables) if one.shown), 0)
     due = [schedule.due_ns for schedule in snapshots.schedules(tables)]
     age_s = max(0, now_ns - newest_ns) / 1e9 if count else 0.0
     late_s, evicted = (now_ns - min([now_ns, *due])) / 1e9, evictions.recent(tables, now_ns)

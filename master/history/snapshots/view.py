@@ -186,9 +186,10 @@ class _Lists:
         born_ns = queries.inode_record(self._tables, ROOT_INODE).btime_ns
         mode = 0o500 if catalog.root_only else 0o555
         row = records.new_directory(inode, mode, 0, 0, born_ns, snapshot_inodes.present_of(inode))
-        for hidden, record in enumerate(snapshots.up_to(self._tables)):
+        for record in snapshots.up_to(self._tables):
             if record.shown:
-                row.entries, row.next_cookie = catalog.kept - hidden, _cookie(record) + 1
+                row.entries = snapshots.count_shown(self._tables)
+                row.next_cookie = _cookie(record) + 1
                 # NFS clients read a directory again only if its time has changed.
                 row.atime_ns = row.mtime_ns = row.ctime_ns = record.taken_ns + row.entries
                 break

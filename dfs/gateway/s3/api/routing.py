@@ -30,7 +30,7 @@ from dfs.gateway.s3.http import Request, Response
 Handler = Callable[[Call], Awaitable[Response]]
 Named = tuple[str, Handler]
 
-_ONE_CLUSTER = "a cluster keeps several copies by itself, and none elsewhere"
+_ONE_CLUSTER = "buckets are not replicated one by one: `dfs mirror` keeps a second site"
 _NO_PAGES = "buckets are no web sites here"
 
 # (method, subresource in the query) -> name and handler. "" means no subresource.

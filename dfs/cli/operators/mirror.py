@@ -1,0 +1,314 @@
+"""`dfs mirror`: keeps a read-only copy at a second site, and changes which site is writable."""
+
+from __future__ import annotations
+
+import secrets
+import sys
+from functools import partial
+from typing import Any
+
+import click
+
+from dfs.admin import mirror_health
+from dfs.admin.findings import State
+from dfs.cli import output, sizes
+from dfs.cli.exits import Exit
+from dfs.cli.numbers import Seconds
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.client import snapshots
+from dfs.config.key_file import Keyring, warn_if_public
+from dfs.errors import Code, Failure
+from dfs.messages.mirror import (
+    TOO_EARLY,
+    Demote,
+    Depth,
+    EndMirror,
+    Follow,
+    GetMirror,
+    MirrorStatus,
+    PauseMirror,
+    Promote,
+    Role,
+    Verify,
+)
+from dfs.rpc.codec import Message
+from dfs.runtime.real.addresses import split_address
+from dfs.upgrade.levels import MIRROR
+
+PORT = 7010
+LOOK_S, PROGRESS_S = 0.25, 10.0
+ARRIVES_S = 20.0  # for which `promote` waits for a demoted source's last state, while nothing moves
+_SPAN = Seconds(1, 100 * 365 * 86_400)
+_json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+
+
+@click.group("mirror")
+def command() -> None:
+    """Keep a read-only copy of the cluster at a second site, and switch over to it.
+
+    `dfs mirror run` runs at both sites. `dfs mirror follow` makes an empty cluster the mirror.
+    docs/operate/mirror.md has the steps, also those for a disaster.
+    """
+
+
+@command.command("key")
+def key_command() -> None:
+    """Print a new link key. Whoever has it can read all files, and the secrets of S3."""
+    output.line(secrets.token_hex(32))
+
+
+def _address(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
+    address = f"0.0.0.0{text}" if text.startswith(":") else text
+    try:
+        split_address(address)
+    except (ValueError, OSError):
+        raise click.BadParameter(f"say HOST:PORT, such as site-b.example.org:{PORT}.") from None
+    return address
+
+
+@command.command("run")
+@cluster_options
+@click.option(
+    "--listen", default=f":{PORT}", show_default=True, metavar="[HOST]:PORT", callback=_address
+)
+@click.option(
+    "--peer",
+    required=True,
+    metavar="HOST:PORT",
+    callback=_address,
+    help="Where `dfs mirror run` of the other site listens.",
+)
+@click.option("--link-key", required=True, metavar="FILE", help="From `dfs mirror key`.")
+@click.option("--limit", default="0", metavar="SIZE", help="The most that a mirror gets a second.")
+@click.option("--verbose", is_flag=True, help="Log debug lines too.")
+def run_command(
+    target: Target, listen: str, peer: str, link_key: str, limit: str, verbose: bool
+) -> None:
+    """Run this site's end of the link in the foreground until SIGTERM."""
+    from dfs.daemon.process import log_as, run_process
+    from dfs.daemon.reloading import Reloading
+    from dfs.mirror import process
+    from dfs.runtime.real import RealEnv
+    from dfs.runtime.real.sd_notify import Ready
+
+    reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
+    wanted = process.Wanted(listen, peer, keyring := Keyring.load(link_key), sizes.size(limit))
+    if set(keyring.keys) & set(Keyring.load(reloading.config.key_file).keys):
+        text = "the link key is this cluster's key, so the other site could change everything here"
+        raise Failure(Code.CONFIG, f"{text}: make one with `dfs mirror key`")
+    log_as("mirror", reloading.config)
+    warn_if_public(link_key)
+    env = RealEnv("mirror")
+    serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
+    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
+
+
+async def _ask(session: CommandSession, message: Message) -> MirrorStatus:
+    if not await snapshots.has_level(session.client, MIRROR):
+        raise Failure(Code.CONFIG, TOO_EARLY)
+    status: MirrorStatus = await session.client.cluster_call(message, may_last=True)
+    return status
+
+
+@command.command("follow")
+@in_session
+@click.option(
+    "--keep", type=_SPAN, help="Keep a snapshot for so long after the source removed it [30d]."
+)
+@click.option(
+    "--serve-for", type=_SPAN, help="Gateways answer 503 if the mirror is further behind [2h]."
+)
+@click.option(
+    "--set-aside", is_flag=True, help="Keep this cluster's files in a snapshot, and replace them."
+)
+async def follow_command(
+    session: CommandSession, keep: float | None, serve_for: float | None, set_aside: bool
+) -> None:
+    """Make this cluster the read-only mirror of the other site, or change a mirror's settings.
+
+    It has to be empty, unless you say --set-aside. Its mounts and gateways lose their sessions.
+    """
+    keep_s, serve_for_s = (None if span is None else round(span) for span in (keep, serve_for))
+    token = 1 + secrets.randbits(62) if set_aside else 0
+    status = await _ask(session, Follow(session.client.session, keep_s, serve_for_s, token))
+    if set_aside:
+        names = [one.name for one in (await snapshots.listed(session.client)).snapshots]
+        for stem, what in (
+            (b"split-base", "what the other site had"),
+            (b"split-2", "what was here"),
+        ):
+            for name in [one for one in names if one.startswith(stem)][:1]:
+                output.line(f"snapshot {output.shown(name)} keeps {what}")
+    output.line("this cluster is a read-only mirror; `dfs mirror status` shows how far it is")
+    if mirror_health.link_of(status) is None:
+        output.remark("start `dfs mirror run` at both sites, unless it runs")
+
+
+@command.command("demote")
+@in_session
+async def demote_command(session: CommandSession) -> None:
+    """Make the source read-only, so that the mirror can take over without any loss.
+
+    All that programs have written comes along. Their later writes fail with EROFS.
+    """
+    await _ask(session, Demote())
+    output.line("this site is read-only now: run `dfs mirror promote` at the other one")
+
+
+@command.command("promote")
+@in_session
+@click.option("--force", is_flag=True, help="The other site is lost: go on with what has arrived.")
+async def promote_command(session: CommandSession, force: bool) -> None:
+    """Make the mirror writable. Without --force it waits for a demoted source's last state."""
+    before = await _ask(session, GetMirror())
+    if before.site.role == Role.SOURCE:
+        output.line("this site is writable already")
+        return
+    if not force:
+        await _until_arrived(session)
+    site = (await _ask(session, Promote(force))).site
+    output.line("this site is writable now")
+    if site.promotions > before.site.promotions and not before.site.is_demoted:
+        when = output.timestamp(site.landed.taken_ns) if site.landed else ""
+        output.line(
+            f"it has the source's files of {when}" if when else "it has nothing of the source"
+        )
+        text = (
+            "later changes are missing: remove again the tokens, S3 keys, links and accounts that"
+        )
+        output.remark(f"warning: {text} were removed since. Keep people away from the other site")
+
+
+async def _until_arrived(session: CommandSession) -> None:
+    """Wait while the last state of a demoted source may be on its way."""
+    clock = session.env.clock
+    until, shown_at = clock.monotonic() + ARRIVES_S, clock.monotonic()
+    while clock.monotonic() < until:
+        status = await _ask(session, GetMirror())
+        site, link = status.site, mirror_health.link_of(status)
+        has_arrived = site.landed is not None and site.landed.is_last
+        if has_arrived or site.role != Role.MIRROR or site.is_demoted or site.is_paused:
+            return
+        if site.round and link and link.peer_role == Role.MIRROR and not link.problem:
+            until = clock.monotonic() + ARRIVES_S
+        if clock.monotonic() >= shown_at + PROGRESS_S:
+            shown_at = clock.monotonic()
+            output.remark(f"waiting for the source's last state: {_activity(status)} ...")
+        await clock.sleep(LOOK_S)
+
+
+@command.command("pause")
+@in_session
+async def pause_command(session: CommandSession) -> None:
+    """Have the mirror stop fetching. It keeps what it has."""
+    await _ask(session, PauseMirror(True))
+    output.line("the mirror is paused")
+
+
+@command.command("resume")
+@in_session
+async def resume_command(session: CommandSession) -> None:
+    """Have a paused mirror go on."""
+    await _ask(session, PauseMirror(False))
+    output.line("the mirror goes on")
+
+
+@command.command("verify")
+@in_session
+@click.option("--deep", is_flag=True, help="Read all data at both sites, not only its checksums.")
+async def verify_command(session: CommandSession, deep: bool) -> int:
+    """Compare the mirror with the source, and repair what differs. The exit code is 1 then.
+
+    The mirror does this every week by itself. It goes on if you interrupt the command.
+    """
+    status = await _ask(session, Verify(Depth.DATA if deep else Depth.CHECKSUMS))
+    clock = session.env.clock
+    shown_at = clock.monotonic()
+    while status.site.verification.depth:
+        await clock.sleep(LOOK_S)
+        status = await _ask(session, GetMirror())
+        if clock.monotonic() >= shown_at + PROGRESS_S:
+            shown_at = clock.monotonic()
+            output.remark(f"{next(iter(_problems(status)), _activity(status))} ...")
+    site = status.site
+    if site.role != Role.MIRROR:
+        raise Failure(Code.CONFIG, "this cluster is no mirror any more")
+    if not site.verification.repaired and not site.lost_chunks:
+        output.line("the mirror is equal to the source")
+        return Exit.OK
+    output.lines(_problems(status))
+    return Exit.FAILURE
+
+
+@command.command("end")
+@in_session
+async def end_command(session: CommandSession) -> None:
+    """Have a source forget its mirror, and free the space that it keeps for it."""
+    await _ask(session, EndMirror())
+    output.line("this cluster has no mirror; stop `dfs mirror run`")
+
+
+@command.command("status")
+@in_session
+@_json_option
+async def status_command(session: CommandSession, as_json: bool) -> int:
+    """Show this site's role, and how far behind the mirror is. The exit code is 1 for a problem."""
+    status = await _ask(session, GetMirror())
+    found, problems = _as_dict(status), _problems(status)
+    lag_s, verified = found["lag_s"], found["verified"]
+    rows = {
+        "role": found["role"] + (", demoted" if found["demoted"] else ""),
+        "other site": found["peer"] and f"{found['peer']}: {found['peer_role'] or 'no answer'}",
+        "lag": lag_s is not None and output.duration(lag_s),
+        "state of": found["state_of"],
+        "doing": found["activity"],
+        "verified": verified,
+    }
+    lines = output.table([[name, text] for name, text in rows.items() if text])
+    output.result(found, [*lines, *(f"problem: {text}" for text in problems)], as_json)
+    return Exit.FAILURE if problems else Exit.OK
+
+
+def _problems(status: MirrorStatus) -> list[str]:
+    found = mirror_health.of_site(status)
+    return [one.text for one in found if one.state > State.SAFE or one.code == "MIRROR_STOPPED"]
+
+
+def _activity(status: MirrorStatus) -> str:
+    site, link = status.site, mirror_health.link_of(status)
+    if site.is_paused:
+        return "paused"
+    if site.round is None:
+        return "verifying" if site.verification.depth else "waiting for changes"
+    if site.round.cursor is None:
+        return "applying changes"
+    text = "fetching changes" if site.round.base else "comparing and copying"
+    if link is None:
+        return text
+    arrived, pending = map(output.human_bytes, (link.copied_bytes, link.pending_bytes))
+    return f"{text}, {arrived} have arrived" + f", {pending} or more to go" * bool(
+        link.pending_bytes
+    )
+
+
+def _as_dict(status: MirrorStatus) -> dict[str, Any]:
+    site, link = status.site, mirror_health.link_of(status)
+    is_mirror, peer_role = site.role == Role.MIRROR, link.peer_role if link else None
+    landed = site.landed if is_mirror else None
+    lag_s = link.peer_lag_s if link and site.role and peer_role == Role.MIRROR else None
+    return {
+        "role": site.role.name.lower(),
+        "demoted": site.is_demoted,
+        "paused": site.is_paused,
+        "peer": link and link.peer,
+        "peer_role": None if peer_role is None else peer_role.name.lower(),
+        "lag_s": status.lag_s if is_mirror else lag_s,
+        "state_of": landed and output.timestamp(landed.taken_ns),
+        "activity": _activity(status) if is_mirror else None,
+        "pending_bytes": link.pending_bytes if link else 0,
+        "verified": landed and output.timestamp(site.verification.ended_ns),
+        "lost_chunks": site.lost_chunks,
+        "keep_s": site.keep_s if is_mirror else None,
+        "serve_for_s": site.serve_for_s if is_mirror else None,
+        "findings": [one.as_dict() for one in mirror_health.of_site(status)],
+    }

@@ -1,0 +1,52 @@
+"""What gateways do differently at a mirror: no work that writes, and no outdated answers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NoReturn
+
+import trio
+
+from dfs.client import Client
+from dfs.errors import Code, Failure
+
+LOOK_S = 1.0  # as often as heartbeats tell the role
+
+
+class MirrorError(Failure):
+    """The mirror does not serve this now. The answer is 503, with this message."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(Code.UNAVAILABLE, text)
+
+
+def is_mirror(client: Client) -> bool:
+    return client.shared.sessions.serves_until_ns > 0
+
+
+def must_be_current(client: Client) -> None:
+    """Raise MirrorError if the mirror is too far behind: it may lack a revocation (M11)."""
+    if is_mirror(client) and client.now_ns() > client.shared.sessions.serves_until_ns:
+        raise MirrorError("This site is a mirror, and too far behind its source")
+
+
+def must_be_source(client: Client) -> None:
+    """Raise MirrorError at a mirror. A sync client would take its older files for a restore."""
+    if is_mirror(client):
+        raise MirrorError("This site is a read-only mirror")
+
+
+async def unless_mirror(
+    client: Client, chores: Sequence[Callable[[], Awaitable[object]]]
+) -> NoReturn:
+    """Run the chores whenever the cluster is writable."""
+    clock = client.shared.env.clock
+    while True:
+        while is_mirror(client):
+            await clock.sleep(LOOK_S)
+        async with trio.open_nursery() as nursery:
+            for chore in chores:
+                nursery.start_soon(chore)
+            while not is_mirror(client):
+                await clock.sleep(LOOK_S)
+            nursery.cancel_scope.cancel()

@@ -1,0 +1,54 @@
+"""Matches the storage classes of two sites by name. Each site defines its own. Pure.
+
+A class that the mirror lacks becomes `standard` there. But what the source encrypts must not be
+stored unencrypted, so for that the mirror needs an encrypted class of the same name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from dfs.errors import Code, Failure, printable
+from dfs.messages.classes import StorageClass
+from dfs.mirror.link import nonsense
+from dfs.namespace import site_rows
+from dfs.namespace.records import Inode
+from dfs.namespace.tables import INODES
+
+UNMATCHED = 2**32 - 1  # no class has this number
+
+
+def renumbered(at: bytes, value: bytes, numbers: Mapping[int, int]) -> bytes:
+    """Return a row of the source with the mirror's number for its class."""
+    if site_rows.table_of(at) != INODES:
+        return value
+    inode = Inode.decode(0, value)
+    inode.storage_class = numbers.get(inode.storage_class, UNMATCHED)
+    return inode.encode()
+
+
+class ClassMatch:
+    """`numbers` has the mirror's number for each class of the source that it can store."""
+
+    def __init__(
+        self, theirs: Sequence[tuple[int, str, bool]], ours: Sequence[StorageClass]
+    ) -> None:
+        by_name = {one.name.lower(): one for one in ours}
+        self._names = {number: name for number, name, _ in theirs}
+        self.numbers: dict[int, int] = {}
+        for number, name, is_encrypted in theirs:
+            match = by_name.get(name.lower()) or by_name["standard"]
+            if match.key or not is_encrypted:
+                self.numbers[number] = match.number
+
+    def own(self, at: bytes, value: bytes) -> bytes:
+        """As `renumbered`. Raises CONFIG if the class has no match."""
+        if site_rows.table_of(at) == INODES:
+            number = Inode.decode(0, value).storage_class
+            if number not in self._names:
+                raise nonsense(f"a file of class {number}, which it does not have")
+            if number not in self.numbers:
+                name = printable(self._names[number][:64])
+                text = f"the source encrypts files in the class {name}: create a class with that"
+                raise Failure(Code.CONFIG, f"{text} name and a key here (`dfs class create`)")
+        return renumbered(at, value, self.numbers)

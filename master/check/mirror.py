@@ -1,0 +1,69 @@
+"""Checks the records of mirroring, and lets the other checks see a mirror between two rounds."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import suppress
+from functools import partial
+
+from dfs.messages.mirror import Site
+from dfs.namespace.records import key
+from master.check import findings
+from master.check.contents import Extents
+from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.check.past import starting_with
+from master.leases.dry_run import Scratch
+from master.state.mirror import landing, records
+from master.state.mirror.commands import LandRows, Marked
+from master.state.records import decode_number
+from master.state.storage_classes import decode_row
+from master.state.transaction import Transaction
+from master.tables import CHUNKS, SETTINGS, Tables
+
+ROWS_AT_ONCE = 500
+
+
+def landed(tables: Tables) -> Generator[Event, None, Tables]:
+    """Return the state as it is once the present landing has ended. The rest lands in memory."""
+    with suppress(Unreadable):  # the checks report it
+        if decoded(lambda _: records.site_of(tables), b"").is_landing:
+            tables = Scratch(tables)
+        while decoded(lambda _: records.site_of(tables), b"").is_landing:
+            decoded(lambda _: _land_some(tables), b"")
+            yield ROWS_AT_ONCE
+    return tables
+
+
+def _land_some(tables: Tables) -> None:
+    transaction = Transaction(tables, 0)
+    landing.land_rows(transaction, LandRows(ROWS_AT_ONCE))
+    transaction.commit()
+
+
+def check_records(tables: Tables, extents: Extents) -> Iterator[Event]:
+    """Check that all are readable, and count the references of staged extents."""
+    for prefix, decode in (
+        (records.SITE, partial(decode_row, Site)),
+        (records.MARKS, partial(decode_row, Marked)),
+        (records.RECEIVED, decode_number),
+        (records.BY_SOURCE, decode_number),
+    ):
+        for at, value in starting_with(tables, prefix):
+            yield 1
+            try:
+                decoded(decode, value)
+            except Unreadable as why:
+                yield findings.unreadable(SETTINGS, prefix + at, why)
+    for at, stored in records.staged_before(tables):
+        yield 1
+        try:
+            handle = decoded(partial(records.handle_in, at), stored)
+        except Unreadable as why:
+            extents.unreadable += 1
+            yield findings.unreadable(SETTINGS, at, why)
+            continue
+        if handle:
+            extents.note_elsewhere(handle)
+        if handle and tables.get(CHUNKS, key(handle)) is None:
+            text = f"chunk {handle:x}, which the mirror has staged, is not in the chunk map"
+            yield Found(Kind.DANGLING_EXTENT, text, handle=handle)

@@ -1,0 +1,221 @@
+"""The leader of a source: takes marks for the mirror, serves their rows, and removes them.
+
+A source has the mirror's base and the next mark. It takes one only when the mirror asks and
+something has changed. After a mark the first write to a chunk copies some of it, so marks are
+further apart the more was copied since the last one. If space runs out, marks go before any
+snapshot (M7).
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import logging
+import math
+from functools import partial
+
+from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.metadata import ChunkMap
+from dfs.messages.mirror import (
+    MARK_GONE,
+    PRESENT,
+    LocateChunk,
+    Mark,
+    NextMark,
+    Offer,
+    ReadRows,
+    Role,
+    RowPage,
+)
+from dfs.namespace import site_rows
+from dfs.namespace.records import key_number
+from dfs.rpc import Handlers, Request
+from master.history.snapshots.service import SnapshotService
+from master.history.trash_limits import TrashLimits
+from master.mirror import reading
+from master.mirror.reading import Moment
+from master.mirror.site import SiteKeeper, refused
+from master.shared import Shared
+from master.state import chunkmap, snapshots
+from master.state.mirror import records
+from master.state.mirror.commands import Marked, PutMark
+from master.state.quota_use import Quota
+from master.state.snapshots import Record
+from master.tables import QUOTAS
+
+log = logging.getLogger(__name__)
+
+WAIT_S, LOOK_S = 10.0, 0.2  # for a change, until the answer is that there is none
+COPIED_PER_S = 8 << 20  # each so many bytes of copy-on-write put the next mark off by a second
+GIVEN_MAX = 16
+UNKNOWN = (
+    "the source does not know the mirror's state, so one of them was restored or installed anew."
+    " If the source has the better files, run `dfs mirror follow --set-aside` at the mirror;"
+    " otherwise `dfs mirror promote --force`"
+)
+
+
+class Source:
+    """The handlers with which a site is read."""
+
+    def __init__(
+        self, shared: Shared, keeper: SiteKeeper, service: SnapshotService, trash: TrashLimits
+    ) -> None:
+        self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._limits, self._meter = shared.limits, shared.meter
+        self._keeper, self._snapshots, self._trash = keeper, service, trash
+        self._marked_at, self._copied_then = -math.inf, self._meter.copied_blocks
+
+    def handlers(self) -> Handlers:
+        return {NextMark: self._next, ReadRows: self._read, LocateChunk: self._locate}
+
+    # -- reading
+
+    def find(self, token: int) -> Record | None:
+        """Return the snapshot of a mark. One from before a recovery has other rows now."""
+        for number, marked in records.marks(self._tables).items():
+            if (marked.token, marked.lineage) == (token, self._raft.lineage):
+                return snapshots.by_number(self._tables, number)
+        return None
+
+    def _moment(self, token: int) -> Moment:
+        self._keeper.must_be_possible()
+        if token == PRESENT:
+            records.must_be_whole(self._tables)
+            return Moment.of(self._tables, None)
+        if (snapshot := self.find(token)) is None:
+            text = "the source has removed the mark that the mirror was fetching"
+            raise Failure(Code.ERRNO, text, errno=errno.ESTALE, detail=MARK_GONE)
+        return Moment.of(self._tables, snapshot)
+
+    def _read(self, request: Request) -> RowPage:
+        asked: ReadRows = request.message
+        mark = self._moment(asked.mark)
+        if not asked.base:
+            return reading.all_rows(self._tables, mark, asked.cursor, asked.end)
+        return reading.changed_rows(self._tables, self._moment(asked.base), mark, asked.cursor)
+
+    def _locate(self, request: Request) -> ChunkMap:
+        asked: LocateChunk = request.message
+        return chunkmap.describe_in(self._tables, self._moment(asked.mark).rows, *_place(asked))
+
+    # -- marks
+
+    async def _next(self, request: Request) -> Offer:
+        asked: NextMark = request.message
+        until = self._env.clock.monotonic() + WAIT_S
+        await self._keeper.in_turn(request, partial(self._confirm, asked.base))
+        settings = self._settings()
+        while not self._is_due(asked, settings):
+            if self._env.clock.monotonic() >= until:
+                is_current = self._raft.may_read() and not self._wants(asked, self._settings())
+                return Offer(is_current=is_current)
+            await self._env.clock.sleep(LOOK_S)
+            request.is_at_work()
+        return await self._keeper.in_turn(request, partial(self._offer, asked))
+
+    def _number_of(self, base: int) -> int:
+        """Return the snapshot number of the mirror's base. Raises CONFIG (M6)."""
+        site = self._keeper.site
+        if site.role == Role.MIRROR and not site.is_demoted:
+            raise refused("the other site is a mirror, too: promote one of the two")
+        if base and base not in dict(site.given):
+            raise refused(UNKNOWN)
+        return dict(site.given).get(base, 0)
+
+    async def _confirm(self, base: int) -> None:
+        """The mirror has that mark, so it will never name an earlier one."""
+        number, site = self._number_of(base), self._keeper.site
+        given = tuple(one for one in site.given if one[1] >= number)
+        await self._keeper.change(role=site.role or Role.SOURCE, given=given)
+        await self.drop_marks(besides=self.find(base))
+
+    async def drop_marks(self, besides: Record | None = None) -> None:
+        for number in records.marks(self._tables):
+            if besides is None or number != besides.number:
+                await self._keeper.commit(PutMark(number, None))
+
+    def _settings(self) -> bytes:
+        """Return a digest of what travels beside the rows."""
+        digest = hashlib.sha256(bytes([snapshots.catalog(self._tables).root_only]))
+        for at, value in self._tables.scan(QUOTAS):
+            quota = Quota.decode(key_number(at), value)
+            digest.update(
+                at + site_rows.encode_limits(quota.state, quota.files_max, quota.bytes_max)
+            )
+        return digest.digest()[:16]
+
+    def _wants(self, asked: NextMark, settings: bytes) -> bool:
+        """Whether the mirror lacks anything."""
+        site, base = self._keeper.site, self.find(asked.base)
+        if asked.compares or base is None or self._snapshot_after(asked):
+            return True
+        if site.landed and site.is_demoted:
+            return asked.base != site.landed.token
+        if site.landed and asked.base == site.landed.token:
+            return True  # this site was promoted, so that mark is no longer the last one
+        is_same = records.marks(self._tables)[base.number].settings == settings
+        return not is_same or reading.has_changed(self._tables, base.number)
+
+    def _is_due(self, asked: NextMark, settings: bytes) -> bool:
+        copied_bytes = (self._meter.copied_blocks - self._copied_then) * BLOCK_BYTES
+        gap_s = self._limits.mark_gap_s + copied_bytes / COPIED_PER_S
+        due_at = self._marked_at + min(gap_s, self._limits.mark_gap_max_s)
+        may_mark = self._keeper.site.is_demoted or self._env.clock.monotonic() >= due_at
+        return self._wants(asked, settings) and (may_mark or bool(self._snapshot_after(asked)))
+
+    def _snapshot_after(self, asked: NextMark) -> Record | None:
+        """Return the first snapshot that a person has taken since the base."""
+        number, found = self._number_of(asked.base), None
+        for record in snapshots.up_to(self._tables) if number and asked.takes_snapshots else ():
+            if record.number <= number:
+                break
+            found = record if record.shown and not record.every_s else found
+        return found
+
+    async def _offer(self, asked: NextMark) -> Offer:
+        site, snapshot = self._keeper.site, self._snapshot_after(asked)
+        if self._trash.shortage() is not None:
+            text = "the source has no free space, so it keeps no marks"
+            raise Failure(Code.ERRNO, text, errno=errno.ENOSPC)
+        last = site.landed if site.is_demoted and snapshot is None else None
+        token = last.token if last else self._keeper.token()
+        if snapshot is None:
+            snapshot = self.find(token) or await self.take_mark(token)
+        else:
+            await self._keeper.commit(PutMark(snapshot.number, self._marked(token)))
+        given = *(one for one in site.given if one[0] != token), (token, snapshot.number)
+        await self._keeper.change(given=given[-GIVEN_MAX:])
+        root_only = snapshots.catalog(self._tables).root_only
+        about = snapshot.taken_ns, snapshot.next_inode, root_only, snapshot.name, bool(last)
+        has_base = token != asked.base and self.find(asked.base) is not None
+        return Offer(Mark(token, *about), has_base, promotions=site.promotions)
+
+    def _marked(self, token: int) -> Marked:
+        return Marked(token, self._raft.lineage, self._settings())
+
+    async def take_mark(self, token: int) -> Record:
+        """Take a mark. Raises EBUSY."""
+        try:
+            return await self._snapshots.take_mark(self._marked(token))
+        finally:
+            self._marked_at = self._env.clock.monotonic()
+            self._copied_then = self._meter.copied_blocks
+
+    async def tidy(self) -> None:
+        """Remove marks that nobody will ask for, or that writers need the space of."""
+        site, reason = self._keeper.site, self._trash.shortage()
+        is_source = site.role == Role.SOURCE or site.is_demoted
+        if records.marks(self._tables) and (reason is not None or not is_source):
+            if reason is not None and is_source:
+                text = "%s: the mirror's marks are removed, so it will have to compare: %s"
+                log.warning(text, self._env.name, reason.text)
+                self._snapshots.note_evicted()
+            await self.drop_marks()
+
+
+def _place(asked: LocateChunk) -> tuple[int, int]:
+    if not 0 < asked.inode < 2**63 or not 0 <= asked.index < 2**62:
+        raise Failure(Code.BAD_MESSAGE, f"chunk {asked.index} of inode {asked.inode}")
+    return asked.inode, asked.index

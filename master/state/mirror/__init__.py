@@ -1,0 +1,7 @@
+"""The replicated state of mirroring, from level 7 on (`docs/internals/mirror.md`).
+
+commands   its commands of the log
+records    the site's role, its marks, staged rows and the map of chunks: formats and look-ups
+staging    keeps the rows and chunks of a round
+landing    moves them into the file system
+"""
