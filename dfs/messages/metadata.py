@@ -91,7 +91,6 @@ class Registered(Message, tag=62):
     use_report_s: float = 0.0  # how often to send `classes.ReportUse`; 0: never
     # 0, unless the cluster is a mirror. Then it is read-only, and gateways serve until that time.
     serves_until_ns: int = 0
-    promotions: int = 0  # forced ones: after each, a data version may stand for other bytes
 
 
 class ReportAccess(Message, tag=75):

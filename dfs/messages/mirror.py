@@ -14,6 +14,7 @@ from dfs.rpc.codec import Message
 TOO_EARLY = "mirroring begins when all masters and chunkservers run dfs 0.8.0; see `dfs status`"
 MARK_GONE = "mark gone"  # as `detail`: the source has removed the mark, so begin another round
 PRESENT = 0  # as a mark's token: the rows as they are now
+NO_LINEAGE = -1  # of a mirror whose rows may have changed since they landed
 LAG_ALERT_S = 1800.0
 
 Row = tuple[bytes, bytes | None]  # position and value, see `dfs.namespace.site_rows`
@@ -78,6 +79,7 @@ class Round(Message, tag=612):
     cursor: Cursor | None = Cursor()
     depth: Depth = Depth.CHECKSUMS
     repairs: bool = False
+    lineage: int = 0  # of the mirror's masters when it began; the leader fills it in
 
 
 class DueSnapshot(Message, tag=613):
@@ -114,9 +116,10 @@ class Site(Message, tag=615):
     promotions: int = 0  # forced ones, here and at the sources of this site
     # Of a source: token and snapshot number of the marks that its mirror may have.
     given: tuple[tuple[int, int], ...] = ()
+    other: int = 0  # the id of its mirror; and of a mirror, that of its source
     # Of a mirror:
     landed: Mark | None = None
-    lineage: int = 0  # of the masters when it landed: a recovery changes rows
+    lineage: int = 0  # of its round; the rows are those of `landed` only while the masters have it
     current_ns: int = 0  # it has all that the source had then
     is_demoted: bool = False  # `landed` is its own last mark, which it offers to the other site
     is_paused: bool = False
@@ -222,9 +225,10 @@ class NextMark(Message, tag=625):
     """The mirror has the mark `base` (0: none), and wants a later one. Answers `Offer`.
 
     The source removes all other marks. `compares`: it wants one even if nothing has changed.
-    Raises CONFIG if this is no source, or does not know `base`.
+    Raises CONFIG if this is no source, has another `mirror`, or does not know `base`.
     """
 
+    mirror: int
     base: int
     compares: bool = False
     takes_snapshots: bool = True
@@ -236,6 +240,7 @@ class Offer(Message, tag=626):
     mark: Mark | None = None
     has_base: bool = False
     is_current: bool = False
+    source: int = 0  # its id
     promotions: int = 0
 
 
@@ -273,6 +278,7 @@ class BeginRound(Message, tag=630):
     """Give up the present round, and begin one with the next number. Answers `MirrorStatus`."""
 
     round: Round
+    source: int
     promotions: int = 0
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -74,7 +75,7 @@ class Extents:
         self._clock, self._leader = shared.env.clock, shared.leader
         self._memory = ByteBudget(MEMORY_BYTES, lambda: None)
         self._pieces = trio.CapacityLimiter(PIECES_AT_ONCE)
-        self._unreadable_since: float | None = None
+        self._patience_s = UNREADABLE_S
         self.pending_bytes = 0
         self.problem = ""  # that it waits for
 
@@ -93,6 +94,7 @@ class Extents:
         await for_each(by_chunk.values(), stage_all, min(len(by_chunk), CHUNKS_AT_ONCE))
 
     async def _stage(self, at: bytes, value: bytes) -> None:
+        since = math.inf  # it has been unreadable
         while True:
             plan = await self._leader.call(PlanExtent(self._round.number, at, value), ExtentPlan)
             if plan.is_staged:
@@ -105,24 +107,23 @@ class Extents:
             except Failure as failure:
                 if failure.code is not Code.CORRUPT:
                     raise
-                if await self._gives_up(at, value, plan, failure):
+                if plan.is_unchanged and not self._round.base:
+                    return  # the mirror has the last good copy
+                self.problem = f"the source cannot read a chunk: {failure.message}"
+                since = min(since, self._clock.monotonic())
+                if self._clock.monotonic() >= since + self._patience_s:
+                    await self._give_up(at, value)
                     return
             await self._clock.sleep(AGAIN_S)
 
-    async def _gives_up(self, at: bytes, value: bytes, plan: ExtentPlan, why: Failure) -> bool:
-        """The source cannot read the chunk. Returns whether that is settled."""
-        if plan.is_unchanged and not self._round.base:
-            return True  # the mirror has the last good copy
-        self.problem = f"the source cannot read a chunk: {why.message}"
-        self._unreadable_since = self._unreadable_since or self._clock.monotonic()
-        if self._clock.monotonic() < self._unreadable_since + UNREADABLE_S:
-            return False
+    async def _give_up(self, at: bytes, value: bytes) -> None:
+        """Stage a chunk as lost. There may be thousands, so the others get less time."""
+        self._patience_s = UNREADABLE_S / 10
         log.error("%s: %s; it is lost here, too", self._shared.env.name, self.problem)
         await self._on_loss()
         target = await self._shared.places.get(())
         new = NewChunk(tuple(one.server for one in target.replicas), target.wanted, True)
         await self._commit(StageExtent(self._round.number, at, value, target.handle, new, True))
-        return True
 
     async def _commit(self, message: StageExtent) -> None:
         await self._leader.call(message, Done)

@@ -118,9 +118,9 @@ class LinkEnd:
         problem = (
             self._link_problem or (transfer and transfer.extents.problem) or self._pull_problem
         )
-        about = (peer.role, peer.lag_s) if peer else (None, 0.0)
+        role, lag_s = (peer.role, peer.lag_s) if peer else (None, 0.0)
         amounts = (transfer.extents.pending_bytes, transfer.copied_bytes) if transfer else (0, 0)
-        return LinkReport(self._link.peer, problem, *about, *amounts)
+        return LinkReport(self._link.peer, problem, role, lag_s, *amounts)
 
     async def pull(self) -> None:
         """Take a mirror's steps, while this is one and the other site answers."""
@@ -137,7 +137,7 @@ class LinkEnd:
                         raise Failure(Code.BAD_MESSAGE, site.refusal)
                     else:
                         await self._puller.step(status)
-                        self._pull_problem = site.refusal
+                        self._pull_problem = site.refusal or self._puller.problem
                 except Failure as failure:
                     self._pull_problem = failure.message
                     is_nonsense = failure.code is Code.BAD_MESSAGE

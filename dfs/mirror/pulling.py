@@ -74,6 +74,7 @@ class Puller:
         self._clock, self._leader = shared.env.clock, shared.leader
         self._listed_at = -math.inf
         self.transfer: Transfer | None = None
+        self.problem = ""  # of the verification
 
     async def step(self, status: MirrorStatus) -> None:
         """Go on with the present round, or begin the next. Raises Failure."""
@@ -96,23 +97,21 @@ class Puller:
 
     async def _ask_for_mark(self, status: MirrorStatus) -> None:
         site, base = status.site, status.site.landed.token if status.site.landed else 0
-        question = NextMark(base, status.must_compare, status.received < RECEIVED_MAX)
+        question = NextMark(site.id, base, status.must_compare, status.received < RECEIVED_MAX)
         offer = await self._link.ask(question, Offer)
         if offer.mark is not None:
             base *= offer.has_base and not status.must_compare
             round = Round(site.rounds + 1, offer.mark, base, status.now_ns)
-            await self._begin(round, offer.promotions)
+            await self._begin(BeginRound(round, offer.source, offer.promotions))
         if status.received and self._clock.monotonic() >= self._listed_at + LIST_EVERY_S:
             self._listed_at, there = self._clock.monotonic(), (await self._lists()).snapshots
             await self._leader.call(NoteCurrent(question.base, 0, there), Done)
         if offer.mark is None and offer.is_current:
             await self._leader.call(NoteCurrent(base, status.now_ns), Done)
 
-    async def _begin(self, round: Round, promotions: int = 0) -> None:
+    async def _begin(self, message: BeginRound) -> None:
         with ignoring(errno.ESTALE):  # an operator or another process has come first
-            await self._leader.ask(
-                lambda: BeginRound(round, promotions), MirrorStatus, may_last=True
-            )
+            await self._leader.ask(lambda: message, MirrorStatus, may_last=True)
 
     async def _transfer(self, round: Round) -> None:
         self.transfer = Transfer(self._shared, self._link, await self._classes(), round)
@@ -136,12 +135,16 @@ class Puller:
             if status.now_ns < site.verification.ended_ns + every_s * NS:
                 return False
             site = (await self._leader.call(Verify(Depth.CHECKSUMS), MirrorStatus)).site
-        with ignoring(errno.ESTALE):  # the source has removed the mark; the next one will do
-            if await self._differs(site, mark):
-                depth = site.verification.depth
-                await self._begin(Round(site.rounds + 1, mark, 0, 0, depth=depth, repairs=True))
-                return True
-        return False
+        try:
+            self.problem, differs = "", await self._differs(site, mark)
+        except Failure as failure:  # rounds go on, and the next mark may do better
+            is_gone = failure.detail == MARK_GONE
+            self.problem = "" if is_gone else f"the verification fails: {failure.message}"
+            return False
+        if differs:
+            round = Round(site.rounds + 1, mark, 0, 0, depth=site.verification.depth, repairs=True)
+            await self._begin(BeginRound(round, site.other))
+        return differs
 
     async def _differs(self, site: Site, mark: Mark) -> bool:
         at, depth = site.verification.at, site.verification.depth

@@ -6,6 +6,7 @@ functions, and without their own handles. So equal hashes mean equal rows and eq
 
 from __future__ import annotations
 
+import errno
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
@@ -51,7 +52,12 @@ class _Locations(ChunkLocations):
 
     async def _fetch(self, index: int, count: int) -> None:
         question = LocateChunk(self._mark, self.inode, index)
-        self._take(await self._shared.leader.call(question, ChunkMap), index, 1)
+        try:
+            self._take(await self._shared.leader.call(question, ChunkMap), index, 1)
+        except Failure as failure:
+            if failure.code is Code.ERRNO and failure.errno == errno.EIO:  # the map has lost it
+                raise Failure(Code.CORRUPT, failure.message) from None
+            raise
 
 
 class StoredChunk:

@@ -2,8 +2,8 @@
 
 A row's *position* is its inode (64 bits), the number of its table in `ROW_TABLES` (one byte), and
 the rest of its key. So all rows of an inode are together, and its own comes first. The limits of a
-directory's quota travel as a row of the table `LIMITS`: the byte of the format, 1, then the state
-(8 bits), and the most files and bytes (64 bits each).
+directory's quota travel as a row of the table `LIMITS`, 254: the byte of the format, 1, then the
+state (8 bits), and the most files and bytes (64 bits each).
 
 Each site has its own access times, `clones`, handles and birth time of the root. The *common* form
 of an inode has zeros there. All functions are pure.
@@ -43,10 +43,10 @@ from dfs.namespace.tables import (
 )
 
 LIMITS = "limits"
-TABLES = (*ROW_TABLES, LIMITS)
 END = b"\xff"  # follows all positions
 COUNT_END = 2**62  # a counter must be able to rise
-_CODES = {table: bytes([code]) for code, table in enumerate(TABLES)}
+_TABLES = {**dict(enumerate(ROW_TABLES)), 254: LIMITS}
+_CODES = {table: bytes([code]) for code, table in _TABLES.items()}
 _LIMITS = struct.Struct(">BBQQ")
 _TYPES = (
     *(stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK),
@@ -59,7 +59,7 @@ def position(table: str, row_key: bytes) -> bytes:
 
 
 def table_of(at: bytes) -> str:
-    return TABLES[at[8]]
+    return _TABLES[at[8]]
 
 
 def key_of(at: bytes) -> bytes:
@@ -107,7 +107,7 @@ def check(at: bytes, value: bytes | None) -> None:
         inode, table, rest = key_number(at), table_of(at), at[9:]
         is_possible = 0 < inode < INODE_END and _is_key(table, rest)
         is_possible = is_possible and (value is None or _is_value(table, inode, value))
-    except (Failure, IndexError, struct.error):
+    except (Failure, LookupError, struct.error):
         is_possible = False
     if not is_possible or (at == position(INODES, key(ROOT_INODE)) and value is None):
         raise Failure(Code.BAD_MESSAGE, f"the row at {at[:40].hex()} is impossible")

@@ -26,7 +26,7 @@ ROWS_AT_ONCE = 500
 def landed(tables: Tables) -> Generator[Event, None, Tables]:
     """Return the state as it is once the present landing has ended. The rest lands in memory."""
     with suppress(Unreadable):  # the checks report it
-        if decoded(lambda _: records.site_of(tables), b"").is_landing:
+        if records.is_landing(tables):
             tables = Scratch(tables)
         while decoded(lambda _: records.site_of(tables), b"").is_landing:
             decoded(lambda _: _land_some(tables), b"")

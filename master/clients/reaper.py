@@ -24,7 +24,7 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ReapOrphans
-from master.state.mirror.records import site_of
+from master.state.mirror.records import is_landing
 from master.state.past import is_named
 from master.state.recovery import recovering
 
@@ -77,7 +77,7 @@ class Reaper:
         try:
             self._expire_sessions()
             self._leases.note_silent()
-            is_whole = recovering(self._tables) is None and not site_of(self._tables).is_landing
+            is_whole = recovering(self._tables) is None and not is_landing(self._tables)
             return is_whole and await self._reap()
         except Failure as error:
             log.info("%s: housekeeping postponed: %s", self._env.name, error)

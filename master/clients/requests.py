@@ -28,7 +28,6 @@ from dfs.messages.metadata import (
     SessionOpened,
     StatFs,
 )
-from dfs.messages.mirror import Role
 from dfs.messages.rows import Recall
 from dfs.namespace import queries as namespace
 from dfs.rpc import Connection, Handlers, Request
@@ -44,7 +43,7 @@ from master.shared import Shared
 from master.state import queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
-from master.state.mirror.records import site_of
+from master.state.mirror import records as mirror
 
 log = logging.getLogger(__name__)
 
@@ -162,16 +161,16 @@ class Clients:
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
-        more = True, self.use_report_s(), *self._as_site()
+        more = True, self.use_report_s(), self._serves_until_ns()
         return Registered(introduced, holds, ttl_s, *about, *pause, *more)
 
-    def _as_site(self) -> tuple[int, int]:
-        """Return `serves_until_ns` and `promotions`. A damaged record must not end all sessions."""
-        with ignoring(Code.DISK):
-            site = site_of(self._tables)
-            until_ns = site.current_ns + site.serve_for_s * 10**9 if site.landed else 1
-            return until_ns if site.role == Role.MIRROR else 0, site.promotions
-        return 0, 0
+    def _serves_until_ns(self) -> int:
+        if not mirror.is_mirror(self._tables):
+            return 0
+        with ignoring(Code.DISK):  # a damaged record must not end all sessions
+            if (site := mirror.site_of(self._tables)).landed is not None:
+                return site.current_ns + site.serve_for_s * 10**9
+        return 1
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

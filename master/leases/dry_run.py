@@ -33,7 +33,6 @@ from dfs.runtime.write_ahead_log import merged
 from master.state import feed, snapshots, trash
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
-from master.state.mirror.records import site_of
 from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
@@ -98,7 +97,6 @@ def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
     if feed.find(tables) is not None and not feed.are_new_files(tables, command.operations):
         return False
     Transaction(Scratch(tables), 0).find_session(command.session)
-    site_of(tables)
     catalog = snapshots.catalog(tables)
     least_inode = catalog.next_inode if catalog.newest else 0  # lower ones are in a snapshot
     if least_inode and any(inode < least_inode for one in operations for inode in named(one)):

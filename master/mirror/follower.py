@@ -18,9 +18,10 @@ from typing import Any
 import trio
 from msgspec.structs import replace
 
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.common import Done
 from dfs.messages.mirror import (
+    NO_LINEAGE,
     BeginRound,
     Depth,
     DropRound,
@@ -39,13 +40,12 @@ from dfs.messages.mirror import (
     Verification,
 )
 from dfs.namespace import site_rows
-from dfs.namespace.records import TIME_MAX_NS, Extent, key_number
+from dfs.namespace.records import Extent, key_number
 from dfs.namespace.snapshot_inodes import INODE_END
-from dfs.namespace.tables import CONTENTS, INODES
+from dfs.namespace.tables import INODES
 from dfs.rpc import Handlers, Request
 from master.clients.disk_space import DiskSpace
 from master.history.snapshots.service import SnapshotService
-from master.history.snapshots.taking import accepted
 from master.leases.leases import Leases
 from master.mirror.site import SiteKeeper, status_of
 from master.mirror.validation import Validation
@@ -60,6 +60,7 @@ log = logging.getLogger(__name__)
 
 ROWS_AT_ONCE = 500  # that are validated or landed before others are served
 NEXT_INODE_END = INODE_END // 2  # a source cannot use up the numbers that a promotion needs
+KEPT_BEFORE_MAX = 100  # snapshots before losses and repairs; only people remove them
 NS = 10**9
 
 
@@ -99,15 +100,21 @@ class Follower:
     # -- rounds
 
     async def _begin(self, message: BeginRound) -> MirrorStatus:
-        site, round = self._keeper.site, message.round
+        site, round = self._keeper.site, replace(message.round, lineage=self._raft.lineage)
         mark, landed = round.mark, site.landed.token if site.landed else 0
         if site.round is None or replace(site.round, cursor=round.cursor) != round:
-            if round.number != site.rounds + 1 or round.base not in (0, landed) or site.due:
+            bases = (0, landed) if site.lineage == round.lineage else (0,)
+            if round.number != site.rounds + 1 or round.base not in bases or site.due:
                 raise _over("the mirror's state has changed since it asked for a mark")
             if not _is_possible(mark) or not 0 <= message.promotions < 2**32:
                 raise Failure(Code.BAD_MESSAGE, "the other site has sent an impossible mark")
-            promotions = max(site.promotions, message.promotions)
-            await self._keeper.change(round=round, rounds=round.number, promotions=promotions)
+            await self._keeper.change(
+                round=round,
+                rounds=round.number,
+                other=message.source,
+                epoch=site.epoch + (message.source != site.other),
+                promotions=max(site.promotions, message.promotions),
+            )
         return status_of(self._shared)
 
     async def _drop(self, message: DropRound) -> Done:
@@ -126,9 +133,9 @@ class Follower:
         copy = records.copy_of(tables, site.epoch, Extent.decode(asked.value))
         former = tables.get(SETTINGS, records.staged_key(round, at[:8] + records.FORMER))
         for inode in (key_number(at), *([decode_number(former)] if former else [])):
-            if past.is_named(tables, inode):
+            with ignoring(errno.ENOENT, errno.EIO):  # its chunk is not in the map
                 found = chunkmap.describe_in(tables, tables, inode, site_rows.index_of(at)).chunks
-                if found:
+                if found and past.is_named(tables, inode):
                     row = staging.staged_row(tables, round, site_rows.position(INODES, at[:8]))
                     return ExtentPlan(False, copy, inode, found[0], row is None)
         return ExtentPlan(copy=copy)
@@ -136,16 +143,11 @@ class Follower:
     async def _stage(self, request: Request) -> Done:
         message: StageRows | StageExtent = request.message
         staging.staging(self._tables, message.round)
-        rows = message.rows if isinstance(message, StageRows) else ()
+        rows = message.rows if isinstance(message, StageRows) else ((message.at, message.value),)
         for at, value in rows:
             site_rows.check(at, value)
-        has_contents = any(value and site_rows.table_of(at) == CONTENTS for at, value in rows)
         if not self._disk_space.has_for_names():
-            raise Failure(
-                Code.ERRNO, "the disks of the mirror's masters are full", errno=errno.ENOSPC
-            )
-        if has_contents and not self._disk_space.has_for_contents():
-            text = "the mirror's masters have no space for small files: see `limits.contents_bytes`"
+            text = "the disks of the mirror's masters are full"
             raise Failure(Code.ERRNO, text, errno=errno.ENOSPC)
         await self._keeper.commit(message)
         return Done()
@@ -163,7 +165,13 @@ class Follower:
             await self._keeper.change(round=round, due=due, lost_chunks=lost_chunks)
         return Done()
 
-    def _due(self, stem: str, token: int) -> DueSnapshot:
+    def _due(self, stem: str, token: int) -> DueSnapshot | None:
+        """Return a snapshot to take before a landing, unless a source has caused too many."""
+        names = self._tables.scan(
+            SETTINGS, snapshots.BY_NAME + b"before-", snapshots.BY_NAME + b"before."
+        )
+        if next(islice(names, KEPT_BEFORE_MAX, None), None) is not None:
+            return None
         return DueSnapshot(stem.encode() + b"-" + self._snapshots.name_for_now(), token)
 
     async def _note_current(self, message: NoteCurrent) -> Done:
@@ -202,6 +210,8 @@ class Follower:
             await self._land_rest()
         elif site.due is not None:
             await self.take_due(site.due)
+        elif site.round is not None and site.round.lineage != self._raft.lineage:
+            await self._keeper.change(round=None)  # a recovery has changed the rows
         elif site.round is not None and site.round.cursor is None:
             await self._land(site.round)
         else:
@@ -222,8 +232,8 @@ class Follower:
             if failure.code is not Code.BAD_MESSAGE:
                 raise
             text = f"the source's rows are no sound file system, since {failure.message}."
-            text += " Run `dfs fsck` at the source, or `dfs mirror verify` here"
-            await self._keeper.change(round=None, refusal=text)
+            text += " Run `dfs fsck` at both sites"
+            await self._keeper.change(round=None, refusal=text, lineage=NO_LINEAGE)
             return
         verification = self._keeper.site.verification
         if round.repairs and verification.repaired != len(inodes):
@@ -237,11 +247,7 @@ class Follower:
             with self._leases.withholding():
                 await self._leases.until_reported()
                 await self._leases.clear([one for one in inodes if self._leases.table.holders(one)])
-                self._leases.check_leading()
-                begun = self._raft.submit(BeginLanding(round.number, self._raft.lineage))
-                first = self._raft.submit(LandRows(ROWS_AT_ONCE))  # a small round is one entry
-                accepted(await begun.wait())
-                accepted(await first.wait())
+                await self._keeper.commit(BeginLanding(round.number, ROWS_AT_ONCE))
             await self._land_rest()
 
     async def _validate(self, round: Round) -> list[int]:
@@ -290,7 +296,7 @@ class Follower:
 def _is_possible(mark: Mark) -> bool:
     has_numbers = 0 < mark.token < 2**62 and 0 < mark.next_inode < NEXT_INODE_END
     has_name = not mark.name or site_rows.is_name(mark.name)
-    return has_numbers and has_name and 0 < mark.taken_ns <= TIME_MAX_NS
+    return has_numbers and has_name and 0 < mark.taken_ns < 2**62
 
 
 def _over(text: str) -> Failure:

@@ -32,6 +32,7 @@ from dfs.messages.mirror import (
     Verify,
 )
 from dfs.messages.snapshots import Schedule, SetSchedule
+from dfs.namespace.records import TIME_MAX_NS
 from dfs.rpc import Handlers, Request
 from master.history.snapshots.service import SnapshotService
 from master.leases.leases import Leases
@@ -83,8 +84,8 @@ class Roles:
         await self._keeper.in_turn(request, partial(work, request.message))
         return status_of(self._shared)
 
-    async def _make_read_only(self, check: Callable[[], None], **fields: Any) -> None:
-        """Become a mirror, once no client owns anything. `check` may still refuse then."""
+    async def _make_read_only(self, *, only_empty: bool = False, **fields: Any) -> None:
+        """Become a mirror, once no client owns anything."""
         leases, site = self._leases, self._keeper.site
         with leases.withholding(only_ownership=True):
             with self._env.clock.move_on_after(RELEASE_S) as scope:
@@ -94,7 +95,8 @@ class Roles:
             if scope.cancelled_caught:
                 text = "a client cannot write out its data, so nothing was changed"
                 raise Failure(Code.ERRNO, f"{text}: see `dfs status`", errno=errno.EBUSY)
-            check()
+            if only_empty:
+                self._must_be_empty()
             times = {
                 "keep_s": site.keep_s or KEEP_S,
                 "serve_for_s": site.serve_for_s or SERVE_FOR_S,
@@ -103,6 +105,7 @@ class Roles:
                 role=Role.MIRROR,
                 lineage=self._raft.lineage,
                 epoch=site.epoch + 1,
+                current_ns=self._raft.clock.now_ns(),
                 round=None,
                 refusal="",
                 verification=Verification(ended_ns=self._raft.clock.now_ns()),
@@ -126,19 +129,33 @@ class Roles:
         if site.role == Role.MIRROR and (is_repeated or not message.set_aside):
             await self._keeper.change(**settings)
         else:
-            check = (lambda: None) if message.set_aside else self._must_be_empty
-            check()
+            if not message.set_aside:
+                self._must_be_empty()
             await self._keep_own_snapshots()
             due = await self._set_aside(message.set_aside) if message.set_aside else None
-            anew = {"landed": None, "is_demoted": False, "given": (), "due": due, "lost_chunks": 0}
-            current_ns = self._raft.clock.now_ns()
-            await self._make_read_only(check, current_ns=current_ns, **anew, **settings)
+            anew = {
+                "landed": None,
+                "is_demoted": False,
+                "given": (),
+                "other": 0,
+                "due": due,
+                "lost_chunks": 0,
+            }
+            await self._make_read_only(only_empty=not message.set_aside, **anew, **settings)
             log.warning("%s: this cluster is a read-only mirror now", self._env.name)
-            for session in queries.sessions(self._tables):  # inode numbers will mean other files
-                if session != message.session:
-                    self._leases.drop(session)
+            if due is None and queries.counts(self._tables).inodes > 1:  # made at the last moment
+                await self._keeper.change(due=await self._set_aside(self._keeper.token()))
+        if (site := self._keeper.site).landed is None:
+            self._end_sessions(site.current_ns if is_repeated else TIME_MAX_NS, message.session)
         if (due := self._keeper.site.due) is not None:
             await self._follower.take_due(due)
+
+    def _end_sessions(self, begun_by_ns: int, besides: int) -> None:
+        """Inode numbers that they know, or have reserved, will mean other files."""
+        for number in queries.sessions(self._tables):
+            session = queries.session(self._tables, number)
+            if session and session.begun_ns <= begun_by_ns and number != besides:
+                self._leases.drop(number)
 
     def _must_be_empty(self) -> None:
         if queries.counts(self._tables).inodes > 1:
@@ -162,9 +179,8 @@ class Roles:
             what = "is a mirror already" if site.role else "has no mirror that could take over"
             raise refused(f"this cluster {what}: see `dfs mirror status`")
         await self._keep_own_snapshots()
-        now_ns = self._raft.clock.now_ns()
-        last = Mark(self._keeper.token(), now_ns, 0)
-        await self._make_read_only(lambda: None, landed=last, is_demoted=True, current_ns=now_ns)
+        last = Mark(self._keeper.token(), self._raft.clock.now_ns(), 0)
+        await self._make_read_only(landed=last, is_demoted=True)
         log.warning("%s: this cluster is demoted, and read-only now", self._env.name)
 
     async def _promote(self, message: Promote) -> None:
@@ -180,8 +196,11 @@ class Roles:
             if site.is_demoted:
                 text = "this site was demoted. Run `dfs mirror promote` at the other one"
             raise refused(f"{text}, or add --force if that site is lost")
+        if (site.lost_chunks or site.verification.differs) and not message.force:
+            text = "the mirror lacks data, see `dfs mirror status`. Run `dfs mirror verify`"
+            raise refused(f"{text}, or add --force if the source lacks it, too")
         if site.due is not None:
-            with ignoring(errno.EBUSY):  # a disaster does not wait for a snapshot
+            with ignoring(Code.ERRNO):  # a disaster does not wait for a snapshot
                 await self._follower.take_due(site.due)
         given = site.given if site.is_demoted else ()  # a demotion is taken back
         if last is not None:
@@ -195,6 +214,7 @@ class Roles:
             role=Role.SOURCE,
             promotions=site.promotions + (last is None),
             given=given,
+            other=site.other if given else 0,
             is_demoted=False,
             is_paused=False,
             round=None,
@@ -227,5 +247,5 @@ class Roles:
         if self._keeper.site.role == Role.MIRROR:
             raise refused("this cluster is a mirror: `dfs mirror promote` makes it writable first")
         if self._keeper.site.role == Role.SOURCE:
-            await self._keeper.change(role=Role.NONE, given=(), landed=None)
+            await self._keeper.change(role=Role.NONE, given=(), other=0, landed=None)
         await self._source.drop_marks()

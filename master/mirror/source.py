@@ -105,7 +105,7 @@ class Source:
     async def _next(self, request: Request) -> Offer:
         asked: NextMark = request.message
         until = self._env.clock.monotonic() + WAIT_S
-        await self._keeper.in_turn(request, partial(self._confirm, asked.base))
+        await self._keeper.in_turn(request, partial(self._confirm, asked))
         settings = self._settings()
         while not self._is_due(asked, settings):
             if self._env.clock.monotonic() >= until:
@@ -124,11 +124,14 @@ class Source:
             raise refused(UNKNOWN)
         return dict(site.given).get(base, 0)
 
-    async def _confirm(self, base: int) -> None:
-        """The mirror has that mark, so it will never name an earlier one."""
-        number, site = self._number_of(base), self._keeper.site
+    async def _confirm(self, asked: NextMark) -> None:
+        """The mirror has its base, so it will never name an earlier mark."""
+        base, number, site = asked.base, self._number_of(asked.base), self._keeper.site
+        if site.other not in (0, asked.mirror):
+            text = "the source has another mirror. If that one is gone, run `dfs mirror end` at the"
+            raise refused(f"{text} source")
         given = tuple(one for one in site.given if one[1] >= number)
-        await self._keeper.change(role=site.role or Role.SOURCE, given=given)
+        await self._keeper.change(role=site.role or Role.SOURCE, given=given, other=asked.mirror)
         await self.drop_marks(besides=self.find(base))
 
     async def drop_marks(self, besides: Record | None = None) -> None:
@@ -185,12 +188,13 @@ class Source:
             snapshot = self.find(token) or await self.take_mark(token)
         else:
             await self._keeper.commit(PutMark(snapshot.number, self._marked(token)))
-        given = *(one for one in site.given if one[0] != token), (token, snapshot.number)
-        await self._keeper.change(given=given[-GIVEN_MAX:])
+        base = [one for one in site.given if one[0] == asked.base != token]
+        later = [one for one in site.given if one[0] not in (asked.base, token)]
+        await self._keeper.change(given=(*base, *later[-GIVEN_MAX:], (token, snapshot.number)))
         root_only = snapshots.catalog(self._tables).root_only
         about = snapshot.taken_ns, snapshot.next_inode, root_only, snapshot.name, bool(last)
         has_base = token != asked.base and self.find(asked.base) is not None
-        return Offer(Mark(token, *about), has_base, promotions=site.promotions)
+        return Offer(Mark(token, *about), has_base, False, site.id, site.promotions)
 
     def _marked(self, token: int) -> Marked:
         return Marked(token, self._raft.lineage, self._settings())

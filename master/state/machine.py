@@ -229,10 +229,9 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
 }
 # What has to be true of a mirror before some commands. Operations are refused one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {
-    **dict.fromkeys((RestoreName, pack_commands.PassOnIdle), mirror.must_be_writable),
-    **dict.fromkeys(
-        (TakeSnapshot, ReapOrphans, MendRecords, AdjustInode, AttachInode), mirror.must_be_whole
-    ),
+    **dict.fromkeys((RestoreName, AttachInode, pack_commands.PassOnIdle), mirror.must_be_writable),
+    **dict.fromkeys((TakeSnapshot, ReapOrphans), mirror.must_be_whole),
+    **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
 }
 
 

@@ -211,18 +211,27 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     if counters.next_inode >= snapshot_inodes.INODE_END:
         raise refusal(errno.EOVERFLOW, "inode numbers have become too high for snapshots")
     before = catalog(tables)
-    number = before.last + 1
+    number, last = before.last + 1, by_number(tables, before.last)
+    if not command.name and last is not None and not last.name:
+        number = last.number + snapshot_inodes.SLOTS  # marks are many, and must not use up slots
     while by_slot(tables, slot_for(number)) is not None:
         number += 1
     borders = counters.next_inode, counters.next_handle
     about = command.every_s, command.token, False, command.name
-    record = Record._make((number, command.taken_ns or transaction.now_ns, *borders, *about))
+    record = Record._make((number, _time_of(transaction, command), *borders, *about))
     _put(tables, record)
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
         tables.put(SETTINGS, CURSORS + key(number), cursor)
     return record.to_message(tables)
+
+
+def _time_of(transaction: Transaction, command: TakeSnapshot) -> int:
+    """At a mirror it is the time of the state. Otherwise it could show what a share does not."""
+    if command.name and not command.taken_ns and mirror.is_mirror(transaction.tables):
+        return min(mirror.site_of(transaction.tables).current_ns, transaction.now_ns)
+    return command.taken_ns or transaction.now_ns
 
 
 def _put(tables: Tables, record: Record) -> None:
@@ -258,11 +267,13 @@ def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:
         check_new(tables, command.name)
         if by_slot(tables, record.slot) is not None:
             raise refusal(errno.EEXIST, f"a snapshot in slot {record.slot}")
-    _put(tables, record._replace(shown=True, name=record.name or command.name))
+        _put(tables, record := record._replace(name=command.name))
+    tables.put(SETTINGS, _at(record.number), record._replace(shown=True).encode())
+    at_ns = transaction.now_ns if mirror.is_mirror(tables) else record.taken_ns
     for schedule in schedules(tables):
         if schedule.every_s == record.every_s:
             every_ns = schedule.every_s * 10**9
-            passed = max(0, (record.taken_ns - schedule.due_ns) // every_ns + 1)
+            passed = max(0, (at_ns - schedule.due_ns) // every_ns + 1)
             _put_schedule(tables, schedule, schedule.due_ns + passed * every_ns)
     return Done()
 

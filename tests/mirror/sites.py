@@ -17,11 +17,13 @@ from typing import Any
 import trio
 
 from dfs.client import Client
+from dfs.client.snapshots import create as create_snapshot
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Follow, GetMirror, MirrorStatus, Role, Site
 from dfs.messages.operations import Create, MakeDirectory
+from dfs.messages.snapshots import Schedule, SetSchedule
 from dfs.mirror import link, process
 from dfs.namespace.records import Extent, Inode, decode_entry, key, range_of
 from dfs.namespace.snapshot_inodes import SNAPSHOTS
@@ -79,8 +81,7 @@ class Landings:
     def __init__(self, world: World, taps: Taps) -> None:
         self._world = world
         self._marks: dict[int, Tree] = {}
-        self._seen: dict[object, tuple[int, int]] = {}
-        self.count = 0
+        self.count, self.is_strict = 0, True
         taps.around(StateMachine, "apply", self._apply)
 
     def _apply(self, apply: Callable[..., Any], machine: StateMachine, command: bytes) -> Any:
@@ -93,7 +94,7 @@ class Landings:
         if before.round and not site.round and site.landed == before.round.mark != before.landed:
             self.count += 1
             expected, found = self._marks.get(site.landed.token), tree_of(tables)
-            if expected is not None and found != expected:
+            if self.is_strict and expected is not None and found != expected:
                 wrong = [at for at in {*found, *expected} if found.get(at) != expected.get(at)]
                 text = f"{[(at, found.get(at), expected.get(at)) for at in sorted(wrong)[:3]]}"
                 self._world.fail(Violation("a mirror equals its mark", text))
@@ -155,9 +156,21 @@ class SimSite:
     async def status(self) -> MirrorStatus:
         return await self.ask(GetMirror())
 
-    async def problem(self) -> str:
-        report = (await self.status()).link
+    @property
+    def problem(self) -> str:
+        report = self.cluster.leading()._shared.meter.link
         return report.problem if report else ""
+
+    async def take_snapshot(self, name: bytes) -> None:
+        async with self.client("operator") as client:
+            await create_snapshot(client, name)
+
+    async def take_scheduled_snapshot(self) -> None:
+        """Make the hourly one due now."""
+        count, now_ns = len(self.snapshot_names()), self.cluster.leading().raft.clock.now_ns()
+        await self.ask(SetSchedule(Schedule(3600, 48, now_ns)))
+        while len(self.snapshot_names()) == count:
+            await self.world.clock.sleep(0.2)
 
     def snapshot_names(self) -> list[bytes]:
         return [one.name for one in snapshots.up_to(self.tables) if one.shown][::-1]
@@ -172,7 +185,7 @@ class Sites:
     """`a` begins as the source, and `b` as its mirror once it follows."""
 
     def __init__(self, world: World, directory: Path, taps: Taps, **sizes: Any) -> None:
-        self.world, self.clock, self.taps = world, world.clock, taps
+        self.world, self.clock, self.taps, self.directory = world, world.clock, taps, directory
         self.a = SimSite(world, directory, "a", "b", **sizes)
         self.b = SimSite(world, directory, "b", "a", **sizes)
         self.landings = Landings(world, taps)
@@ -188,13 +201,12 @@ class Sites:
         until_s = self.clock.monotonic() + timeout_s
         while not (self.a.cluster.leader() and self.b.cluster.leader() and holds()):
             if self.clock.monotonic() > until_s:
-                problems = await self.a.problem(), await self.b.problem()
+                problems = self.a.problem, self.b.problem
                 raise Violation("the mirror gets on", f"{problems}: {self.a.site}, {self.b.site}")
             await self.clock.sleep(0.25)
 
-    async def until_problem(self, site: SimSite, text: str) -> None:
-        meter = lambda: site.cluster.leading()._shared.meter  # noqa: E731
-        await self.until(lambda: meter().link and text in meter().link.problem)
+    async def until_problem(self, site: SimSite, text: str, timeout_s: float = 120) -> None:
+        await self.until(lambda: text in site.problem, timeout_s)
 
     async def until_current(self, timeout_s: float = 120) -> None:
         """Wait until the mirror has all that the source has now."""

@@ -65,6 +65,7 @@ class Knobs:
     pack_search_s: float = 1.0
     busy_hour_s: float = 3600.0
     quiet_s: float = 7 * 86_400.0
+    mark_gap_s: float = MasterLimits().mark_gap_s
     machines: int = 0  # among which the chunkservers are dealt out; 0: they name none
 
     def machine_of(self, server: int) -> str:
@@ -248,6 +249,7 @@ class SimCluster:
                 pack_interval_s=self.knobs.pack_interval_s,
                 pack_search_s=self.knobs.pack_search_s,
                 quiet_s=self.knobs.quiet_s,
+                mark_gap_s=self.knobs.mark_gap_s,
             ),
         )
 

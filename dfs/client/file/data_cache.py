@@ -155,8 +155,13 @@ class KnownFile:
         self.history.others_synced = not row.size_bytes
         self._locations.committed_bytes = row.size_bytes
         self._invalidate_all()
-        self.history.version = row.data_version
+        self.history.version = None if self._may_be_replaced(row) else row.data_version
         return False
+
+    def _may_be_replaced(self, row: Attributes) -> bool:
+        """A mirror's next round may bring other bytes of the same version. Only a recall tells."""
+        is_at_mirror = self._shared.sessions.serves_until_ns > 0 and not is_history(self.inode)
+        return is_at_mirror and row.nlink > 0 and not self._shared.leases.knows(self.inode)
 
     def invalidate_chunks(self) -> None:
         """The file's data is the same, but its chunks may be shared now."""

@@ -40,10 +40,10 @@ class PutReceived(Message, tag=643):
 
 
 class BeginLanding(Message, tag=644):
-    """The complete round with that number begins to land."""
+    """The complete round with that number begins to land, as by `LandRows`."""
 
     round: int
-    lineage: int
+    limit: int
 
 
 class LandRows(Message, tag=645):

@@ -50,8 +50,8 @@ def begin_landing(transaction: Transaction, command: BeginLanding) -> Done:
         raise refusal(errno.ESTALE, f"round {command.round} of the mirror cannot land")
     counters.next_inode = max(counters.next_inode, round.mark.next_inode)  # M9
     _unlink_quotas(tables)
-    records.put_site(tables, replace(site, is_landing=True, lineage=command.lineage))
-    return Done()
+    records.put_site(tables, replace(site, is_landing=True, lineage=round.lineage))
+    return land_rows(transaction, LandRows(command.limit))
 
 
 def land_rows(transaction: Transaction, command: LandRows) -> Done:

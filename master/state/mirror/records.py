@@ -4,7 +4,9 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 *position* is as in `dfs.namespace.site_rows`, and a *source* is # epoch, # handle at the source,
 and # the length of its pending truncation plus 1, or 0.
 
-    "mirror c"                        a `Site`, encoded as a message
+    "mirror c"                        a `Site`, encoded as a message without its last fields, as far
+                                      as they have their defaults; so are messages within it
+    "mirror f"                        only at a mirror: a byte, 1 while a round is landing, else 0
     "mirror k", # snapshot            a `Marked`, the same
     "mirror r", # snapshot            # when the source has removed this received one, or 0
     "mirror s", # round, position     a staged row; nothing: it is absent. Extents have own handles
@@ -21,19 +23,22 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterator
 
+import msgspec
+
 from dfs.errors import Code, Failure
-from dfs.messages.mirror import Role, Site
+from dfs.messages.mirror import NO_LINEAGE, Role, Site
 from dfs.namespace import site_rows
 from dfs.namespace.records import NUMBER_END, Extent, decode_blob, encode_blob, key, key_number
 from dfs.namespace.tables import EXTENTS, Readable
-from dfs.rpc.codec import encode
+from dfs.rpc.codec import Message
 from master.state.mirror.commands import Marked
 from master.state.records import decode_number, encode_number
 from master.state.storage_classes import decode_row
 from master.tables import SETTINGS, Tables
 
 SITE, MARKS, RECEIVED, STAGED = b"mirror c", b"mirror k", b"mirror r", b"mirror s"
-BY_SOURCE, BY_OWN = b"mirror m", b"mirror o"
+FLAG, BY_SOURCE, BY_OWN = b"mirror f", b"mirror m", b"mirror o"
+_WHOLE, _LANDING = encode_blob(b"\0"), encode_blob(b"\1")
 FORMER = b"\xff"  # in the place of a table's number
 _ALONE = Site()
 
@@ -44,11 +49,34 @@ def site_of(tables: Readable) -> Site:
 
 
 def put_site(tables: Tables, site: Site) -> None:
-    tables.put(SETTINGS, SITE, encode_blob(encode(site)))
+    tables.put(SETTINGS, SITE, stored_form(site))
+    if site.role == Role.MIRROR:
+        tables.put(SETTINGS, FLAG, _LANDING if site.is_landing else _WHOLE)
+    else:
+        tables.delete(SETTINGS, FLAG)
+
+
+def stored_form(message: Message) -> bytes:
+    """A release that adds a field stores the same bytes as this one, until it uses the field."""
+    return encode_blob(msgspec.msgpack.encode(_trimmed(message)))
+
+
+def _trimmed(value: object) -> object:
+    if not isinstance(value, Message):
+        return value
+    fields = list(msgspec.structs.fields(value))
+    while fields and getattr(value, fields[-1].name) == fields[-1].default:
+        fields.pop()
+    return [value.__struct_config__.tag, *(_trimmed(getattr(value, one.name)) for one in fields)]
 
 
 def is_mirror(tables: Readable) -> bool:
-    return site_of(tables).role == Role.MIRROR
+    """Every operation asks this, so it does not depend on the site's record."""
+    return tables.get(SETTINGS, FLAG) is not None
+
+
+def is_landing(tables: Readable) -> bool:
+    return tables.get(SETTINGS, FLAG) == _LANDING
 
 
 def read_only() -> Failure:
@@ -64,8 +92,15 @@ def must_be_writable(tables: Readable) -> None:
 
 def must_be_whole(tables: Readable) -> None:
     """Raise OVERLOADED while the rows are partly those of one mark and partly of another (M2)."""
-    if site_of(tables).is_landing:
+    if is_landing(tables):
         raise Failure(Code.OVERLOADED, "the mirror is applying changes of its source")
+
+
+def before_repair(tables: Tables) -> None:
+    """`dfs fsck` may change rows. Then a mirror has to compare, and what is staged may not fit."""
+    must_be_whole(tables)
+    if is_mirror(tables):
+        put_site(tables, msgspec.structs.replace(site_of(tables), lineage=NO_LINEAGE, round=None))
 
 
 # -- marks and received snapshots

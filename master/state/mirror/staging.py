@@ -1,8 +1,8 @@
 """Keeps the site's record and its marks, and stages the rows and chunks of a round.
 
 Staging changes no row of the file system, and no chunk that exists (M3). A row that the mirror has
-already is not kept, so all staged rows are changes. Each row is possible by itself;
-`master.mirror.validation` checks that they fit together.
+already is not kept, so all staged rows are changes. The leader has checked that each row is
+possible by itself, and `master.mirror.validation` checks that they fit together.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.site_rows import LIMITS
 from dfs.namespace.snapshot_inodes import INODE_END
 from dfs.namespace.tables import DENTRIES, EXTENTS, INODES
-from dfs.rpc.codec import encode
 from master.state import chunks, past, quota_use, references, snapshots, storage_classes
 from master.state.chunkmap import find_chunk
 from master.state.commands import DropSnapshot
@@ -60,7 +59,7 @@ def put_mark(transaction: Transaction, command: PutMark) -> Done:
     if snapshot is None:
         raise refusal(errno.ENOENT, f"snapshot {command.number}")
     if command.marked is not None:
-        value = encode_blob(encode(command.marked))
+        value = records.stored_form(command.marked)
         tables.put(SETTINGS, records.MARKS + key(snapshot.number), value)
         return Done()
     tables.delete(SETTINGS, records.MARKS + key(snapshot.number))
@@ -91,8 +90,9 @@ def own_row(tables: Tables, at: bytes) -> bytes | None:
     if not past.is_named(tables, number):
         return None
     if table == LIMITS:
-        quota = quota_use.find(tables, number)
-        return quota and site_rows.encode_limits(quota.state, quota.files_max, quota.bytes_max)
+        if (quota := quota_use.find(tables, number)) is None:
+            return None
+        return site_rows.encode_limits(quota.state, quota.files_max, quota.bytes_max)
     value = tables.get(table, site_rows.key_of(at))
     return site_rows.common(number, value) if value and table == INODES else value
 
@@ -114,7 +114,6 @@ def stage_rows(transaction: Transaction, command: StageRows) -> Done:
     tables = transaction.tables
     staging(tables, command.round)
     for at, value in command.rows:
-        site_rows.check(at, value)
         if value and site_rows.table_of(at) == INODES:
             storage_classes.must_exist(tables, Inode.decode(0, value).storage_class)
         elif value and site_rows.table_of(at) == EXTENTS:
@@ -135,7 +134,6 @@ def stage_extent(transaction: Transaction, command: StageExtent) -> Done:
     """See `StageExtent`. The first one at a position counts, so it can be repeated."""
     tables, at = transaction.tables, command.at
     site = staging(tables, command.round)
-    site_rows.check(at, command.value)
     row = row_after(tables, command.round, site_rows.position(INODES, at[:8]))
     if site_rows.table_of(at) != EXTENTS or row is None:
         raise Failure(Code.BAD_MESSAGE, f"the row at {at.hex()} is no extent of a file")
