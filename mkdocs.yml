@@ -44,6 +44,7 @@ nav:
       - operate/operations.md
       - operate/integrity.md
       - operate/metadata.md
+      - operate/mirror.md
       - operate/clients.md
       - operate/upgrading.md
       - operate/upgrading-f1cdf44.md
@@ -63,6 +64,7 @@ nav:
       - internals/locks.md
       - internals/clones.md
       - internals/packs.md
+      - internals/mirror.md
       - internals/drive.md
       - internals/raft.md
       - internals/simulation.md

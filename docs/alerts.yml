@@ -153,6 +153,25 @@ groups:
         annotations:
           summary: "A scheduled snapshot has been due for {{ $value }} s"
 
+  - name: dfs-mirror
+    rules:
+      - alert: DfsMirrorBehind
+        expr: min(dfs_mirror_lag_seconds) > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror is {{ $value }} s behind its source"
+      - alert: DfsMirrorSplit
+        expr: max(dfs_mirror_split) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Both sites are writable"
+      - alert: DfsMirrorLostChunks
+        expr: max(dfs_mirror_lost_chunks) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror lacks {{ $value }} chunks that its source cannot read"
+
   - name: dfs-disks
     rules:
       - alert: DfsDiskFailed

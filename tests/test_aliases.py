@@ -25,7 +25,15 @@ from tests.house import PACKAGES, ROOT
 RELEASE = "07e69c4f"
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # Releases, and how many of their names are missing: internals that later ones have redesigned.
-MISSING = {"5ecd03a9": 0, "af3eaa97": 0, RELEASE: 0, "3aaf5fb2": 3, "a64cc6b": 150, "f1cdf44": 469}
+MISSING = {
+    "5fc591af": 0,
+    "5ecd03a9": 0,
+    "af3eaa97": 0,
+    RELEASE: 0,
+    "3aaf5fb2": 3,
+    "a64cc6b": 150,
+    "f1cdf44": 469,
+}
 # Classes whose old fields do not suffice for today's work.
 REBUILT = {
     "dfs.s3.objects:New": "it is a `NewFile`, which needs the `Files` of its writer",

@@ -161,8 +161,8 @@ class Clients:
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
-        more = True, self.use_report_s(), self._serves_until_ns()
-        return Registered(introduced, holds, ttl_s, *about, *pause, *more)
+        report_s, until_ns = self.use_report_s(), self._serves_until_ns()
+        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, until_ns)
 
     def _serves_until_ns(self) -> int:
         if not mirror.is_mirror(self._tables):

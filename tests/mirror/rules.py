@@ -549,6 +549,8 @@ async def m8_a_verification_finds_and_repairs_differences(sites: Sites) -> None:
 )
 async def m9_both_sites_were_written_to(sites: Sites) -> None:
     sites.taps.replace(serving, "RANGE_WORK", 1)
+    async with sites.a.client() as client:
+        await write(client, b"short", DATA[:100_000])
     await mirrored(sites)
     sites.cut_link()
     async with sites.a.client("first") as client:
@@ -566,7 +568,7 @@ async def m9_both_sites_were_written_to(sites: Sites) -> None:
     await sites.must_be_equal()
     assert sites.link_bytes - before < 100 << 10
     base, present = [await sites.a.files(b".snapshots/" + one) for one in sites.a.snapshot_names()]
-    assert (len(base), len(present)) == (1, 4)
+    assert (len(base), len(present)) == (2, 5)
 
 
 @rule(cache_without_a_lease=skip(KnownFile, "_may_be_replaced"))
@@ -590,14 +592,14 @@ async def m9_other_bytes_of_the_same_version_replace_cached_ones(sites: Sites) -
 
 
 async def die_while_overwriting(sites: Sites, site: SimSite) -> None:
-    """A client changes the bytes of `file` on its replicas, and no row says so."""
+    """A client clears the last block of `short`, which no overlay borrows, and no row says so."""
 
     async def overwrite(_: object) -> None:
         async with site.client("dying") as client:
-            inode = await inode_at(client, b"file")
-            writer = ChunkWriter(client.shared, ChunkLocations(client.shared, inode, len(DATA)))
+            inode = await inode_at(client, b"short")
+            writer = ChunkWriter(client.shared, ChunkLocations(client.shared, inode, 100_000))
             await client.shared.rows.begin_write(inode)
-            await writer.clear(0, 3, 1, Clearing.ZEROS)
+            await writer.clear(0, 1, 1, Clearing.ZEROS)
             done.set()
             await trio.sleep_forever()
 
