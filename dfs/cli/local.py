@@ -137,30 +137,43 @@ def _greet(root: Root, state: State) -> None:
     for directory in state.mounts.values():
         output.line(f"mounted at {directory}")
     if state.s3:
-        from dfs.local import gateway
-
-        access_key, secret_key = gateway.first_key(root)
-        output.line("S3 for programs that know Amazon's, with this address and key:")
-        address = f"http://{state.address(gateway.MEMBER)}"
-        output.line(f"export AWS_ENDPOINT_URL={address} AWS_DEFAULT_REGION=us-east-1")
-        output.line(f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret_key}")
-        old = "aws before 2.13 and boto3 before 1.28"
-        output.remark(f"{old} do not read AWS_ENDPOINT_URL: use --endpoint-url or endpoint_url=")
-        if os.getuid() == 0:
-            text = "this key is root's, and no policy holds for root, not even a Deny: make others"
-            output.remark(f"{text} with `dfs s3 key create --uid UID`")
+        _greet_s3(root, state)
     if state.web:
         _greet_web(root, state)
     if root.path != os.path.realpath(default_root()):
         output.line(f"export DFS_CONFIG={root.client_config}")
 
 
+def _greet_s3(root: Root, state: State) -> None:
+    from dfs.local import gateway
+
+    has_key = os.path.exists(root.s3_key)
+    key = "key" if has_key else "the keys of this mirror's source"
+    output.line(f"S3 for programs that know Amazon's, with this address and {key}:")
+    address = f"http://{state.address(gateway.MEMBER)}"
+    output.line(f"export AWS_ENDPOINT_URL={address} AWS_DEFAULT_REGION=us-east-1")
+    if not has_key:
+        return
+    access_key, secret_key = gateway.first_key(root)
+    output.line(f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret_key}")
+    old = "aws before 2.13 and boto3 before 1.28"
+    output.remark(f"{old} do not read AWS_ENDPOINT_URL: use --endpoint-url or endpoint_url=")
+    if os.getuid() == 0:
+        text = "this key is root's, and no policy holds for root, not even a Deny: make others"
+        output.remark(f"{text} with `dfs s3 key create --uid UID`")
+
+
 def _greet_web(root: Root, state: State) -> None:
     from dfs.local import web
 
-    login, address = web.first_login(root), f"http://{state.address(web.MEMBER)}"
-    password = f", first password {login.password}" if login.password else ""
+    address = f"http://{state.address(web.MEMBER)}"
     output.line(f"Files in the browser: {address}")
+    if not os.path.exists(root.web_login):
+        output.line("use the tokens and links of this mirror's source")
+        output.line(f"export DFS_WEB_URL={address}")
+        return
+    login = web.first_login(root)
+    password = f", first password {login.password}" if login.password else ""
     output.line(f"log in as {login.name}{password}")
     output.line(f"export DFS_WEB_URL={address}")
     output.line(f"export DFS_WEB_TOKEN={login.token}")

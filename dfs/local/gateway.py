@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 from collections.abc import Callable
 
 from dfs import config
 from dfs.client import open_client
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.s3.auth.accounts import follow
@@ -30,7 +31,8 @@ async def start(
     """Start the gateway unless it runs. Returns when it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
     if not _has_key(root):
-        await _make_key(env, root, settings)
+        with ignoring(errno.EROFS):  # a mirror has the keys of its source
+            await _make_key(env, root, settings)
     if processes.running(root, MEMBER) is not None:
         return
     report(f"serving S3 at http://{wanted.address(MEMBER)}")

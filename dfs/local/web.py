@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 from contextlib import suppress
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from dfs import config
 from dfs.client import Client, open_client
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.registry import Registry
@@ -50,9 +51,11 @@ async def start(
     """Start the gateway unless it runs. Returns when it accepts connections. Raises Failure."""
     settings = config.load(config.Client, root.client_config)
     if not _has_login(root):
-        async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
-            login = await _make_login(env, client, Machine(env, rules=settings.people == "system"))
-        write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
+        with ignoring(errno.EROFS):  # a mirror has the accounts of its source
+            machine = Machine(env, rules=settings.people == "system")
+            async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
+                login = await _make_login(env, client, machine)
+            write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
     if processes.running(root, MEMBER) is None:
         report(f"serving browsers at http://{wanted.address(MEMBER)}")
         await gateway.launch(env, root, MEMBER, wanted, launcher, timeout_s)

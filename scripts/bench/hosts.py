@@ -8,6 +8,7 @@ go too. What runs on the hosts is up to `hosted.py`.
 from __future__ import annotations
 
 import ctypes
+import math
 import os
 import shutil
 import signal
@@ -46,11 +47,11 @@ def require(*programs: str) -> None:
 
 
 @contextmanager
-def network(logs: Path, rtt_ms: float) -> Iterator[Hosts]:
+def network(logs: Path, rtt_ms: float, mbit: float = math.inf, loss: float = 0) -> Iterator[Hosts]:
     """Hosts whose round trips take `rtt_ms` longer than this machine needs for them."""
     with ExitStack() as cleanup:
         hosts = Hosts(logs, cleanup)
-        hosts.connect(rtt_ms)
+        hosts.connect(rtt_ms, mbit, loss)
         yield hosts
 
 
@@ -63,10 +64,11 @@ class Hosts:
         self._namespaces = [self._held(in_thread(new_namespace)) for _ in (SWITCH, *HOSTS)]
         cleanup.callback(self._kill_all)
 
-    def connect(self, rtt_ms: float) -> None:
+    def connect(self, rtt_ms: float, mbit: float, loss: float) -> None:
         if rtt_ms:
-            ends = [self._held(self._call(host, wire.open_device, "eth0")) for host in HOSTS]
-            command = (sys.executable, wire.__file__, rtt_ms / 2e3, *ends)
+            device = wire.open_device, "eth0", mbit == math.inf and not loss
+            ends = [self._held(self._call(host, *device)) for host in HOSTS]
+            command = (sys.executable, wire.__file__, rtt_ms / 2e3, mbit * 1e6 / 8, loss, *ends)
             self.start("wire", SWITCH, *command, pass_fds=ends)
         else:
             self._ip(SWITCH, "link add bridge0 up type bridge")
@@ -82,7 +84,7 @@ class Hosts:
         """Start a process that runs until `stop` or the end. Returns its number."""
         with open(self._logs / f"{name}.log", "wb") as log:
             options |= {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-            process = subprocess.Popen(self._on(host, *command), start_new_session=True, **options)
+            process = subprocess.Popen(self.on(host, *command), start_new_session=True, **options)
         self._started[name] = process
         return process.pid
 
@@ -95,7 +97,7 @@ class Hosts:
         """What a program prints; None if it fails or hangs."""
         options |= {"capture_output": True, "text": True, "timeout": PATIENCE_S}
         with suppress(subprocess.SubprocessError):
-            return subprocess.run(self._on(host, *command), check=True, **options).stdout
+            return subprocess.run(self.on(host, *command), check=True, **options).stdout
         return None
 
     def wait_for(self, what: str, condition: Callable[[], object]) -> None:
@@ -151,11 +153,12 @@ class Hosts:
     def _path(self, host: int) -> str:
         return f"/proc/{os.getpid()}/fd/{self._namespaces[host]}"
 
-    def _on(self, host: int, *command: object) -> list[str]:
+    def on(self, host: int, *command: object) -> list[str]:
+        """The words that run a command on a host."""
         return ["nsenter", f"--net={self._path(host)}", *map(str, command)]
 
     def _ip(self, host: int, words: str) -> None:
-        run(*self._on(host, "ip", *words.split()))
+        run(*self.on(host, "ip", *words.split()))
 
     def _kill_all(self) -> None:
         """Their data is about to be removed, so none needs an orderly end."""
