@@ -28,6 +28,7 @@ from master.chunks.servers import Chunkservers
 from master.leadership import Leadership
 from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons
+from master.mirror.dump_holds import holding_marks
 from master.operators import Operators
 from master.raft import RaftNode
 from master.shared import Shared
@@ -52,6 +53,7 @@ class MasterServer:
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
         self._dumps = Dumps(env, self.raft, store, config)
+        self._dumps.around = partial(holding_marks, self._shared)
         of_leader = self._chunkservers, self._level_awaits, self._pack_status
         self._operators = Operators(self._shared, *of_leader)
         metrics = MasterMetrics(self._shared, lambda: self.leadership)

@@ -1,4 +1,4 @@
-"""A second site: what `dfs mirror` and the leader of its own cluster say. Wire ids 610 to 639.
+"""A second site: what `dfs mirror` and the leader of its own cluster say. Wire ids 609 to 639.
 
 Known from level 7 on. `docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the
 messages between the sites. Masters store `Site` as it is encoded here.
@@ -116,6 +116,8 @@ class Site(Message, tag=615):
     promotions: int = 0  # forced ones, here and at the sources of this site
     # Of a source: token and snapshot number of the marks that its mirror may have.
     given: tuple[tuple[int, int], ...] = ()
+    # For its dumps: a master, the newest snapshot number at its dump, and when the hold expires.
+    holds: tuple[tuple[int, int, int], ...] = ()
     other: int = 0  # the id of its mirror; and of a mirror, that of its source
     # Of a mirror:
     landed: Mark | None = None
@@ -216,6 +218,14 @@ class Verify(Message, tag=623):
 
 class EndMirror(Message, tag=624):
     """Have a source forget its mirror, and remove its marks."""
+
+
+class HoldMarks(Message, tag=609):
+    """From a master that begins a dump after the snapshot `number`, or has finished it."""
+
+    master: int
+    number: int
+    is_done: bool
 
 
 # -- reading rows, at either site. Errors: ESTALE with MARK_GONE.

@@ -26,8 +26,8 @@ from __future__ import annotations
 
 import datetime
 import logging
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext
 from functools import partial
 
 import trio
@@ -73,6 +73,7 @@ class Dumps:
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
         self._snapshot_taken = trio.Event()  # since the last dump that follows one began
         self._nursery: trio.Nursery | None = None
+        self.around: Callable[[], AbstractAsyncContextManager[None]] = nullcontext  # each dump
 
     def handlers(self) -> Handlers:
         return {FindDump: self._find, FetchDump: self._fetch}
@@ -212,7 +213,8 @@ class Dumps:
 
     async def _make_this(self, name: str, kind: str) -> bool:
         try:
-            await self._make(name)
+            async with self.around():
+                await self._make(name)
         except (OSError, Failure) as error:
             failure = error if isinstance(error, Failure) else _refused(error)
             self._failed = name, failure

@@ -90,7 +90,7 @@ class Leases:
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
-        self._withholds_leases = self._withholds_ownership = False
+        self._withholds = False  # all inodes of the present are busy
         self._postponed = Postponed()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
@@ -184,16 +184,16 @@ class Leases:
 
     def may_own(self) -> bool:
         """Whether sessions may become owners. At a mirror they never do (M4)."""
-        return not (self._withholds_ownership or mirror.is_mirror(self._tables))
+        return not mirror.is_mirror(self._tables)
 
     @contextmanager
-    def withholding(self, *, only_ownership: bool = False) -> Iterator[None]:
-        """Grant no leases on rows of the present meanwhile, or at least no ownership."""
-        self._withholds_leases, self._withholds_ownership = not only_ownership, True
+    def withholding(self) -> Iterator[None]:
+        """Have all inodes of the present be busy meanwhile."""
+        self._withholds = True
         try:
             yield
         finally:
-            self._withholds_leases = self._withholds_ownership = False
+            self._withholds = False
 
     def has_space(self) -> bool:
         """Whether more read leases may be granted. Leases for writers are not limited."""
@@ -227,7 +227,7 @@ class Leases:
                 not snapshot_inodes.is_leased(inode)
                 or self.closed_slots[snapshot_inodes.slot_of(inode)] > 0
             )
-        is_busy = self._withholds_leases or inode in self._busy
+        is_busy = self._withholds or inode in self._busy
         return is_busy or self._postponed.is_busy(inode, session, self._now())
 
     @property

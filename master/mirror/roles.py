@@ -87,7 +87,7 @@ class Roles:
     async def _make_read_only(self, *, only_empty: bool = False, **fields: Any) -> None:
         """Become a mirror, once no client owns anything."""
         leases, site = self._leases, self._keeper.site
-        with leases.withholding(only_ownership=True):
+        with leases.withholding():
             with self._env.clock.move_on_after(RELEASE_S) as scope:
                 await leases.until_reported()
                 while leases.table.owned:
@@ -247,5 +247,6 @@ class Roles:
         if self._keeper.site.role == Role.MIRROR:
             raise refused("this cluster is a mirror: `dfs mirror promote` makes it writable first")
         if self._keeper.site.role == Role.SOURCE:
-            await self._keeper.change(role=Role.NONE, given=(), other=0, landed=None)
+            await self._keeper.change(role=Role.NONE, given=(), holds=(), other=0, landed=None)
         await self._source.drop_marks()
+        self._snapshots.on_change()  # a new dump names none of their chunks

@@ -1,9 +1,9 @@
 """The leader of a source: takes marks for the mirror, serves their rows, and removes them.
 
-A source has the mirror's base and the next mark. It takes one only when the mirror asks and
-something has changed. After a mark the first write to a chunk copies some of it, so marks are
-further apart the more was copied since the last one. If space runs out, marks go before any
-snapshot (M7).
+A source has the mirror's base, the next mark, and those that dumps need. It takes one only when the
+mirror asks and something has changed. After a mark the first write to a chunk copies some of it, so
+marks are further apart the more was copied since the last one. If space runs out, marks go before
+any snapshot (M7).
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import errno
 import hashlib
 import logging
 import math
+from collections.abc import Container
 from functools import partial
 
 from dfs.errors import Code, Failure
@@ -20,8 +21,10 @@ from dfs.messages.metadata import ChunkMap
 from dfs.messages.mirror import (
     MARK_GONE,
     PRESENT,
+    HoldMarks,
     LocateChunk,
     Mark,
+    MirrorStatus,
     NextMark,
     Offer,
     ReadRows,
@@ -33,9 +36,9 @@ from dfs.namespace.records import key_number
 from dfs.rpc import Handlers, Request
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
-from master.mirror import reading
+from master.mirror import dump_holds, reading
 from master.mirror.reading import Moment
-from master.mirror.site import SiteKeeper, refused
+from master.mirror.site import SiteKeeper, refused, status_of
 from master.shared import Shared
 from master.state import chunkmap, snapshots
 from master.state.mirror import records
@@ -63,12 +66,17 @@ class Source:
         self, shared: Shared, keeper: SiteKeeper, service: SnapshotService, trash: TrashLimits
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._limits, self._meter = shared.limits, shared.meter
+        self._shared, self._limits, self._meter = shared, shared.limits, shared.meter
         self._keeper, self._snapshots, self._trash = keeper, service, trash
         self._marked_at, self._copied_then = -math.inf, self._meter.copied_blocks
 
     def handlers(self) -> Handlers:
-        return {NextMark: self._next, ReadRows: self._read, LocateChunk: self._locate}
+        return {
+            NextMark: self._next,
+            ReadRows: self._read,
+            LocateChunk: self._locate,
+            HoldMarks: self._hold_marks,
+        }
 
     # -- reading
 
@@ -132,12 +140,25 @@ class Source:
             raise refused(f"{text} source")
         given = tuple(one for one in site.given if one[1] >= number)
         await self._keeper.change(role=site.role or Role.SOURCE, given=given, other=asked.mirror)
-        await self.drop_marks(besides=self.find(base))
+        if self._limits.snapshot_interval_s and not site.holds and not site.is_demoted:
+            last = snapshots.catalog(self._tables).last
+            await self._hold(HoldMarks(dump_holds.EARLIER, last, False))
+        marks, now_ns = records.marks(self._tables), self._raft.clock.now_ns()
+        kept, found = dump_holds.held_marks(self._keeper.site, marks, now_ns), self.find(base)
+        await self.drop_marks(besides=kept | {found.number if found else 0})
 
-    async def drop_marks(self, besides: Record | None = None) -> None:
+    async def drop_marks(self, besides: Container[int] = ()) -> None:
         for number in records.marks(self._tables):
-            if besides is None or number != besides.number:
+            if number not in besides:
                 await self._keeper.commit(PutMark(number, None))
+
+    async def _hold_marks(self, request: Request) -> MirrorStatus:
+        await self._keeper.in_turn(request, partial(self._hold, request.message))
+        return status_of(self._shared)
+
+    async def _hold(self, asked: HoldMarks) -> None:
+        holds, now_ns = self._keeper.site.holds, self._raft.clock.now_ns()
+        await self._keeper.change(holds=dump_holds.with_request(holds, asked, now_ns))
 
     def _settings(self) -> bytes:
         """Return a digest of what travels beside the rows."""
@@ -217,6 +238,7 @@ class Source:
                 log.warning(text, self._env.name, reason.text)
                 self._snapshots.note_evicted()
             await self.drop_marks()
+            self._snapshots.on_change()  # a new dump names none of their chunks
 
 
 def _place(asked: LocateChunk) -> tuple[int, int]:

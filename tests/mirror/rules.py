@@ -17,28 +17,32 @@ from dfs.client import snapshots
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_cache import KnownFile
-from dfs.errors import Failure
+from dfs.errors import Failure, ignoring
 from dfs.gateway.common import mirror as gateways
 from dfs.messages import operations as ops
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Depth, EndMirror, PauseMirror, Promote, Role, Verify
+from dfs.messages.rows import Wanted
 from dfs.messages.trash import Eviction
 from dfs.mirror import chunks, process, pulling, reading, serving
 from dfs.mirror.serving import Serving
 from dfs.namespace import site_rows
-from dfs.namespace.records import Inode, encode_entry, key, key2
-from dfs.namespace.tables import INODES
+from dfs.namespace.records import Extent, Inode, encode_entry, key, key2
+from dfs.namespace.tables import EXTENTS, INODES
+from master.backup import dumps
 from master.history.snapshots import retention
 from master.history.snapshots.retention import Retention
 from master.history.trash_limits import TrashLimits
-from master.mirror import follower, roles, source
+from master.leases.leases import Leases
+from master.mirror import dump_holds, follower, roles, source
 from master.mirror import reading as marks
 from master.mirror.site import SiteKeeper
 from master.mirror.validation import Validation
 from master.state import machine, quota_use
 from master.state.commands import AdjustInode
 from master.state.mirror import landing, records, staging
+from master.tables import CHUNKS
 from tests.mirror.sites import MIB, SimSite, Sites, inode_at, make_directory, read, write
 from tests.simulation.taps import Taps
 from tests.support.scenarios import content
@@ -342,6 +346,40 @@ async def m4_a_switch_over_takes_along_what_is_not_synced(sites: Sites) -> None:
     assert sites.link_bytes - before < 200_000
 
 
+def withhold_only_ownership(taps: Taps) -> None:
+    taps.edit(Leases.is_busy, "self._withholds or ", "")
+    taps.edit(Leases.may_own, "return not ", "return not self._withholds and not ")
+
+
+@rule(grant_during_a_demotion=withhold_only_ownership)
+async def m4_a_demotion_loses_nothing_of_a_busy_mount(sites: Sites) -> None:
+    """An answer that grants a directory again must not cross its recall."""
+    await mirrored(sites)
+    for source_site, mirror_site in ((sites.a, sites.b), (sites.b, sites.a)) * 2:
+        made = list[bytes]()
+
+        async def keep_creating(client: Any, made: list[bytes] = made) -> None:
+            with ignoring(errno.EROFS):
+                while True:
+                    name = sites.world.env("names").random.token(8).hex().encode()
+                    await make_directory(client, name)
+                    made.append(b"/" + name)
+                    await client.shared.rows.fetch((Wanted(1, own=True),))
+
+        async with source_site.client("mount", hard=True) as client:
+            async with trio.open_nursery() as nursery:
+                for _ in range(3):
+                    nursery.start_soon(keep_creating, client)
+                await source_site.ask(Demote())
+            await client.commit()
+            assert not client.shared.meter.lost_sessions
+        await sites.until(lambda site=mirror_site: site.site.landed.is_last)
+        await mirror_site.ask(Promote())
+        assert made
+        assert set(made) <= set(await mirror_site.files())
+        await sites.until_current()
+
+
 # -- M5
 
 
@@ -464,6 +502,41 @@ async def m7_marks_go_when_the_source_lacks_space(sites: Sites) -> None:
     await sites.must_be_equal()
     assert sites.link_bytes - before < 20 << 10
     assert sites.a.snapshot_names() == [b"stays"]
+
+
+@rule(
+    hold_no_earlier_mark=edit(dump_holds.held_marks, "[-1:]", "[:0]"),
+    hold_no_later_mark=edit(dump_holds.held_marks, "[:_MARKS_AFTER]", "[:0]"),
+    hold_for_ever=edit(dump_holds.with_request, "if asked.is_done:", "if False:"),
+)
+async def m7_the_chunks_of_the_newest_dump_stay(sites: Sites) -> None:
+    async def dump() -> set[bytes]:
+        """Return the keys of the chunks that the dump names."""
+        assert await sites.a.cluster.leading()._dumps._make_one(dumps.ASKED)
+        return {key(Extent.decode(value).handle) for _, value in sites.a.tables.scan(EXTENTS)}
+
+    async def replace_file(name: bytes, seed: int) -> None:
+        async with sites.a.client() as client:
+            await write(client, name, content(seed, MIB))
+
+    await mirrored(sites)
+    for seed in range(2, 6):  # beyond the marks that stay for dumps from before the first one
+        await replace_file(b"file", seed)
+        await sites.until_current()
+    sites.cut_link()
+    await sites.clock.sleep(source.WAIT_S + 1)  # no request for a mark waits any more
+    await replace_file(b"after the mark", 6)
+    named = await dump()
+    await replace_file(b"file", 7)
+    sites.mend_link()
+    for seed in range(8, 12):
+        await sites.until_current()
+        await replace_file(b"after the mark", seed)
+    await sites.until_current()
+    await sites.clock.sleep(30)
+    assert named <= {at for at, _ in sites.a.tables.scan(CHUNKS)}
+    await dump()
+    await sites.until(lambda: not named & {at for at, _ in sites.a.tables.scan(CHUNKS)})
 
 
 @rule(forget_the_base=edit(source.Source._offer, "(*base, ", "(*[], "))

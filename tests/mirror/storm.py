@@ -277,7 +277,7 @@ class Storm:
         await site.cluster.until_clean()
         await site.cluster.until_agreed()
         site.cluster.check_invariants()
-        if len(records.marks(site.tables)) > 2 * (site is self.source):
+        if len(records.marks(site.tables)) > (2 + 3 * len(site.site.holds)) * (site is self.source):
             raise Violation("marks are removed", f"{records.marks(site.tables)}")
 
 

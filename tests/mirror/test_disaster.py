@@ -199,6 +199,7 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
         until(lambda: counts[0] > 20, PATIENCE_S)
         as_in_the_manual("Switching over as planned", a=b, b=a)
     assert len(rows_in(a.mount)) - len(rows) - counts[0] in (0, 1)  # the last commit may be refused
+    b.dfs("sync", b.mount)  # it reports what a mount has lost
     reads_all(here)
     assert "written at b" in here.s3("s3.get_object(Bucket='box', Key='late')['Body'].read()")
     here.drive(laptop, "run", "--once")
