@@ -41,6 +41,9 @@ def _of_source(link: LinkReport) -> Iterator[Finding]:
     elif link.peer_role == Role.NONE:
         text = f"{link.peer} is no mirror: run `dfs mirror follow` there"
         yield Finding(State.DEGRADED, "MIRROR_STOPPED", text)
+    elif link.peer_problem:
+        text = f"mirroring stands still. The mirror {link.peer} says: {link.peer_problem}"
+        yield Finding(State.DEGRADED, "MIRROR_STOPPED", text)
     elif link.peer_lag_s >= LAG_ALERT_S:
         text = f"the mirror is {duration(link.peer_lag_s)} behind: see `dfs mirror status` there"
         yield Finding(State.DEGRADED, "MIRROR_BEHIND", text)
@@ -55,7 +58,7 @@ def _of_mirror(status: MirrorStatus) -> Iterator[Finding]:
         yield Finding(
             State.SAFE, "MIRROR", "this is a read-only mirror; its first copy is incomplete"
         )
-    elif status.lag_s >= LAG_ALERT_S:
+    elif status.lag_s > min(LAG_ALERT_S, site.serve_for_s):
         refuses = ", and its gateways answer 503" * (status.lag_s > site.serve_for_s)
         yield Finding(State.DEGRADED, "MIRROR_BEHIND", f"this mirror is {behind}{refuses}")
     else:

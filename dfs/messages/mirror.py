@@ -150,6 +150,7 @@ class LinkReport(Message, tag=616):
     peer_lag_s: float = 0.0
     pending_bytes: int = 0
     copied_bytes: int = 0
+    peer_problem: str = ""  # of a mirror there
 
 
 class GetMirror(Message, tag=617):

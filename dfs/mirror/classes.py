@@ -17,6 +17,8 @@ from dfs.namespace.tables import INODES
 
 UNMATCHED = 2**32 - 1  # no class has this number
 
+ENCRYPTED = "-encrypted"  # ends the name of a match, if a class without a key has the name itself
+
 
 def renumbered(at: bytes, value: bytes, numbers: Mapping[int, int]) -> bytes:
     """Return a row of the source with the mirror's number for its class."""
@@ -37,9 +39,11 @@ class ClassMatch:
         self._names = {number: name for number, name, _ in theirs}
         self.numbers: dict[int, int] = {}
         for number, name, is_encrypted in theirs:
-            match = by_name.get(name.lower()) or by_name["standard"]
-            if match.key or not is_encrypted:
-                self.numbers[number] = match.number
+            stem = name.lower().removesuffix(ENCRYPTED)
+            names = (name.lower(), *(stem + ENCRYPTED, stem) * is_encrypted, "standard")
+            for match in filter(None, map(by_name.get, names)):
+                if match.key or not is_encrypted:
+                    self.numbers.setdefault(number, match.number)
 
     def own(self, at: bytes, value: bytes) -> bytes:
         """As `renumbered`. Raises CONFIG if the class has no match."""
@@ -50,5 +54,6 @@ class ClassMatch:
             if number not in self.numbers:
                 name = printable(self._names[number][:64])
                 text = f"the source encrypts files in the class {name}: create a class with that"
-                raise Failure(Code.CONFIG, f"{text} name and a key here (`dfs class create`)")
+                text += " name and a key here (`dfs class create --key`)"
+                raise Failure(Code.CONFIG, f"{text}, or {name}{ENCRYPTED} if the name is taken")
         return renumbered(at, value, self.numbers)

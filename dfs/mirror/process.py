@@ -16,7 +16,7 @@ import trio
 from dfs import config
 from dfs.client import Client, open_client
 from dfs.config.key_file import Keyring
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, printable
 from dfs.messages.mirror import GetMirror, LinkReport, MirrorStatus, Role
 from dfs.mirror.link import Link, check_release, endpoint_of
 from dfs.mirror.protocol import Greeting, Hello
@@ -31,6 +31,7 @@ log = logging.getLogger(__name__)
 
 REPORT_S, GREET_S = 2.0, 5.0
 AGAIN_S, AFTER_NONSENSE_S = 2.0, 60.0
+PROBLEM_MAX = 500  # characters of the other site's text
 
 
 @dataclass(frozen=True)
@@ -120,7 +121,8 @@ class LinkEnd:
         )
         role, lag_s = (peer.role, peer.lag_s) if peer else (None, 0.0)
         amounts = (transfer.extents.pending_bytes, transfer.copied_bytes) if transfer else (0, 0)
-        return LinkReport(self._link.peer, problem, role, lag_s, *amounts)
+        theirs = printable(peer.problem[:PROBLEM_MAX]) if peer else ""
+        return LinkReport(self._link.peer, problem, role, lag_s, *amounts, theirs)
 
     async def pull(self) -> None:
         """Take a mirror's steps, while this is one and the other site answers."""

@@ -35,6 +35,7 @@ class Greeting(Message, tag=652):
     site: int
     role: Role
     lag_s: float
+    problem: str = ""  # why a mirror stands still
     classes: tuple[tuple[int, str, bool], ...] = ()
     snapshots: tuple[int, ...] = ()
 

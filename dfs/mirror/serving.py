@@ -13,7 +13,16 @@ from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.messages.classes import Classes, ListClasses
-from dfs.messages.mirror import PRESENT, GetMirror, MirrorStatus, NextMark, Offer, ReadRows, RowPage
+from dfs.messages.mirror import (
+    PRESENT,
+    GetMirror,
+    MirrorStatus,
+    NextMark,
+    Offer,
+    ReadRows,
+    Role,
+    RowPage,
+)
 from dfs.mirror.classes import renumbered
 from dfs.mirror.link import check_release, packed
 from dfs.mirror.protocol import (
@@ -59,7 +68,8 @@ class Serving:
     async def _greet(self, hello: Hello) -> Greeting:
         check_release(hello.release)
         status = await self._leader.call(GetMirror(), MirrorStatus)
-        about = OURS, status.site.id, status.site.role, status.lag_s
+        problem = status.link.problem if status.link and status.site.role == Role.MIRROR else ""
+        about = OURS, status.site.id, status.site.role, status.lag_s, problem
         if not hello.lists:
             return Greeting(*about)
         classes = (await self._leader.call(ListClasses(), Classes)).classes

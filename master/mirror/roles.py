@@ -167,9 +167,10 @@ class Roles:
         site = self._keeper.site
         if site.due is not None:
             await self._follower.take_due(site.due)
+        now = self._snapshots.name_for_now()
         if site.given and (base := self._source.find(site.given[0][0])) is not None:
-            await self._snapshots.name_mark(base, b"split-base")
-        return DueSnapshot(b"split-" + self._snapshots.name_for_now(), token)
+            await self._snapshots.name_mark(base, b"split-base-" + now)
+        return DueSnapshot(b"split-" + now, token)
 
     async def _demote(self, _: Demote) -> None:
         site = self._keeper.site

@@ -53,9 +53,9 @@ WAIT_S, LOOK_S = 10.0, 0.2  # for a change, until the answer is that there is no
 COPIED_PER_S = 8 << 20  # each so many bytes of copy-on-write put the next mark off by a second
 GIVEN_MAX = 16
 UNKNOWN = (
-    "the source does not know the mirror's state, so one of them was restored or installed anew."
-    " If the source has the better files, run `dfs mirror follow --set-aside` at the mirror;"
-    " otherwise `dfs mirror promote --force`"
+    "the source does not know the mirror's state, so one of them was restored or installed anew,"
+    " or `dfs mirror end` was run. If the source has the better files, run `dfs mirror follow"
+    " --set-aside` at the mirror; otherwise `dfs mirror promote --force`"
 )
 
 

@@ -481,6 +481,8 @@ async def m6_a_source_without_the_mirrors_mark_is_not_followed(sites: Sites) -> 
         await client.perform(ops.Unlink(1, b"file", ROOT))
     sites.mend_link()
     await sites.until_problem(sites.b, "does not know the mirror's state", 60)
+    await sites.clock.sleep(process.GREET_S + 2 * process.REPORT_S)
+    assert "does not know" in (await sites.a.status()).link.peer_problem
     assert list(await sites.b.files()) == [b"/file"]
     await sites.b.follow(set_aside=7)
     await sites.must_be_equal()

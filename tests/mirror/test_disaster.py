@@ -195,9 +195,19 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     as_in_the_manual("Failing back", a=a)
     has_arrived(b, a)
     assert len(list((a.mount / ".snapshots").glob("split-*"))) == 2
-    with at_work(lambda number: insert(b.mount, 10**6 + number)) as counts:
-        until(lambda: counts[0] > 20, PATIENCE_S)
+    (b.mount / "closed").mkdir()
+    with (
+        open(b.mount / "open", "wb", buffering=0) as never_synced,
+        at_work(
+            lambda number: insert(b.mount, 10**6 + number),
+            lambda _: never_synced.write(b"x"),
+            lambda number: (b.mount / f"closed/{number}").write_text(str(number)),
+        ) as counts,
+    ):
+        until(lambda: min(counts) > 5, PATIENCE_S)
         as_in_the_manual("Switching over as planned", a=b, b=a)
+    assert (a.mount / "open").read_bytes() == b"x" * counts[1]
+    assert all((a.mount / f"closed/{n}").read_text() == str(n) for n in range(counts[2]))
     assert len(rows_in(a.mount)) - len(rows) - counts[0] in (0, 1)  # the last commit may be refused
     b.dfs("sync", b.mount)  # it reports what a mount has lost
     reads_all(here)
@@ -210,3 +220,11 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     assert "equal" in b.dfs("mirror", "verify", "--deep")
     for site in sites:
         site.dfs("fsck")
+
+    with pytest.raises(RuntimeError, match="with its unit"):
+        b.dfs("mirror", "follow", "--serve-for", "1")
+    b.dfs("mirror", "follow", "--serve-for", "1s")
+    b.dfs("mirror", "pause")
+    until(lambda: "answer 503" in json.dumps(b.status()), PATIENCE_S)
+    with pytest.raises(RuntimeError, match="503"):
+        until(lambda: not there.web("/api/v1/content/home/admin/note"), PATIENCE_S)

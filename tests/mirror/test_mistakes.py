@@ -155,3 +155,6 @@ def test_what_the_source_encrypts_needs_an_encrypted_class():
     with pytest.raises(Failure, match="encrypts files in the class plain") as caught:
         own_class(65538)
     assert caught.value.code is Code.CONFIG
+    ours.append(StorageClass(65540, "plain-encrypted", key="k"))
+    assert ClassMatch(theirs, ours).numbers[65538] == 65540
+    assert ClassMatch([(7, "secret-encrypted", True)], ours).numbers == {7: 65539}  # the way back

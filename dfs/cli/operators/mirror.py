@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import sys
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -13,9 +14,9 @@ from dfs.admin import mirror_health
 from dfs.admin.findings import State
 from dfs.cli import output, sizes
 from dfs.cli.exits import Exit
-from dfs.cli.numbers import Seconds
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.client import snapshots
+from dfs.config import units
 from dfs.config.key_file import Keyring, warn_if_public
 from dfs.errors import Code, Failure
 from dfs.messages.mirror import (
@@ -38,7 +39,7 @@ from dfs.upgrade.levels import MIRROR
 PORT = 7010
 LOOK_S, PROGRESS_S = 0.25, 10.0
 ARRIVES_S = 20.0  # for which `promote` waits for a demoted source's last state, while nothing moves
-_SPAN = Seconds(1, 100 * 365 * 86_400)
+SPAN_MAX_S = 100 * 365 * 86_400
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
@@ -79,7 +80,12 @@ def _address(_context: click.Context, _parameter: click.Parameter, text: str) ->
     help="Where `dfs mirror run` of the other site listens.",
 )
 @click.option("--link-key", required=True, metavar="FILE", help="From `dfs mirror key`.")
-@click.option("--limit", default="0", metavar="SIZE", help="The most that a mirror gets a second.")
+@click.option(
+    "--limit",
+    default="0",
+    metavar="SIZE",
+    help="The most that a mirror gets a second; 0: no limit.",
+)
 @click.option("--verbose", is_flag=True, help="Log debug lines too.")
 def run_command(
     target: Target, listen: str, peer: str, link_key: str, limit: str, verbose: bool
@@ -92,7 +98,11 @@ def run_command(
     from dfs.runtime.real.sd_notify import Ready
 
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
-    wanted = process.Wanted(listen, peer, keyring := Keyring.load(link_key), sizes.size(limit))
+    try:
+        keyring = Keyring.load(link_key)
+    except Failure as failure:
+        raise Failure(Code.CONFIG, f"{failure.message} (`dfs mirror key` makes one)") from None
+    wanted = process.Wanted(listen, peer, keyring, sizes.size(limit))
     if set(keyring.keys) & set(Keyring.load(reloading.config.key_file).keys):
         text = "the link key is this cluster's key, so the other site could change everything here"
         raise Failure(Code.CONFIG, f"{text}: make one with `dfs mirror key`")
@@ -110,35 +120,54 @@ async def _ask(session: CommandSession, message: Message) -> MirrorStatus:
     return status
 
 
+async def _splits(session: CommandSession) -> set[bytes]:
+    listed = await snapshots.listed(session.client)
+    return {one.name for one in listed.snapshots if one.name.startswith(b"split-")}
+
+
+def _span(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    """A number without a unit is refused: `--keep 90` would end the protection by snapshots."""
+    if text is None:
+        return None
+    with suppress(ValueError):
+        if text[-1:].isalpha() and 1 <= (seconds := units.seconds(text)) <= SPAN_MAX_S:
+            return round(seconds)
+    raise click.BadParameter("say a time with its unit (s, m, h or d), such as 30d.")
+
+
 @command.command("follow")
 @in_session
 @click.option(
-    "--keep", type=_SPAN, help="Keep a snapshot for so long after the source removed it [30d]."
+    "--keep",
+    metavar="TIME",
+    callback=_span,
+    help="Keep a snapshot for so long after the source removed it [30d].",
 )
 @click.option(
-    "--serve-for", type=_SPAN, help="Gateways answer 503 if the mirror is further behind [2h]."
+    "--serve-for",
+    metavar="TIME",
+    callback=_span,
+    help="Gateways answer 503 if the mirror is further behind [2h].",
 )
 @click.option(
     "--set-aside", is_flag=True, help="Keep this cluster's files in a snapshot, and replace them."
 )
 async def follow_command(
-    session: CommandSession, keep: float | None, serve_for: float | None, set_aside: bool
+    session: CommandSession, keep: int | None, serve_for: int | None, set_aside: bool
 ) -> None:
     """Make this cluster the read-only mirror of the other site, or change a mirror's settings.
 
     It has to be empty, unless you say --set-aside. Its mounts and gateways lose their sessions.
     """
-    keep_s, serve_for_s = (None if span is None else round(span) for span in (keep, serve_for))
     token = 1 + secrets.randbits(62) if set_aside else 0
-    status = await _ask(session, Follow(session.client.session, keep_s, serve_for_s, token))
-    if set_aside:
-        names = [one.name for one in (await snapshots.listed(session.client)).snapshots]
-        for stem, what in (
-            (b"split-base", "what the other site had"),
-            (b"split-2", "what was here"),
-        ):
-            for name in [one for one in names if one.startswith(stem)][:1]:
-                output.line(f"snapshot {output.shown(name)} keeps {what}")
+    before = await _splits(session)
+    status = await _ask(session, Follow(session.client.session, keep, serve_for, token))
+    made = sorted(await _splits(session) - before, reverse=True)
+    for name in made:
+        what = "the other site had" if name.startswith(b"split-base") else "was here"
+        output.line(f"snapshot {output.shown(name)} keeps what {what}")
+    if len(made) == 1:
+        output.remark("no snapshot has the last common state: compare that one with the other site")
     output.line("this cluster is a read-only mirror; `dfs mirror status` shows how far it is")
     if mirror_health.link_of(status) is None:
         output.remark("start `dfs mirror run` at both sites, unless it runs")
@@ -171,7 +200,7 @@ async def promote_command(session: CommandSession, force: bool) -> None:
     if site.promotions > before.site.promotions and not before.site.is_demoted:
         when = output.timestamp(site.landed.taken_ns) if site.landed else ""
         output.line(
-            f"it has the source's files of {when}" if when else "it has nothing of the source"
+            f"it has the source's files of {when}" if when else "no state of the source has arrived"
         )
         text = (
             "later changes are missing: remove again the tokens, S3 keys, links and accounts that"
@@ -255,7 +284,7 @@ async def status_command(session: CommandSession, as_json: bool) -> int:
     """Show this site's role, and how far behind the mirror is. The exit code is 1 for a problem."""
     status = await _ask(session, GetMirror())
     found, problems = _as_dict(status), _problems(status)
-    lag_s, verified = found["lag_s"], found["verified"]
+    lag_s, verified, keep_s = found["lag_s"], found["verified"], found["keep_s"]
     rows = {
         "role": found["role"] + (", demoted" if found["demoted"] else ""),
         "other site": found["peer"] and f"{found['peer']}: {found['peer_role'] or 'no answer'}",
@@ -263,6 +292,7 @@ async def status_command(session: CommandSession, as_json: bool) -> int:
         "state of": found["state_of"],
         "doing": found["activity"],
         "verified": verified,
+        "keeps snapshots": keep_s and f"for {output.duration(keep_s)} after the source",
     }
     lines = output.table([[name, text] for name, text in rows.items() if text])
     output.result(found, [*lines, *(f"problem: {text}" for text in problems)], as_json)

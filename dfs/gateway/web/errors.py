@@ -19,7 +19,7 @@ _OF_ERRNO = {
     errno.ENOENT: _NOT_FOUND,
     errno.EACCES: _FORBIDDEN,
     errno.EPERM: _FORBIDDEN,
-    errno.EROFS: _FORBIDDEN,
+    errno.EROFS: (403, "forbidden", "That is read-only.", "Snapshots and mirrors cannot change."),
     errno.EEXIST: (409, "exists", "That name exists already.", "Choose another one."),
     errno.ENOTEMPTY: (409, "exists", "A folder with files has that name.", "Choose another one."),
     errno.EISDIR: (409, "is_folder", "That is a folder.", "Name a file."),
