@@ -147,8 +147,6 @@ class MasterLimits:
     servers_return_s: float = 2.5  # a new leader waits this long for known chunkservers to register
     hand_over_s: float = 10.0  # how long `dfs snapshot create` waits for a silent client
     pause_s: float = 0.8  # longest pause of all writers while a snapshot is taken
-    mark_gap_s: float = 5.0  # least time between two states that a mirror gets
-    mark_gap_max_s: float = 900.0  # most time between them, if writers have to copy much after each
     reap_batch: int = 256  # orphans, chunks and deletions that one log command cleans up
     reap_interval_s: float = 1.0  # interval of the cleanup of orphans and of unneeded replicas
     check_slice: int = 256  # records that `dfs fsck` reads at a time, outside the event loop
@@ -226,6 +224,8 @@ class MasterLimits:
     coded_pack_bytes: int = 1 << 20  # smaller packs are replicated, whatever their class's code
     dead_fraction: float = 0.05  # share of a class that may be dead before packs are rewritten
     quiet_s: float = 7 * 86_400.0  # a busy chunk is packed once it has been quiet for this long
+    mark_gap_s: float = 5.0  # least time between two states that a mirror gets
+    mark_gap_max_s: float = 900.0  # most time between them, if writers have to copy much after each
 
 
 @dataclass(frozen=True)

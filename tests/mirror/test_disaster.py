@@ -63,6 +63,11 @@ class Programs:
         login = ("-H", f"Authorization: Bearer {token}") if path.startswith("/api") else ()
         return self.site.run("curl", "-sSL", "--fail-with-body", *login, *options, url + path)
 
+    def read_all(self, link):
+        assert "an object" in self.s3("s3.get_object(Bucket='box', Key='early')['Body'].read()")
+        assert self.web("/api/v1/content/home/admin/note") == "a note"
+        assert self.web(link + "?download") == "a note"
+
     def drive(self, home, *words):
         return self.site.dfs("drive", *words, XDG_CONFIG_HOME=str(home / "config"))
 
@@ -118,6 +123,45 @@ def has_arrived(source, mirror):
     until(lambda: latest.exists() and latest.read_text() == text, PATIENCE_S)
 
 
+def store_and_share(here):
+    """Returns the path of a link."""
+    here.s3("s3.create_bucket(Bucket='box')")
+    here.s3("s3.put_object(Bucket='box', Key='early', Body=b'an object')")
+    shared = json.loads(here.web("/api/v1/content/home/admin/note", "-X", "PUT", "-d", "a note"))
+    json_body = "-H", "Content-Type: application/json", "-d", '{"link": true}'
+    made = here.web(f"/api/v1/files/{shared['file_id']}/share", *json_body)
+    return re.search(r"/s/[^\"]+", made)[0]
+
+
+def switch_over_while_programs_write(a, b):
+    rows = rows_in(b.mount)
+    (b.mount / "closed").mkdir()
+    with (
+        open(b.mount / "open", "wb", buffering=0) as never_synced,
+        at_work(
+            lambda number: insert(b.mount, 10**6 + number),
+            lambda _: never_synced.write(b"x"),
+            lambda number: (b.mount / f"closed/{number}").write_text(str(number)),
+        ) as counts,
+    ):
+        until(lambda: min(counts) > 5, PATIENCE_S)
+        as_in_the_manual("Switching over as planned", a=b, b=a)
+    assert (a.mount / "open").read_bytes() == b"x" * counts[1]
+    assert all((a.mount / f"closed/{n}").read_text() == str(n) for n in range(counts[2]))
+    assert len(rows_in(a.mount)) - len(rows) - counts[0] in (0, 1)  # the last commit may be refused
+    b.dfs("sync", b.mount)  # it reports what a mount has lost
+
+
+def falls_behind(b, there):
+    with pytest.raises(RuntimeError, match="with its unit"):
+        b.dfs("mirror", "follow", "--serve-for", "1")
+    b.dfs("mirror", "follow", "--serve-for", "1s")
+    b.dfs("mirror", "pause")
+    until(lambda: "answer 503" in json.dumps(b.status()), PATIENCE_S)
+    with pytest.raises(RuntimeError, match="503"):
+        until(lambda: not there.web("/api/v1/content/home/admin/note"), PATIENCE_S)
+
+
 @pytest.fixture
 def sites(tmp_path):
     with ExitStack() as stack:
@@ -133,12 +177,7 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     a, b = sites
     credentials = exported(a.up("--s3", "--web"))
     here = Programs(a, credentials, credentials)
-    here.s3("s3.create_bucket(Bucket='box')")
-    here.s3("s3.put_object(Bucket='box', Key='early', Body=b'an object')")
-    shared = json.loads(here.web("/api/v1/content/home/admin/note", "-X", "PUT", "-d", "a note"))
-    json_body = "-H", "Content-Type: application/json", "-d", '{"link": true}'
-    made = here.web(f"/api/v1/files/{shared['file_id']}/share", *json_body)
-    link = re.search(r"/s/[^\"]+", made)[0]
+    link = store_and_share(here)
     (a.mount / "repository").mkdir()
     git(a.mount, "init")
     laptop, folder = tmp_path / "laptop", tmp_path / "laptop/Drive"
@@ -149,15 +188,7 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
 
     there = Programs(b, exported(b.up("--s3", "--web")), credentials)
 
-    def reads_all(programs):
-        assert "an object" in programs.s3("s3.get_object(Bucket='box', Key='early')['Body'].read()")
-        assert (
-            programs.web("/api/v1/content/home/admin/note")
-            == "a note"
-            == programs.web(link + "?download")
-        )
-
-    reads_all(there)
+    there.read_all(link)
     with pytest.raises(RuntimeError, match="read-only"):
         there.s3("s3.put_object(Bucket='box', Key='late', Body=b'')")
     with pytest.raises(OSError, match="Read-only file system"):
@@ -184,7 +215,7 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     assert safe[0] <= len(rows) <= counts[0] + 1
     git(b.mount, "fsck", "--full")
     assert len(git(b.mount, "log", "--oneline").splitlines()) >= safe[1]
-    reads_all(there)
+    there.read_all(link)
     assert (
         there.s3(f"s3.head_object(Bucket='box', Key='{safe[2] - 1}')['ContentLength']") == "99999"
     )
@@ -195,22 +226,8 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     as_in_the_manual("Failing back", a=a)
     has_arrived(b, a)
     assert len(list((a.mount / ".snapshots").glob("split-*"))) == 2
-    (b.mount / "closed").mkdir()
-    with (
-        open(b.mount / "open", "wb", buffering=0) as never_synced,
-        at_work(
-            lambda number: insert(b.mount, 10**6 + number),
-            lambda _: never_synced.write(b"x"),
-            lambda number: (b.mount / f"closed/{number}").write_text(str(number)),
-        ) as counts,
-    ):
-        until(lambda: min(counts) > 5, PATIENCE_S)
-        as_in_the_manual("Switching over as planned", a=b, b=a)
-    assert (a.mount / "open").read_bytes() == b"x" * counts[1]
-    assert all((a.mount / f"closed/{n}").read_text() == str(n) for n in range(counts[2]))
-    assert len(rows_in(a.mount)) - len(rows) - counts[0] in (0, 1)  # the last commit may be refused
-    b.dfs("sync", b.mount)  # it reports what a mount has lost
-    reads_all(here)
+    switch_over_while_programs_write(a, b)
+    here.read_all(link)
     assert "written at b" in here.s3("s3.get_object(Bucket='box', Key='late')['Body'].read()")
     here.drive(laptop, "run", "--once")
     on_laptop = {path.name for path in folder.iterdir() if path.name.isdigit()}
@@ -220,11 +237,4 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     assert "equal" in b.dfs("mirror", "verify", "--deep")
     for site in sites:
         site.dfs("fsck")
-
-    with pytest.raises(RuntimeError, match="with its unit"):
-        b.dfs("mirror", "follow", "--serve-for", "1")
-    b.dfs("mirror", "follow", "--serve-for", "1s")
-    b.dfs("mirror", "pause")
-    until(lambda: "answer 503" in json.dumps(b.status()), PATIENCE_S)
-    with pytest.raises(RuntimeError, match="503"):
-        until(lambda: not there.web("/api/v1/content/home/admin/note"), PATIENCE_S)
+    falls_behind(b, there)

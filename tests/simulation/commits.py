@@ -68,9 +68,10 @@ class Commits:
         original: Callable[..., Answer],
         transaction: Transaction,
         command: ApplyOperations,
+        is_mirror: bool,
         numbered: Numbered,
     ) -> Answer:
-        answer = original(transaction, command, numbered)
+        answer = original(transaction, command, is_mirror, numbered)
         is_tried = isinstance(
             transaction.tables, SpeculativeState
         )  # a leader tries it before it logs it

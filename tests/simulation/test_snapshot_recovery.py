@@ -76,7 +76,7 @@ def test_snapshots_read_as_before_after_a_recovery(
             await overwrite(client, b"overwritten")
             await client.perform(Unlink(ROOT_INODE, b"removed", ROOT))
             second, frozen = await take(client, b"second"), s.stored()
-            async with s.cluster.leadership().snapshots._turn:  # as if it were being taken
+            async with s.cluster.leadership().snapshots.turn:  # as if it were being taken
                 await s.cluster.leadership().leases.propose(TakeSnapshot(b"hidden", 0, 0))
                 dump = await make_dump(s.cluster)
             await overwrite(client, b"copied later")

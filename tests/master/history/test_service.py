@@ -191,7 +191,7 @@ def test_a_dump_follows_the_removal_of_a_snapshot(tmp_path: Path) -> None:
         async with s.command() as client:
             await until_possible(s, client)
             leases = s.cluster.leadership().leases
-            async with s.cluster.leadership().snapshots._turn:  # no dump follows this one
+            async with s.cluster.leadership().snapshots.turn:  # no dump follows this one
                 taken = await leases.propose(TakeSnapshot(b"a", 0, 0))
                 await leases.propose(ShowSnapshot(taken.number))
             await snapshots.remove(client, taken)

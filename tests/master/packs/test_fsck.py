@@ -17,7 +17,7 @@ from dfs.namespace.records import encode_blob, key, key2
 from dfs.rpc.codec import encode
 from master.check.findings import Found
 from master.check.state import check_state
-from master.leases.dry_run import _Scratch
+from master.leases.dry_run import Scratch
 from master.packs.jobs import Jobs
 from master.state import packs, queries
 from master.state.commands import CommandBatch
@@ -74,7 +74,7 @@ def test_damaged_rows_are_found_and_what_follows_from_others_is_repaired(tmp_pat
             (SETTINGS, packs.USES + b"x", b"\1", "unreadable-record", False),
             (CHUNKS, key(handle), None, "pack-record", False),
         ):
-            tables = _Scratch(p.tables)
+            tables = Scratch(p.tables)
             tables.put(table, place, value)
             findings = [event for event in check_state(tables) if isinstance(event, Found)]
             assert kind in [finding.kind for finding in findings], (place, findings)
