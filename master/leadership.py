@@ -62,9 +62,9 @@ from typing import Any
 
 import trio
 
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.cluster import Heartbeat
-from dfs.messages.metadata import CloseInode, GetChunks, OpenInode
+from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpens
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
@@ -203,6 +203,9 @@ class Leadership:
         """Answer a request to the leader. Raises Failure."""
         message = type(request.message)
         if message not in _LEASE_FREE and not self._raft.may_read():
+            if message is RegisterOpens:  # its session must not expire because masters are slow
+                with ignoring(Code.NO_SESSION):
+                    self.sessions.touch(request.message.session, self._env.clock.boottime())
             raise self._raft.no_lease()
         if message in _OF_ONE_MOMENT:
             must_be_whole(self._tables)
