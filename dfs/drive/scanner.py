@@ -306,7 +306,7 @@ class Scanner:
         if problem := problem or _NOT_SYNCED.get(found.kind, ""):
             self._put(place, Local(0, 0, problem=problem))
             return
-        is_same = old is not None and old.is_as(found) and bool(old.sum)
+        is_same = old is not None and _is_same(old, found) and bool(old.sum)
         if old is not None and is_same and not (old.is_racy or is_hinted):
             self._put(place, old)
             return
@@ -317,7 +317,7 @@ class Scanner:
             self._put(place, node)
         elif found.size_bytes >= SMALL_BYTES:
             self._put(place, replace(old, is_racy=True) if old is not None and is_same else node)
-            if place not in self._summing or not self._summing[place][0].is_as(found):
+            if place not in self._summing or not _is_same(self._summing[place][0], found):
                 self._summing[place] = (
                     replace(node, sum=old.sum if old and is_same else b""),
                     is_racy,
@@ -379,3 +379,8 @@ def _due(path: bytes, first_s: float, last_s: float) -> float:
 
 def _unreadable(error: OSError) -> str:
     return f"it cannot be read: {error.strerror}"
+
+
+def _is_same(node: Local, found: Stat) -> bool:
+    """A chmod may come so soon after the last change that the ctime stays."""
+    return node.is_as(found) and node.is_executable == Local.of(found).is_executable

@@ -66,6 +66,16 @@ async def test_bytes_times_and_the_executable_bit_travel(drives):
 
 
 @on_drives
+async def test_a_chmod_that_leaves_the_ctime_is_seen(drives):
+    device, _ = await two_devices(drives, {"small": TEXT})
+    device.write("large", LARGE[: 1 << 20])
+    await device.sync()
+    device.inode("large").mode = 0o755
+    await device.sync()
+    assert (await drives.attributes("large")).mode & 0o777 == 0o755
+
+
+@on_drives
 async def test_a_chmod_and_an_edit_on_the_other_side_both_apply(drives):
     def set_mode(device, name, mode):
         device.inode(name).mode = mode

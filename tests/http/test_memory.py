@@ -105,6 +105,8 @@ def test_the_web_gateway_refuses_who_holds_much_and_serves_the_others(
                 assert b"429" in statuses
                 streams.append(await sent(site, head("GET", "/api/v1/content/bob/a", bob.headers)))
                 answer = await answer_on(site, streams[-1])
+                while b"\r\n\r\n" not in answer and (more := await answer_on(site, streams[-1])):
+                    answer += more
                 assert answer.startswith(b"HTTP/1.1 200 ")
                 assert b"\r\nDate: " in answer
                 await ended(site, server, streams)
