@@ -555,7 +555,7 @@ async def m6_rounds_that_fail_leave_the_base_known(sites: Sites) -> None:
 @rule(keep_the_map=edit(follower.Follower._begin, "(message.source != site.other)", "0"))
 async def m6_another_source_has_other_chunks(sites: Sites) -> None:
     """During the first copy the source is replaced by one that uses the same handles."""
-    other = SimSite(sites.world, sites.directory, "c", "b", masters=1)
+    other = SimSite.new(sites.world, sites.directory, "c", "b", masters=1)
     await other.start()
     for site, seed in ((sites.a, 1), (other, 2)):
         async with site.client() as client:

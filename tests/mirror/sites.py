@@ -6,7 +6,9 @@ It walks both trees from the root, and shares no code with the product's reading
 
 from __future__ import annotations
 
+import errno
 import hashlib
+import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -18,8 +20,8 @@ import trio
 
 from dfs.client import Client
 from dfs.client.snapshots import create as create_snapshot
-from dfs.errors import Failure
-from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
+from dfs.errors import Failure, ignoring
+from dfs.layout import BLOCK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Follow, GetMirror, MirrorStatus, Role, Site
 from dfs.messages.operations import Create, MakeDirectory
@@ -43,7 +45,6 @@ from tests.simulation.world import World
 LINK_KEY = b"the key of a simulated link"
 PORT = 7010
 MIB = 1 << 20
-SPOTS = (0, CHUNK_BYTES - MIB)  # tests write to the 2 MiB from these offsets on
 
 Tree = dict[tuple[str, bytes], object]
 
@@ -104,16 +105,23 @@ class Landings:
 class SimSite:
     """One cluster, and its end of the link on the node `link`."""
 
-    def __init__(self, world: World, directory: Path, name: str, other: str, **sizes: Any) -> None:
-        (directory / name).mkdir()
-        self.world, self.name, self.link = world, name, f"{name}-link"
-        self.cluster = SimCluster(world, directory / name, prefix=f"{name}-", **sizes)
+    def __init__(self, cluster: SimCluster, name: str, other: str) -> None:
+        self.cluster, self.world = cluster, cluster.world
+        self.name, self.link = name, f"{name}-link"
         self.wanted = process.Wanted(f"{self.link}:{PORT}", f"{other}-link:{PORT}", LINK_KEY)
+
+    @staticmethod
+    def new(world: World, directory: Path, name: str, other: str, **sizes: Any) -> SimSite:
+        (directory / name).mkdir()
+        return SimSite(SimCluster(world, directory / name, prefix=f"{name}-", **sizes), name, other)
 
     async def start(self) -> None:
         await self.cluster.start()
         await self.cluster.until_leader()
         assert await self.cluster.until_redundant(10)
+        await self.start_link()
+
+    async def start_link(self) -> None:
         while level_of(self.tables) < MIRROR:
             await self.world.clock.sleep(0.1)
         self.world.spawn(self.link, self._run_link)
@@ -173,7 +181,10 @@ class SimSite:
             await self.world.clock.sleep(0.2)
 
     def snapshot_names(self) -> list[bytes]:
-        return [one.name for one in snapshots.up_to(self.tables) if one.shown][::-1]
+        return [name for name, _ in self.snapshot_times()]
+
+    def snapshot_times(self) -> list[tuple[bytes, int]]:
+        return [(one.name, one.taken_ns) for one in snapshots.up_to(self.tables) if one.shown][::-1]
 
     async def files(self, top: bytes = b"") -> dict[bytes, object]:
         """Return what a new client reads below a path."""
@@ -184,11 +195,10 @@ class SimSite:
 class Sites:
     """`a` begins as the source, and `b` as its mirror once it follows."""
 
-    def __init__(self, world: World, directory: Path, taps: Taps, **sizes: Any) -> None:
-        self.world, self.clock, self.taps, self.directory = world, world.clock, taps, directory
-        self.a = SimSite(world, directory, "a", "b", **sizes)
-        self.b = SimSite(world, directory, "b", "a", **sizes)
-        self.landings = Landings(world, taps)
+    def __init__(self, a: SimSite, b: SimSite, directory: Path, taps: Taps) -> None:
+        self.a, self.b, self.taps, self.directory = a, b, taps, directory
+        self.world, self.clock = a.world, a.world.clock
+        self.landings = Landings(self.world, taps)
         self.link_bytes = 0
         taps.around(link.Link, "ask", self._count)
 
@@ -249,7 +259,8 @@ def play(
 
     async def main() -> None:
         sizes = {"masters": masters, "chunkservers": chunkservers, "knobs": knobs}
-        sites = Sites(world, directory, taps, **sizes)
+        a, b = (SimSite.new(world, directory, *names, **sizes) for names in ("ab", "ba"))
+        sites = Sites(a, b, directory, taps)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(sites.a.start)
             nursery.start_soon(sites.b.start)
@@ -317,10 +328,16 @@ async def files_of(client: Client, top: int, path: bytes = b"") -> dict[bytes, o
 
 
 async def _digest(client: Client, inode: int) -> str:
-    file, digest = await client.open_file(inode, ROOT, write=False), hashlib.sha256()
+    """Of the blocks that are not zeros, since a site may store those as holes."""
+    file, digest, end = await client.open_file(inode, ROOT, write=False), hashlib.sha256(), 0
     try:
-        for offset in SPOTS:
-            digest.update(await file.read(offset, 2 * MIB + BLOCK_BYTES))
+        with ignoring(errno.ENXIO):
+            while True:
+                start = await file.seek(end, os.SEEK_DATA)
+                end = await file.seek(start, os.SEEK_HOLE)
+                for at in range(start - start % BLOCK_BYTES, end, BLOCK_BYTES):
+                    if data := bytes(await file.read(at, BLOCK_BYTES)).rstrip(b"\0"):
+                        digest.update(key(at) + data)
     finally:
         await file.close()
     return digest.hexdigest()

@@ -9,29 +9,38 @@ from __future__ import annotations
 import errno
 import random
 import stat
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import trio
+from msgspec.structs import replace
 
 from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.mirror import Demote, Depth, Promote, Role, Verify
-from dfs.mirror import pulling
-from master.mirror import follower, reading
+from dfs.messages.mirror import Demote, Depth, Promote, Role, RowPage, Verify
+from dfs.mirror import process, pulling
+from dfs.mirror.protocol import Bytes
+from dfs.mirror.serving import Serving
+from dfs.namespace.records import key
+from dfs.namespace.site_rows import position
+from dfs.namespace.tables import INODES
+from master.mirror import follower, reading, source
 from master.state.mirror import records
 from master.state.mirror.commands import PutMark
-from tests.mirror.sites import MIB, SPOTS, SimSite, Sites, play
+from tests.mirror.sites import MIB, SimSite, Sites, play
 from tests.simulation.cluster import Knobs
 from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
 
 NAMES = [b"a", b"b", b"c", b"d", b"e", b"f"]
+SNAPSHOTS_COMPARED = 3  # at each check
 LENGTHS = (1, 700, 20_000, 70_000, 200_000)
 
 
@@ -67,7 +76,7 @@ class Changes:
         return await self._client.create_file(ops.Create(folder, name, 0o644, False, ROOT))
 
     def _offset(self) -> int:
-        spot = self._chance.choice((SPOTS[0],) * 4 + SPOTS[1:])
+        spot = self._chance.choice((0, 0, 0, 0, CHUNK_BYTES - MIB))
         return spot + self._chance.choice((0, 0, 100, 65_536, 150_000, MIB - 30_000))
 
     async def _write(self, *place: Any) -> None:
@@ -141,21 +150,28 @@ class Storm:
         self.sites, self.world, self.clock = sites, sites.world, sites.clock
         self.chance = random.Random(seed)
         self.source, self.mirror = sites.a, sites.b
-        self._clients, self._taken = 0, list[bytes]()
+        self.reach = Counter[str]()
+        self._clients, self._is_lying = 0, False
+        self._compared = set[tuple[bytes, int]]()  # received snapshots
+        sites.taps.around(Serving, "_rows", self._rows)
+        sites.taps.around(Serving, "_blocks", self._blocks)
+
+    def delay_link(self) -> None:
+        for first, second in ((self.source, self.mirror), (self.mirror, self.source)):
+            self.world.delay_link(first.link, second.link, self.chance.choice((0.001, 0.05)))
 
     async def run(self) -> None:
-        for source, target in ((self.source, self.mirror), (self.mirror, self.source)):
-            self.world.delay_link(source.link, target.link, self.chance.choice((0.001, 0.05)))
+        self.delay_link()
         await self._work(self.source, self.chance.choice((0, 5)), has_faults=False)
         await self.mirror.follow()
         for _ in range(2):
             await self._work(self.source, self.chance.uniform(10, 25))
-            await self.chance.choice((self._check, self._switch_over, self._disaster))()
+            await self.chance.choice((self.check, self._switch_over, self._disaster))()
         await self._work(self.source, 3, has_faults=False)
-        await self._check()
-        await self._verify()
+        await self.check()
+        await self.verify()
         for site in (self.source, self.mirror):
-            await self._must_be_tidy(site)
+            await self.must_be_tidy(site)
 
     async def _work(self, site: SimSite, seconds: float, *, has_faults: bool = True) -> None:
         until = self.clock.monotonic() + seconds
@@ -163,7 +179,7 @@ class Storm:
             for _ in range(2):
                 nursery.start_soon(self._change, site, until)
             if has_faults:
-                nursery.start_soon(self._strike, until)
+                nursery.start_soon(self.strike_mirror, until, partial(self._crash, self.source))
                 nursery.start_soon(self._look_at_the_mirror, until)
 
     async def _change(self, site: SimSite, until: float) -> None:
@@ -181,7 +197,6 @@ class Storm:
         name = b"by-hand-%d" % self.chance.getrandbits(32)
         with suppress(Failure):
             made = await snapshots.create(client, name)
-            self._taken.append(name)
             if self.chance.random() < 0.3:
                 await self.clock.sleep(self.chance.random())
                 await client.cluster_call(snapshots.RemoveSnapshot(made.snapshot.number))
@@ -194,14 +209,16 @@ class Storm:
                 await changes.one()
                 await self.clock.sleep(0.3)
 
-    async def _strike(self, until: float) -> None:
-        faults = (self._crash, self._crash, self._cut_link, self._drop_marks)
+    async def strike_mirror(self, until: float, *others: Callable[[], Awaitable[None]]) -> None:
+        """Faults of the mirror and of the link, and perhaps others, one at a time."""
+        crash = partial(self._crash, self.mirror)
+        faults = (crash, crash, self._cut_link, self._drop_marks, self._lie, *others)
         while (left_s := until - self.clock.monotonic()) > 0:
             await self.clock.sleep(min(left_s, self.chance.uniform(1, 8)))
             await self.chance.choice(faults)()
 
-    async def _crash(self) -> None:
-        site = self.chance.choice((self.source, self.mirror, self.mirror))
+    async def _crash(self, site: SimSite) -> None:
+        self.reach["mirror.crashes"] += 1
         servers = [site.cluster.leader(), self.chance.choice(list(site.cluster.storing))]
         node = self.chance.choice([*servers, servers[0], site.link]) or site.link
         if self.chance.random() < 0.6:  # aim at a round
@@ -215,6 +232,7 @@ class Storm:
         await site.cluster.until_redundant(30)
 
     async def _cut_link(self) -> None:
+        self.reach["mirror.cuts"] += 1
         self.sites.cut_link()
         await self.clock.sleep(self.chance.uniform(0.1, 5))
         if self.chance.random() < 0.5:
@@ -224,19 +242,39 @@ class Storm:
     async def _drop_marks(self) -> None:
         """As when the source lacks space."""
         if self.source.cluster.leader():
+            self.reach["mirror.dropped_marks"] += 1
             leader = self.source.cluster.leading()
             for number in records.marks(leader.tables):
                 with suppress(Failure):
                     leader.raft.submit(PutMark(number, None))
 
-    async def _check(self) -> None:
+    async def _lie(self) -> None:
+        """The source sends impossible rows and wrong blocks for a while."""
+        self._is_lying = True
+        await self.clock.sleep(self.chance.uniform(1, 5))
+        self._is_lying = False
+
+    async def _rows(self, read: Callable[..., Any], *arguments: Any) -> RowPage:
+        page = await read(*arguments)
+        if not (self._is_lying and page.rows and self.chance.random() < 0.5):
+            return page
+        self.reach["mirror.wrong_rows"] += 1
+        return replace(page, rows=(*page.rows, (position(INODES, key(ROOT_INODE)), b"nonsense")))
+
+    async def _blocks(self, read: Callable[..., Any], *arguments: Any) -> Bytes:
+        blocks = await read(*arguments)
+        self.reach["mirror.wrong_blocks"] += self._is_lying
+        return Bytes(bytes([blocks.data[0] ^ self._is_lying]) + blocks.data[1:])
+
+    async def check(self) -> None:
         await self.sites.must_be_equal(400)
-        for name in self._taken:
-            if all(name in site.snapshot_names() for site in (self.source, self.mirror)):
-                path = b".snapshots/" + name
-                if await self.source.files(path) != await self.mirror.files(path):
-                    raise Violation("a received snapshot equals the source's", repr(name))
-        self._taken = self._taken[-1:]
+        ours, theirs = (set(site.snapshot_times()) for site in (self.source, self.mirror))
+        for name, _ in sorted(ours & theirs - self._compared)[-SNAPSHOTS_COMPARED:]:
+            path = b".snapshots/" + name
+            if await self.source.files(path) != await self.mirror.files(path):
+                raise Violation("a received snapshot equals the source's", repr(name))
+            self.reach["mirror.received_snapshots"] += 1
+        self._compared |= ours & theirs
 
     async def _switch_over(self) -> None:
         """Writers are at work while the source is demoted."""
@@ -261,18 +299,18 @@ class Storm:
         before = await self.source.files()
         await self.source.follow(set_aside=1 + self.chance.getrandbits(60))
         self.source, self.mirror = self.mirror, self.source
-        await self._check()
+        await self.check()
         kept = [name for name in self.mirror.snapshot_names() if name.startswith(b"split-2")]
         if await self.mirror.files(b".snapshots/" + kept[-1]) != before:
             raise Violation("what is set aside is kept", "its snapshot differs")
 
-    async def _verify(self) -> None:
+    async def verify(self) -> None:
         await self.mirror.ask(Verify(self.chance.choice((Depth.CHECKSUMS, Depth.DATA))))
         await self.sites.until(lambda: not self.mirror.site.verification.depth, 400)
         if self.mirror.site.verification.repaired or self.mirror.site.lost_chunks:
             raise Violation("a verification finds nothing", f"{self.mirror.site}")
 
-    async def _must_be_tidy(self, site: SimSite) -> None:
+    async def must_be_tidy(self, site: SimSite) -> None:
         await self.sites.until(lambda: not list(records.staged_before(site.tables)))
         await site.cluster.until_clean()
         await site.cluster.until_agreed()
@@ -281,14 +319,18 @@ class Storm:
             raise Violation("marks are removed", f"{records.marks(site.tables)}")
 
 
-def run_seed(directory: Path, seed: int) -> None:
-    """Small pages and steps make each round take several."""
-    chance = random.Random(seed)
+def use_small_steps(chance: random.Random, taps: Taps) -> None:
+    """Make each round take several pages and steps."""
+    taps.replace(reading, "STEPS", chance.choice((3, 20, 2000)))
+    taps.replace(follower, "ROWS_AT_ONCE", chance.choice((1, 5, 500)))
+    taps.replace(pulling, "STAGED_BYTES", chance.choice((100, 128 << 10)))
+    taps.replace(process, "AFTER_NONSENSE_S", 1.0)
+    taps.replace(source, "WAIT_S", 2.0)
 
-    def shrink(taps: Taps) -> None:
-        taps.replace(reading, "STEPS", chance.choice((3, 20, 2000)))
-        taps.replace(follower, "ROWS_AT_ONCE", chance.choice((1, 5, 500)))
-        taps.replace(pulling, "STAGED_BYTES", chance.choice((100, 128 << 10)))
+
+def run_seed(directory: Path, seed: int) -> None:
+    chance = random.Random(seed)
+    shrink = partial(use_small_steps, chance)
 
     async def scene(sites: Sites) -> None:
         await Storm(sites, seed).run()

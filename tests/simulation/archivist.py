@@ -28,6 +28,7 @@ from dfs.errors import Failure
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
+from dfs.messages.mirror import EndMirror
 from dfs.messages.operations import RemoveDirectory, Unlink
 from dfs.messages.trash import EmptyTrash
 from dfs.namespace.records import key_number
@@ -178,6 +179,7 @@ class Archivist:
             await self._within("the recovery ends", partial(self._end_recovery, heir))
             await self._read_anew(heir, self._dumped_s)
             cluster.check_invariants()
+            await heir.cluster_call(EndMirror(), may_last=True)
             await self._remove_snapshots(heir)
             await self._delete_all(heir)
         self._stage.reach["checked.recoveries"] += 1

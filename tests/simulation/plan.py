@@ -54,3 +54,4 @@ class Plan:
     stall_max_s: float = math.inf  # the longest allowed time for a call
     sessions_end: bool = False  # clients may be away for longer than their leases last
     packing: Packing | None = None
+    mirror: bool = False  # whether a second site follows the cluster

@@ -229,6 +229,12 @@ def draw(
     return _with_packing(plan, strikes=not faults) if packs else plan
 
 
+def with_mirror(plan: Plan) -> Plan:
+    """Add a second site. Each mark pauses the writers, and waits for all servers with new data."""
+    gap_s = random.Random(f"{plan.profile}/{plan.seed}/mirror").choice((1.0, 2.0, 5.0))
+    return replace(plan, mirror=True, knobs=replace(plan.knobs, mark_gap_s=gap_s))
+
+
 def _with_packing(plan: Plan, *, strikes: bool) -> Plan:
     """Draw how the run packs. With `strikes`, add a few faults that aim at packs."""
     chance = random.Random(f"{plan.profile}/{plan.seed}/packing")

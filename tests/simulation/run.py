@@ -3,7 +3,8 @@
 The phases are: the cluster starts; the workloads prepare; clients work while faults occur; all
 faults are ended; all chunks must get all their replicas back within a limit of virtual time
 (liveness); the workloads, the monitors and `checks` do their checks. In a plan with packing the
-`archivist` works beside the clients, and has the last word. Nothing here depends on the wall clock.
+`archivist` works beside the clients, and has the last word. A plan may have a `second_site`.
+Nothing here depends on the wall clock.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from tests.simulation.history import History
 from tests.simulation.monitors import MONITORS, Monitor
 from tests.simulation.mutants import Mutant
 from tests.simulation.plan import Plan, Strike
+from tests.simulation.second_site import SecondSite, is_at_mirror
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.workloads import WORKLOADS, Workload
@@ -80,12 +82,12 @@ def run(plan: Plan, directory: Path, *, mutant: Mutant | None = None) -> Outcome
     """Carry out a plan. Errors of the system are returned, not raised."""
     outcome = Outcome(plan)
     world = World(plan.seed)
-    with Taps() as planted, Taps() as taps:
+    with Taps() as planted, Taps(is_at_mirror if plan.mirror else None) as taps:
         if mutant is not None:
             mutant.plant(planted)
         try:
             with bounded(CPU_MAX_S):
-                begin = partial(_main, world, plan, directory, outcome, taps)
+                begin = partial(_main, world, directory, outcome, planted, taps)
                 world.run(begin, limit_s=LIMIT_S)
         except (Exception, BaseExceptionGroup, Endless) as error:  # noqa: BLE001  it is the result
             outcome.failure = innermost(error)
@@ -95,8 +97,8 @@ def run(plan: Plan, directory: Path, *, mutant: Mutant | None = None) -> Outcome
     return outcome
 
 
-async def _main(world: World, plan: Plan, directory: Path, outcome: Outcome, taps: Taps) -> None:
-    await _Run(world, plan, directory, outcome, taps).main()
+async def _main(world: World, directory: Path, outcome: Outcome, planted: Taps, taps: Taps) -> None:
+    await _Run(world, directory, outcome, planted, taps).main()
 
 
 def innermost(error: BaseException) -> BaseException:
@@ -108,9 +110,9 @@ def innermost(error: BaseException) -> BaseException:
 
 class _Run:
     def __init__(
-        self, world: World, plan: Plan, directory: Path, outcome: Outcome, taps: Taps
+        self, world: World, directory: Path, outcome: Outcome, planted: Taps, taps: Taps
     ) -> None:
-        knobs = plan.knobs
+        plan, knobs = outcome.plan, outcome.plan.knobs
         cluster = SimCluster(
             world, directory, masters=plan.masters, chunkservers=plan.chunkservers, knobs=knobs
         )
@@ -123,6 +125,7 @@ class _Run:
         self._lives: Counter[str] = Counter()
         self._done = {name: trio.Event() for name in self._arena.clients}
         self._archivist = Archivist(self._stage, plan.packing) if plan.packing else None
+        self._mirror = SecondSite(self._stage, directory, planted) if plan.mirror else None
         self._taps = taps
         self._stage.jobs.attach(taps)
         self._arena.attach(taps)
@@ -141,6 +144,8 @@ class _Run:
                 await self._archivist.prepare(observer)
             for workload in self._workloads:
                 await workload.prepare(observer)
+            if self._mirror:
+                await self._within(START_S, "the mirror starts", self._mirror.prepare)
             await self._storm()
             await self._within(START_S, "a leader is there again", cluster.until_leader)
             await self._within(START_S, "all chunkservers are there again", registered)
@@ -197,6 +202,8 @@ class _Run:
         async with trio.open_nursery() as nursery:
             for strike in self._stage.plan.strikes:
                 nursery.start_soon(self._strike, strike)
+            if self._mirror:
+                nursery.start_soon(self._mirror.strike)
             remains_s = self._stage.until_s - self._stage.now_s()
             await self._stage.world.clock.sleep(max(0.0, remains_s))
 
@@ -218,6 +225,8 @@ class _Run:
         await self._within(START_S, "the masters agree", cluster.until_agreed)
         for workload in self._workloads:
             await workload.check(observer)
+        if self._mirror:
+            await self._mirror.check(observer)
         await checks.check(self._stage, observer)
         if self._archivist:
             await self._archivist.check(observer)

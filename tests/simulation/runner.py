@@ -20,7 +20,7 @@ from pathlib import Path
 from tests.simulation import report
 from tests.simulation.mutants import CATALOGUE
 from tests.simulation.plan import Plan
-from tests.simulation.profiles import draw
+from tests.simulation.profiles import draw, with_mirror
 from tests.simulation.run import Outcome, run
 
 SEEDS_PER_PROCESS = 50
@@ -35,12 +35,14 @@ class Job:
     seconds: float | None = None
     mutant: str = ""
     packs: bool = True
+    mirror: bool = False
 
     def plan(self) -> Plan:
         planted = CATALOGUE.get(self.mutant)
         faults = planted.faults if planted is not None else ()
         packs = self.packs if planted is None else planted.profile == "packs"
         plan = draw(self.profile, self.seed, seconds=self.seconds, faults=faults, packs=packs)
+        plan = with_mirror(plan) if self.mirror else plan
         return plan if planted is None else planted.shaped(plan)
 
 

@@ -51,6 +51,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=2, metavar="N", help="processes (2)")
     parser.add_argument("--seconds", type=float, help="virtual, of each seed's work (60)")
     parser.add_argument("--no-packs", dest="packs", action="store_false", help="pack nothing")
+    parser.add_argument("--mirror", action="store_true", help="with a second site")
     parser.add_argument("--no-shrink", dest="shrink", action="store_false")
     parser.add_argument("--log", action="store_true", help="show the log (with --seed)")
     parser.add_argument("--list", action="store_true", help="profiles, kinds of faults, mutants")
@@ -76,8 +77,9 @@ def _jobs(arguments: argparse.Namespace) -> Iterator[Job]:
     seconds = arguments.seconds
     if mutant is not None and seconds is None:
         seconds = mutant.seconds
+    options = seconds, arguments.mutant or "", arguments.packs, arguments.mirror
     jobs = (
-        Job(name, first + number // len(names), seconds, arguments.mutant or "", arguments.packs)
+        Job(name, first + number // len(names), *options)
         for number, name in zip(count(), cycle(names), strict=False)
     )
     if arguments.minutes is not None:

@@ -18,9 +18,13 @@ _MISSING = object()
 
 
 class Taps:
-    """A context that restores all replaced attributes at its end."""
+    """A context that restores all replaced attributes at its end.
 
-    def __init__(self) -> None:
+    Calls whose first argument `is_exempt` go to the original functions.
+    """
+
+    def __init__(self, is_exempt: Callable[[object], bool] | None = None) -> None:
+        self._is_exempt = is_exempt
         self._undo: list[Callable[[], None]] = []
 
     def __enter__(self) -> Taps:
@@ -41,9 +45,13 @@ class Taps:
 
     def replace(self, owner: Any, name: str, value: Any) -> None:
         """Set a class's or module's attribute, which must exist; staticmethods stay such."""
-        getattr(owner, name)  # a misspelt name is an error, not a tap that does nothing
-        old = vars(owner).get(name, _MISSING)
-        setattr(owner, name, value)
+        original = getattr(owner, name)  # a misspelt name is an error, not a tap that does nothing
+        old, is_exempt = vars(owner).get(name, _MISSING), self._is_exempt
+
+        def either(*arguments: Any, **named: Any) -> Any:
+            return (original if is_exempt(arguments[0]) else value)(*arguments, **named)
+
+        setattr(owner, name, either if is_exempt and callable(value) else value)
 
         def undo() -> None:
             if old is _MISSING:

@@ -55,6 +55,7 @@ WARNINGS = (
     "dfs.client.chunks.copy_on_write",
     "dfs.client.chunks.stalls",  # how long anybody may wait is a rule of its own
     "dfs.client.chunks.writer",
+    "dfs.mirror.process",
     "dfs.rpc.server",
     "master.chunks.reachability",
     "master.chunks.servers",
