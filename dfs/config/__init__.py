@@ -224,7 +224,7 @@ class MasterLimits:
     coded_pack_bytes: int = 1 << 20  # smaller packs are replicated, whatever their class's code
     dead_fraction: float = 0.05  # share of a class that may be dead before packs are rewritten
     quiet_s: float = 7 * 86_400.0  # a busy chunk is packed once it has been quiet for this long
-    mark_gap_s: float = 5.0  # least time between two states that a mirror gets
+    mark_gap_s: float = 2.0  # least time between two states that a mirror gets
     mark_gap_max_s: float = 900.0  # most time between them, if writers have to copy much after each
 
 

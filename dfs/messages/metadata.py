@@ -91,6 +91,7 @@ class Registered(Message, tag=62):
     use_report_s: float = 0.0  # how often to send `classes.ReportUse`; 0: never
     # 0, unless the cluster is a mirror. Then it is read-only, and gateways serve until that time.
     serves_until_ns: int = 0
+    promotions: int = 0  # as in `mirror.Site`
 
 
 class ReportAccess(Message, tag=75):

@@ -5,7 +5,8 @@ with those of the mirror's chunk at that place. Equal blocks are used only if th
 equal, too: checksums can be forged. The new chunk borrows them, or has copies. The other blocks
 come over the link, and must match the checksums.
 
-They are collected in memory first, because chunkservers soon delete replicas that no master knows.
+Chunkservers delete replicas that no master knows after a minute. So the blocks are collected in
+memory first, and a chunk that is not staged soon after its first write is given up.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ T = TypeVar("T")
 
 CHUNKS_AT_ONCE, PIECES_AT_ONCE = 32, 8
 MEMORY_BYTES = 2 * CHUNK_BYTES
+STAGE_WITHIN_S = 45.0  # less than the chunkservers' `unknown_grace_s`
 UNREADABLE_S, AGAIN_S = 600.0, 10.0  # until a chunk that the source cannot read lands as lost
 
 
@@ -125,8 +127,14 @@ class Extents:
         new = NewChunk(tuple(one.server for one in target.replicas), target.wanted, True)
         await self._commit(StageExtent(self._round.number, at, value, target.handle, new, True))
 
-    async def _commit(self, message: StageExtent) -> None:
-        await self._leader.call(message, Done)
+    async def _commit(self, message: StageExtent, written_at: float = math.inf) -> None:
+        def in_time() -> StageExtent:
+            if self._clock.monotonic() > written_at + STAGE_WITHIN_S:
+                text = f"the mirror has needed more than {STAGE_WITHIN_S:g} s to store a chunk"
+                raise Failure(Code.ERRNO, text, errno=errno.ETIMEDOUT)
+            return message
+
+        await self._leader.ask(in_time, Done)
 
     async def _stage_as_planned(self, at: bytes, value: bytes, plan: ExtentPlan) -> None:
         staged = partial(StageExtent, self._round.number, at, value)
@@ -147,7 +155,8 @@ class Extents:
         try:
             fetched = await self._fetch(place, missing, table.checksums)
             builder = _Builder(self._shared, own, similar, theirs.with_data & equal, fetched)
-            await self._commit(staged(*await builder.write(extent.generation)))
+            written = await builder.write(extent.generation)
+            await self._commit(staged(*written), builder.began_at)
         finally:
             self._memory.give_back(size_bytes)
 
@@ -200,6 +209,7 @@ class _Builder:
         self._shared, self._own, self._similar = shared, own, similar
         self._kept, self._fetched = kept, fetched
         self._copies = Copies(shared, own.locations, shared.sessions.current, lambda _: None)
+        self.began_at = math.inf  # the last attempt
 
     async def write(self, generation: int) -> tuple[int, NewChunk]:
         """Return the durable chunk and its handle. If a server fails, others are tried."""
@@ -219,6 +229,7 @@ class _Builder:
     async def _try(self, generation: int) -> tuple[int, NewChunk]:
         bases = await self._copies.bases(self._similar, self._kept) if self._similar else {}
         target = await self._shared.places.get(self._shared.servers.to_avoid())
+        self.began_at = self._shared.env.clock.monotonic()
         pieces = self._pieces(self._kept & ~sum(bases.values()))
         blocks = await self._copies.fill(target.handle, target, generation, pieces)
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())

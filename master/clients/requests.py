@@ -28,6 +28,7 @@ from dfs.messages.metadata import (
     SessionOpened,
     StatFs,
 )
+from dfs.messages.mirror import Site
 from dfs.messages.rows import Recall
 from dfs.namespace import queries as namespace
 from dfs.rpc import Connection, Handlers, Request
@@ -161,16 +162,16 @@ class Clients:
         pauses = self._leases.is_pausing or session in self._leases.pausing_first
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
-        report_s, until_ns = self.use_report_s(), self._serves_until_ns()
-        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, until_ns)
+        report_s = self.use_report_s()
+        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, *self._site())
 
-    def _serves_until_ns(self) -> int:
-        if not mirror.is_mirror(self._tables):
-            return 0
+    def _site(self) -> tuple[int, int]:
+        """Return `serves_until_ns` and `promotions`."""
+        site = Site()
         with ignoring(Code.DISK):  # a damaged record must not end all sessions
-            if (site := mirror.site_of(self._tables)).landed is not None:
-                return site.current_ns + site.serve_for_s * 10**9
-        return 1
+            site = mirror.site_of(self._tables)
+        until_ns = site.current_ns + site.serve_for_s * 10**9 if site.landed else 1
+        return until_ns * mirror.is_mirror(self._tables), site.promotions
 
     def _open_inode(self, request: Request) -> Attributes:
         message: OpenInode = request.message

@@ -2,7 +2,8 @@
 
 A write after a mark replaces the chunk, and the old one is deleted with the mark. A dump from
 before that would then name a chunk that is gone. So each master has the leader hold the marks
-around its dump until it has made the next one. A hold never delays or prevents a dump.
+around its dump until it has made the next one. It waits for a leader for some seconds, but
+the lack of one never prevents a dump.
 """
 
 from __future__ import annotations
@@ -10,17 +11,19 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 
 from dfs.client.masters.direct_queries import converse
 from dfs.errors import Failure
 from dfs.messages.mirror import HoldMarks, Role, Site
+from dfs.rpc import Connection
 from master.shared import Shared
 from master.state import snapshots
 from master.state.mirror import records
 
 log = logging.getLogger(__name__)
 
-ASK_S = 5.0
+ASK_S, AGAIN_S = 10.0, 0.2
 HOLD_NS = 86_400 * 10**9  # at most: the master may be gone, or may make no further dump
 EARLIER = 0  # in place of a master: for the dumps from before the first mark
 _MARKS_AFTER = 2  # the next one, and one more in case that was taken before the dump began
@@ -61,13 +64,19 @@ async def _ask(shared: Shared, message: HoldMarks) -> None:
         return
     problem = "no leader answers"
     with shared.env.clock.move_on_after(ASK_S):
-        try:
-            if address := shared.raft.leader_address():
-                await converse(
-                    shared.endpoint, address, lambda leader: leader.call(message, timeout_s=ASK_S)
-                )
-                return
-        except Failure as failure:
-            problem = failure.message
+        while True:
+            try:
+                if address := shared.raft.leader_address():
+                    await converse(shared.endpoint, address, partial(_call, message))
+                    return
+            except Failure as failure:
+                problem = failure.message
+                if not failure.retryable:
+                    break
+            await shared.env.clock.sleep(AGAIN_S)
     text = "%s: this dump may come to lack files that are overwritten after it: %s"
     log.warning(text, shared.env.name, problem)
+
+
+async def _call(message: HoldMarks, leader: Connection) -> None:
+    await leader.call(message, timeout_s=ASK_S / 4)

@@ -176,8 +176,9 @@ class Roles:
         site = self._keeper.site
         if site.is_demoted:
             return
-        if site.role != Role.SOURCE:
-            what = "is a mirror already" if site.role else "has no mirror that could take over"
+        if site.role != Role.SOURCE or not site.other:
+            is_mirror = site.role == Role.MIRROR
+            what = "is a mirror already" if is_mirror else "has no mirror that could take over"
             raise refused(f"this cluster {what}: see `dfs mirror status`")
         await self._keep_own_snapshots()
         last = Mark(self._keeper.token(), self._raft.clock.now_ns(), 0)
@@ -209,11 +210,13 @@ class Roles:
             with ignoring(errno.EBUSY):  # then the other site compares
                 mark = self._source.find(last.token) or await self._source.take_mark(last.token)
                 given = ((last.token, mark.number),)
+        else:  # gateways change their ETags before any file changes; heartbeats tell them
+            await self._keeper.change(promotions=self._keeper.site.promotions + 1)
+            await self._env.clock.sleep(self._shared.limits.lease_ttl_s / 2)
         self._leases.forget_numbers()
         await self._keeper.change(
             FORCED_JUMP if last is None else PLANNED_JUMP,
             role=Role.SOURCE,
-            promotions=site.promotions + (last is None),
             given=given,
             other=site.other if given else 0,
             is_demoted=False,

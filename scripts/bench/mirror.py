@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """`dfs mirror` beside rsync, over one slow link. It needs root, for network namespaces.
 
-    mirror.py [--files N] [--mib N] [--mbit 20] [--rtt-ms 100] [--loss 0.01] [--work DIR]
+    mirror.py [--files N [N]] [--mib N] [--parts NAME ...] [--servers 3] [--mbit 20] [--rtt-ms 100]
+              [--loss 0.01] [--work DIR]
 
-The source has N small files and a large one. Bytes are all that the sending host puts on the link
-until the mirror shows the change. rsync copies the same tree from the source's mount to a local
-directory at the other site; its time is that of one call. Bulk data has a link without loss.
+The source has N small files and a large one. With two numbers it grows from the first to the
+second, and the cost of a round is measured at both. Bytes are all that the sending host puts on the
+link until the mirror shows the change. rsync copies the same tree from the source's mount to a
+local directory at the other site; its time is that of one call. Bulk data has a link without loss.
 Exit code 1 if a figure misses its target.
 """
 
@@ -22,6 +24,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -31,7 +35,8 @@ from table import markdown, shown
 from two_sites import Site, two_sites
 from workloads.place import Refused, timed
 
-MIB, PATIENCE_S, WRITE_S = 1 << 20, 1800.0, 15.0
+MIB, PATIENCE_S, WRITE_S = 1 << 20, 3600.0, 8.0
+ROUNDS, CHANGED, PACE_S = 7, 200, 5.0  # files that a measured round changes; its pause before
 RSYNC_PORT = 8730
 
 
@@ -53,23 +58,35 @@ def until(holds: Callable[[], object]) -> None:
     raise Refused(f"the mirror has not caught up within {PATIENCE_S:.0f} s")
 
 
+def until_latest(mirror: Site, text: str) -> None:
+    until(lambda: (mirror.mount / "latest").read_text() == text)
+
+
 def arrival_s(source: Site, mirror: Site) -> float:
     """Write a small file, and return when the mirror has it, and so all earlier changes."""
     text = os.urandom(8).hex()
     (source.mount / "latest").write_text(text)
-    return timed(lambda: until(lambda: (mirror.mount / "latest").read_text() == text))
+    return timed(partial(until_latest, mirror, text))
 
 
-def fill(top: Path, files: int, mib: int) -> None:
-    for number in range(files):
-        folder = top / "tree" / str(number // 1000)
+def path_of(top: Path, number: int) -> Path:
+    return top / "tree" / str(number // 1000) / str(number)
+
+
+def fill(top: Path, numbers: range) -> None:
+    for number in numbers:
         if not number % 1000:
-            folder.mkdir(parents=True)
-        (folder / str(number)).write_bytes(b"file %d\n" % number)
+            path_of(top, number).parent.mkdir(parents=True)
+        path_of(top, number).write_bytes(b"file %d\n" % number)
+
+
+def write_large(path: Path, mib: int) -> None:
+    """All but the MiB in the middle compresses, so that the first copy is short."""
     chance = Random(1)
-    with open(top / "large", "wb") as file:
-        for _ in range(mib):
-            file.write(chance.randbytes(1 << 10) * (1 << 10))  # compresses, so the link is quick
+    with open(path, "wb") as file:
+        for number in range(mib):
+            random_bytes = MIB if number == mib // 2 else 1 << 10
+            file.write(chance.randbytes(random_bytes) * (MIB // random_bytes))
 
 
 def overwrite(path: Path, offset: int, data: bytes) -> None:
@@ -91,6 +108,26 @@ def rsync(source: Site) -> tuple[float, int]:
     before, target = source.sent_bytes(), f"rsync://{address(2)}:{RSYNC_PORT}/copy"
     took_s = timed(lambda: source.run("rsync", "-az", "--delete", f"{source.mount}/", target))
     return took_s, source.sent_bytes() - before
+
+
+COSTS = "time, s", "processor time of both sites, s", "KiB"
+
+
+def cost_of_a_round(a: Site, b: Site, files: int) -> tuple[float, ...]:
+    """Return the medians of `COSTS`, for changes of files all over the tree."""
+    chance, rounds = Random(files), list[tuple[float, ...]]()
+    for _ in range(ROUNDS):
+        b.dfs("mirror", "pause")
+        time.sleep(PACE_S)  # the last request for a mark has ended, too
+        for number in chance.sample(range(files), CHANGED):
+            path_of(a.mount, number).write_bytes(b"changed")
+        (a.mount / "latest").write_text(text := os.urandom(8).hex())
+        b.dfs("mirror", "resume")
+        before = a.processor_s() + b.processor_s(), a.sent_bytes()
+        took_s = timed(partial(until_latest, b, text))
+        spent_s = a.processor_s() + b.processor_s() - before[0]
+        rounds.append((took_s, spent_s, (a.sent_bytes() - before[1]) / 1024))
+    return tuple(map(statistics.median, zip(*rounds, strict=True)))
 
 
 def changes(a: Site, b: Site) -> Iterator[Figure]:
@@ -134,13 +171,13 @@ def committing(path: Path) -> Iterator[list[float]]:
 
 def writers(a: Site, b: Site) -> Iterator[Figure]:
     rates, lags = {"pause": list[int](), "resume": list[int]()}, list[float]()
-    for _ in range(3):
-        for order, found in rates.items():
-            b.dfs("mirror", order)
-            with committing(a.mount / "database") as times:
-                time.sleep(WRITE_S)
-                found.append(len(times))
-                lags += [b.status()["lag_s"]] if order == "resume" else []
+    for order in ("pause", "resume", "resume", "pause") * 5:
+        b.dfs("mirror", order)
+        with committing(a.mount / "database") as times:
+            time.sleep(WRITE_S)
+            rates[order].append(len(times))
+            lags += [b.status()["lag_s"]] if order == "resume" else []
+    b.dfs("mirror", "resume")
     ratios = (on / off for off, on in zip(*rates.values(), strict=True))
     yield Figure(
         "a database's commits, % of those without", 100 * statistics.median(ratios), least=90
@@ -182,24 +219,42 @@ def bulk(work: Path, chosen: argparse.Namespace) -> Figure:
     return Figure("bulk data fills, % of the link", ours, theirs, least=80)
 
 
+PARTS = {"changes": changes, "writers": writers, "roles": roles}
+
+
 def measure(work: Path, chosen: argparse.Namespace) -> Iterator[Figure]:
     (first := work / "lossy").mkdir()
-    with two_sites(first, chosen.rtt_ms, chosen.mbit, chosen.loss) as (a, b):
+    servers = f"--masters={chosen.servers}", f"--chunkservers={chosen.servers}"
+    with two_sites(first, chosen.rtt_ms, chosen.mbit, chosen.loss, *servers) as (a, b):
         serve_rsync(b, first)
-        fill(a.mount, chosen.files, chosen.mib)
-        b.dfs("mirror", "follow")
-        yield Figure("the first copy, s", arrival_s(a, b), rsync(a)[0])
-        for part in (changes, writers, roles):
-            yield from part(a, b)
-    (second := work / "clean").mkdir()
-    yield bulk(second, chosen)
+        write_large(a.mount / "large", chosen.mib)
+        costs = list[tuple[float, ...]]()
+        for start, files in pairwise((0, *chosen.files)):
+            fill(a.mount, range(start, files))
+            b.dfs("mirror", "resume" if start else "follow")
+            yield Figure(f"the copy of {files - start:,} files, s", arrival_s(a, b), rsync(a)[0])
+            costs.append(cost_of_a_round(a, b, files))
+            for what, cost in zip(COSTS, costs[-1], strict=True):
+                yield Figure(f"{CHANGED} of {files:,} files change: {what}", cost)
+            b.dfs("mirror", "pause")
+        b.dfs("mirror", "resume")
+        for what, few, many in zip(COSTS, costs[0], costs[-1], strict=True):
+            yield from [Figure(f"… {what}, many / few", many / few, most=1.25)] * (len(costs) > 1)
+        for name in PARTS:
+            yield from PARTS[name](a, b) if name in chosen.parts else ()
+    if "bulk" in chosen.parts:
+        (second := work / "clean").mkdir()
+        yield bulk(second, chosen)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--files", type=int, default=10_000)
+    parts = [*PARTS, "bulk"]
+    parser.add_argument("--files", type=int, nargs="+", default=[10_000])
+    parser.add_argument("--parts", nargs="*", choices=parts, default=parts)
+    parser.add_argument("--servers", type=int, default=3, help="masters and chunkservers of a site")
     parser.add_argument("--mib", type=int, default=1024)
     parser.add_argument("--mbit", type=float, default=20)
     parser.add_argument("--rtt-ms", type=float, default=100)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from hosts import Hosts, address, network, require
+from processes import processor_s
 
 DFS = sys.executable, "-m", "dfs.cli.main"
 PORT = 7010
@@ -70,6 +71,10 @@ class Site:
 
     def status(self) -> Any:
         return json.loads(self.attempt(*DFS, "mirror", "status", "--json").stdout)
+
+    def processor_s(self) -> float:
+        """Of all processes that run on the host."""
+        return sum(map(processor_s, self._hosts.processes(self.host)))
 
     def sent_bytes(self) -> int:
         """All that the host has sent on the link, with the headers of its packets."""

@@ -32,6 +32,7 @@ from dfs.namespace.snapshot_inodes import SNAPSHOTS
 from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
+from dfs.runtime.current import current_env
 from dfs.upgrade.levels import MIRROR
 from master.state import StateMachine, snapshots
 from master.state.level import level_of
@@ -151,8 +152,12 @@ class SimSite:
 
     @asynccontextmanager
     async def client(self, name: str = "client", **how: Any) -> AsyncIterator[Client]:
-        async with self.cluster.client(f"{self.name}-{name}", **how) as client:
-            yield client
+        before = current_env.set(self.world.env(node := f"{self.name}-{name}"))  # for monitors
+        try:
+            async with self.cluster.client(node, **how) as client:
+                yield client
+        finally:
+            current_env.reset(before)
 
     async def ask(self, message: Message) -> Any:
         async with self.client("operator") as client:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import math
 import os
 import re
 import sqlite3
@@ -163,18 +164,60 @@ def falls_behind(b, there):
 
 
 @pytest.fixture
-def sites(tmp_path):
-    with ExitStack() as stack:
+def start(tmp_path):
+    """Takes the arguments of `two_sites`."""
+
+    def started(*how):
         try:
-            yield stack.enter_context(two_sites.two_sites(tmp_path, 100, 20, 0.01, "--masters=1"))
+            return stack.enter_context(two_sites.two_sites(tmp_path, *how))
         except Refused as refusal:
             pytest.skip(str(refusal))
+
+    with ExitStack() as stack:
+        yield started
+
+
+def etags_of_new_bytes(programs, data):
+    """Overwrite two files on the mount. Returns ETags: of the REST API, of S3, and its listing."""
+    for path in ("home/admin/note", "s3/box/early"):
+        (programs.site.mount / path).write_bytes(data)
+    head = programs.web("/api/v1/content/home/admin/note", "--head")
+    of_s3 = "s3.head_object(Bucket='box', Key='early'), *s3.list_objects(Bucket='box')['Contents']"
+    return re.search(r'(?i)etag: "(.*)"', head)[1], *programs.s3(
+        f"' '.join(one['ETag'] for one in ({of_s3}))"
+    ).split()
+
+
+@pytest.mark.timeout(300)
+def test_a_promoted_site_gives_no_etag_of_a_lost_version_to_other_bytes(start):
+    a, b = start(0, math.inf, 0, "--masters=1", "--chunkservers=1")
+    credentials = exported(a.up("--s3", "--web"))
+    here = Programs(a, credentials, credentials)
+    store_and_share(here)
+    b.dfs("mirror", "follow")
+    has_arrived(a, b)
+    b.dfs("mirror", "pause")
+    there = Programs(b, exported(b.up("--s3", "--web")), credentials)
+    lost = etags_of_new_bytes(here, b"lost")
+    as_in_the_manual("The source is lost", b=b)
+    new = etags_of_new_bytes(there, b"kept")
+    versions = [int(etags[0].split("-")[1], 16) for etags in (lost, new)]
+    assert versions[1] - versions[0] == 1 << 48  # the file's own version is the same
+    assert lost[1] == lost[2] != new[1] == new[2]
+    path = "/api/v1/content/home/admin/note"
+    assert there.web(path, "-H", f'If-None-Match: "{lost[0]}"') == "kept"
+    assert there.web(path, "-H", f'If-Range: "{lost[0]}"', "-r", "2-") == "kept"
+    with pytest.raises(RuntimeError, match="412"):
+        there.web(path, "-H", f'If-Match: "{lost[0]}"', "-X", "PUT", "-d", "blind")
+    there.web(path, "-H", f'If-Match: "{new[0]}"', "-X", "PUT", "-d", "seen")
+    with pytest.raises(RuntimeError, match="has no mirror that could take over"):
+        b.dfs("mirror", "demote")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
-    a, b = sites
+def test_a_site_burns_down_comes_back_and_takes_over_again(start, tmp_path):
+    a, b = start(100, 20, 0.01, "--masters=1")
     credentials = exported(a.up("--s3", "--web"))
     here = Programs(a, credentials, credentials)
     link = store_and_share(here)
@@ -235,6 +278,6 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(sites, tmp_path):
     assert on_laptop <= {path.name for path in (a.mount / "home/admin").iterdir()}
     has_arrived(a, b)
     assert "equal" in b.dfs("mirror", "verify", "--deep")
-    for site in sites:
+    for site in (a, b):
         site.dfs("fsck")
     falls_behind(b, there)

@@ -22,7 +22,7 @@ from dfs.rpc import Reply
 from dfs.upgrade.levels import OURS, Release
 from master.check.findings import Found, Kind
 from master.check.state import check_state
-from tests.mirror.rules import mirrored, refusal, with_rows
+from tests.mirror.rules.common import mirrored, refusal, with_rows
 from tests.mirror.sites import make_directory, play, write
 from tests.simulation.cluster import Knobs
 

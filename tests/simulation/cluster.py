@@ -128,10 +128,13 @@ class SimCluster:
         self._key_file = directory / "key"
         self._key_file.write_bytes(self._key)
 
+    def master_node(self, n: int) -> str:
+        return f"{self._prefix}master-{n}"
+
     async def start(self) -> None:
         """Start all processes. Returns when all are listening."""
         for n in self.masters:
-            await self.world.start(f"{self._prefix}master-{n}", partial(self._run_master, n))
+            await self.world.start(self.master_node(n), partial(self._run_master, n))
         for n in self.chunkservers:
             await self.start_chunkserver(n)
 
@@ -140,13 +143,13 @@ class SimCluster:
         self._last_master += 1
         n = self._last_master
         self.masters[n] = f"{self._prefix}master-{n}:{PORT}"
-        await self.world.start(f"{self._prefix}master-{n}", partial(self._run_master, n))
+        await self.world.start(self.master_node(n), partial(self._run_master, n))
         return n
 
     def forget_master(self, n: int) -> None:
         """Forget a master that is no member any more."""
         del self.masters[n]
-        self.running.pop(f"{self._prefix}master-{n}", None)
+        self.running.pop(self.master_node(n), None)
 
     def configure(self, n: int) -> None:
         """Write a chunkserver's configuration, with the present masters."""

@@ -27,17 +27,17 @@ async def make_dump(cluster: SimCluster) -> bytes:
 
 async def lose_masters(cluster: SimCluster, *numbers: int, disks: bool) -> None:
     for n in numbers:
-        cluster.world.crash(f"master-{n}")
-        cluster.running.pop(f"master-{n}", None)
+        cluster.world.crash(cluster.master_node(n))
+        cluster.running.pop(cluster.master_node(n), None)
         if disks:
-            cluster.world.disk(f"master-{n}").wipe()
+            cluster.world.disk(cluster.master_node(n)).wipe()
 
 
 async def found_anew(
     cluster: SimCluster, n: int, work: Callable[..., Awaitable[refounding.Founded]], *arguments: str
 ) -> refounding.Founded:
     """Run an offline command on a stopped master's disk, then start it."""
-    env = cluster.world.env(f"master-{n}")
+    env = cluster.world.env(cluster.master_node(n))
     config = cluster._master_config(n)
     if work is refounding.recover:
         await survivor.check_alone(env, config)
@@ -48,12 +48,12 @@ async def found_anew(
 
 
 async def start_master(cluster: SimCluster, n: int) -> None:
-    cluster.world.crash(f"master-{n}", power_loss=False)
-    await cluster.world.start(f"master-{n}", partial(cluster._run_master, n))
+    cluster.world.crash(cluster.master_node(n), power_loss=False)
+    await cluster.world.start(cluster.master_node(n), partial(cluster._run_master, n))
 
 
 async def load(cluster: SimCluster, n: int, dump: bytes) -> refounding.Founded:
-    disk = cluster.world.env(f"master-{n}").disk
+    disk = cluster.world.env(cluster.master_node(n)).disk
     disk.make_directory("/data-of-the-operator")
     disk.write_file(DUMP, dump)
     return await found_anew(cluster, n, refounding.load, DUMP)

@@ -9,6 +9,7 @@ import trio
 
 from dfs.client import Client
 from dfs.errors import Code, Failure
+from dfs.messages.common import Attributes
 
 LOOK_S = 1.0  # as often as heartbeats tell the role
 
@@ -22,6 +23,18 @@ class MirrorError(Failure):
 
 def is_mirror(client: Client) -> bool:
     return client.shared.sessions.serves_until_ns > 0
+
+
+def promotions_of(client: Client) -> int:
+    return client.shared.sessions.promotions
+
+
+def version_of(file: Attributes, promotions: int) -> int:
+    """Return a file's version for ETags. After a forced promotion `data_version` may repeat (M9).
+
+    The lost site may have given that number to other bytes.
+    """
+    return file.data_version + (promotions << 48)
 
 
 def must_be_current(client: Client) -> None:

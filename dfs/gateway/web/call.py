@@ -16,6 +16,7 @@ from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
 from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.parts import Parts
@@ -75,6 +76,11 @@ class Call:
     def principal(self) -> Principal:
         assert self.known is not None, "the route needs a login"
         return self.known
+
+    @property
+    def promotions(self) -> int:
+        """What ETags depend on, beside the file."""
+        return promotions_of(self.parts.client)
 
     @property
     def finder(self) -> Finder:

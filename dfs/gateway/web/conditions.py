@@ -29,13 +29,15 @@ class Conditions(msgspec.Struct, frozen=True, omit_defaults=True):
     match: str = ""
     none_match: str = ""
     unmodified_ns: int | None = None  # the end of the second in If-Unmodified-Since
+    promotions: int = 0  # of the site, for the tags
 
     @classmethod
-    def of(cls, headers: Mapping[str, str]) -> Conditions:
+    def of(cls, headers: Mapping[str, str], promotions: int = 0) -> Conditions:
         """Return the conditions of a request. If-Match overrides If-Unmodified-Since."""
         match = headers.get("if-match", "")
         since_ns = None if match else _end_of_second(headers.get("if-unmodified-since", ""))
-        return cls(match, headers.get("if-none-match", ""), since_ns)
+        none_match = headers.get("if-none-match", "")
+        return cls(match, none_match, since_ns, promotions if match or none_match else 0)
 
     @property
     def is_of_version(self) -> bool:
@@ -62,14 +64,14 @@ class Conditions(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def check_match(self, present: Attributes | None) -> None:
         """Raise ESTALE unless If-Match and If-Unmodified-Since hold."""
-        if self.match and not _names(self.match, present):
+        if self.match and not _names(self.match, present, self.promotions):
             raise os_failure(errno.ESTALE)
         if self.unmodified_ns is not None and present and present.mtime_ns > self.unmodified_ns:
             raise os_failure(errno.ESTALE)
 
     def is_known(self, present: Attributes | None) -> bool:
         """Whether If-None-Match names the file."""
-        return _names(self.none_match.replace("W/", ""), present)
+        return _names(self.none_match.replace("W/", ""), present, self.promotions)
 
 
 class SaveOptions(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -81,13 +83,13 @@ class SaveOptions(msgspec.Struct, frozen=True, omit_defaults=True):
     conditions: Conditions = Conditions()
 
 
-def _names(header: str, file: Attributes | None) -> bool:
+def _names(header: str, file: Attributes | None, promotions: int) -> bool:
     tags = [tag.strip() for tag in header.split(",")]
     if file is None or "*" in tags:
         return file is not None
     if stat.S_ISDIR(file.mode):
         return any(inode == file.inode for inode, _, _ in _folder_tags(header))
-    return etag_of(file) in tags
+    return etag_of(file, promotions=promotions) in tags
 
 
 def _folder_tags(header: str) -> list[tuple[int, int, int]]:
@@ -106,12 +108,15 @@ def _end_of_second(date: str) -> int | None:
     return max(-(2**63), min((seconds + 1) * 10**9, 2**63) - 1)
 
 
-def range_of(headers: Mapping[str, str], file: Attributes) -> tuple[int, int] | None:
+def range_of(
+    headers: Mapping[str, str], file: Attributes, promotions: int = 0
+) -> tuple[int, int] | None:
     """Return start and stop of the wanted bytes; None for all. Raises 416.
 
     Several ranges, and malformed ones, are answered with the whole file.
     """
-    if headers.get("if-range", etag_of(file)) != etag_of(file):
+    etag = etag_of(file, promotions=promotions)
+    if headers.get("if-range", etag) != etag:
         return None
     found = byte_range(headers.get("range", ""), size := file.size_bytes)
     if found is not None and found[0] >= size:

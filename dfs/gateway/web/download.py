@@ -14,7 +14,7 @@ from dfs.gateway.web.api.schemas import etag_of, text_of, type_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import Conditions, range_of
 from dfs.gateway.web.errors import WebError
-from dfs.http.connection import Request, Response
+from dfs.http.connection import Response
 from dfs.messages.common import Attributes, Credentials
 
 FILE_POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox"
@@ -45,12 +45,12 @@ async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Re
     """Like `send_file`, for a file that is open. The answer closes it."""
 
     def span(found: Attributes) -> tuple[int, int]:
-        wanted = _head(call.request, found, name)[1:]
+        wanted = _head(call, found, name)[1:]
         return (0, 0) if call.request.method == "HEAD" else wanted
 
     version = await Version.of(files, file, span)
     try:
-        response, start, stop = _head(call.request, version.attributes, name)
+        response, start, stop = _head(call, version.attributes, name)
     except BaseException:
         await version.close()
         raise
@@ -58,15 +58,16 @@ async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Re
     return response
 
 
-def _head(request: Request, file: Attributes, name: bytes) -> tuple[Response, int, int]:
+def _head(call: Call, file: Attributes, name: bytes) -> tuple[Response, int, int]:
+    request, promotions = call.request, call.promotions
     headers = headers_for(name, inline="inline" in request.query)
-    headers["ETag"], headers["Accept-Ranges"] = etag_of(file), "bytes"
+    headers["ETag"], headers["Accept-Ranges"] = etag_of(file, promotions=promotions), "bytes"
     headers["Last-Modified"] = formatdate(max(0, file.mtime_ns // 10**9), usegmt=True)
-    conditions = Conditions.of(request.headers)
+    conditions = Conditions.of(request.headers, promotions)
     conditions.check_match(file)
     if conditions.is_known(file):
         return Response(304, headers), 0, 0
-    wanted = range_of(request.headers, file)
+    wanted = range_of(request.headers, file, promotions)
     if wanted is None:
         return Response(200, headers), 0, file.size_bytes
     headers["Content-Range"] = f"bytes {wanted[0]}-{wanted[1] - 1}/{file.size_bytes}"

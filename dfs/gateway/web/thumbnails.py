@@ -15,7 +15,8 @@ import trio
 
 from dfs.daemon import memory_budget
 from dfs.files.content import Version
-from dfs.files.user_files import Files, Stamp, stamp_of
+from dfs.files.user_files import Files, Stamp
+from dfs.gateway.common.mirror import promotions_of, version_of
 from dfs.gateway.web import errors
 from dfs.gateway.web.confinement import NO_LIBHEIF, NO_SECCOMP
 from dfs.gateway.web.thumbnail_worker import COMMAND
@@ -48,7 +49,7 @@ class Thumbnails:
 
     async def of(self, files: Files, picture: Attributes, size: int) -> bytes:
         """Return a WebP with sides of at most `size`; b"" if the file is no picture for us."""
-        key = stamp_of(picture), size
+        key = (picture.inode, version_of(picture, promotions_of(files.client))), size
         if key in self._kept:
             self._kept.move_to_end(key)
             return self._kept[key]

@@ -61,6 +61,7 @@ WARNINGS = (
     "master.chunks.servers",
     "master.clients.reaper",
     "master.metrics",
+    "master.mirror.dump_holds",
     "master.chunks.disaster_recovery",
     "master.chunks.reports",
     "master.packs.packer",

@@ -23,6 +23,7 @@ from dfs.files.content import ChangedError, Content, Span, Version, whole
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import PRIVATE as PRIVATE
 from dfs.files.replacing import FinalName, NewFile
+from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import nothing
@@ -114,7 +115,7 @@ class Objects:
         record = records.decode(await files.record(found.inode))
         if not (record.is_object if is_directory else stat.S_ISREG(found.mode)):
             return None
-        return Found(key, at, names[-1], found, record)
+        return Found(key, at, names[-1], found, record, promotions_of(self._client))
 
     async def content(self, files: Files, found: Found, start: int, stop: int) -> Content:
         """A range of the object's bytes. A replacement of the object does not change them.

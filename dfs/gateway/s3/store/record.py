@@ -22,6 +22,7 @@ from dfs.daemon import memory_budget
 from dfs.files.encrypted import is_as_recorded
 from dfs.files.user_files import Stamp as Stamp
 from dfs.files.user_files import stamp_of as stamp_of
+from dfs.gateway.common.mirror import version_of
 from dfs.gateway.s3.store.cipher import Sealed
 from dfs.messages.common import Attributes
 
@@ -137,6 +138,7 @@ class Found:
     name: bytes
     attributes: Attributes
     record: Record
+    promotions: int = 0  # of the site, for the ETag of a file that a mount has written
 
     @property
     def stamp(self) -> Stamp:
@@ -153,7 +155,8 @@ class Found:
         """The ETag without quotes."""
         if self.record.etag and self.is_as_written:
             return self.record.etag
-        made = hashlib.md5(b"%d %d" % self.stamp, usedforsecurity=False)
+        stamp = self.attributes.inode, version_of(self.attributes, self.promotions)
+        made = hashlib.md5(b"%d %d" % stamp, usedforsecurity=False)
         return f"{made.hexdigest()}-1"  # the dash shows that it is not the MD5 of the bytes
 
     @property

@@ -25,6 +25,7 @@ from dfs.errors import Failure, ignoring
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import listed
+from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
@@ -180,7 +181,7 @@ class Versions:
         return [] if directory is None else await self._in(directory, key)
 
     async def _in(self, directory: int, key: str) -> list[Version]:
-        found, size_bytes = list[Version](), 0
+        found, size_bytes, promotions = list[Version](), 0, promotions_of(self._client)
         async for entry in listed(self._client, directory, MARK, prefix=MARK, xattr=RECORD):
             if stat.S_ISDIR(entry.attributes.mode):
                 continue  # a directory for longer keys
@@ -189,7 +190,7 @@ class Versions:
             record = records.decode(entry.xattr)
             letter = entry.name[-1:]
             id_ = entry.name[1:-1].decode() if letter in b"od" else NULL
-            old = Found(key, directory, entry.name, entry.attributes, record)
+            old = Found(key, directory, entry.name, entry.attributes, record, promotions)
             found.append(Version(id_, letter in b"de", old))
         return found
 

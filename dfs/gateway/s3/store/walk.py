@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable
 from heapq import heappop, heappush
 
 from dfs.errors import ignoring
+from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import HIDDEN, Files
 from dfs.gateway.s3.store.record import Found
@@ -53,8 +54,8 @@ class Walk:
                 heappush(waiting, (entry.name + SLASH, entry.attributes))
             elif stat.S_ISREG(entry.attributes.mode) and entry.name >= rest:
                 record = records.decode(entry.xattr)
-                key = text(path + entry.name)
-                yield Found(key, directory, entry.name, entry.attributes, record)
+                key, promotions = text(path + entry.name), promotions_of(self._files.client)
+                yield Found(key, directory, entry.name, entry.attributes, record, promotions)
         while waiting:
             async for found in self._enter(directory, path, start, *heappop(waiting)):
                 yield found

@@ -39,7 +39,7 @@ class Options(msgspec.Struct):
 
     def for_saving(self, call: Call, name: bytes, default: OnConflict = "fail") -> SaveOptions:
         """Return how to save a file. Whoever sends If-Match means to replace one."""
-        conditions = Conditions.of(call.request.headers)
+        conditions = Conditions.of(call.request.headers, call.promotions)
         on_conflict = self.on_conflict or ("replace" if conditions.match else default)
         return SaveOptions(name, on_conflict, nanoseconds(self.modified_at), conditions)
 

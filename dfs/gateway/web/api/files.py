@@ -63,7 +63,8 @@ async def all_described(call: Call, nodes: Sequence[Node]) -> list[File]:
     """Return files as JSON has them."""
     uids = dict.fromkeys(node.attributes.uid for node in nodes)
     owners = {uid: await call.parts.accounts.shown(uid) for uid in uids}
-    return [shown(node, owners[node.attributes.uid], call.began_ns) for node in nodes]
+    now_ns, promotions = call.began_ns, call.promotions
+    return [shown(node, owners[node.attributes.uid], now_ns, promotions) for node in nodes]
 
 
 async def by_id(call: Call) -> File:
@@ -109,7 +110,7 @@ async def make_folder(call: Call) -> File:
 
 async def change(call: Call) -> File:
     wanted, node = await call.json(FileChange), await call.node()
-    Conditions.of(call.request.headers).check(node.attributes)
+    Conditions.of(call.request.headers, call.promotions).check(node.attributes)
     time_ns = nanoseconds(wanted.modified_at)
     owner = None if time_ns is None else _owner(node)
     if wanted.file_name is not None or wanted.parent_folder_id is not None:

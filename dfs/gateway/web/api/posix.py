@@ -19,6 +19,7 @@ from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.user_files import CHANGE, is_errno
 from dfs.gateway.common.history import right_to_history
+from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import earlier_files, folders
 from dfs.gateway.web.api.schemas import claimed_for
@@ -124,7 +125,7 @@ async def _described(call: Call, nodes: list[Node]) -> list[Inode]:
             *(quote(name), str(one.inode), one.mode, one.nlink, one.uid, one.gid),
             *(one.size_bytes, one.allocated_bytes),
             *(one.atime_ns, one.mtime_ns, one.ctime_ns, one.btime_ns),
-            *(one.data_version, owners[one.uid]),
+            *(version_of(one, call.promotions), owners[one.uid]),
         )
         for name, one in ((node.name, node.attributes) for node in nodes)
     ]

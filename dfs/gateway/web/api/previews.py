@@ -22,7 +22,7 @@ DOCUMENT_MAX_BYTES = 8 << 20
 async def thumbnail(call: Call) -> Response:
     node, size = await call.node(), call.number("size", SIZE, SIZE_MAX) or 1
     files = _reading(call, node, PICTURE_MAX_BYTES)
-    headers = {"ETag": f'{etag_of(node.attributes)[:-1]}-{size}"'}
+    headers = {"ETag": f'{etag_of(node.attributes, promotions=call.promotions)[:-1]}-{size}"'}
     if call.request.headers.get("if-none-match") == headers["ETag"]:
         return Response(304, headers)
     picture = await call.parts.thumbnails.of(files, node.attributes, size)

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from dfs.daemon import memory_budget
 from dfs.files.user_files import CHANGE
+from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import Attributes
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
@@ -76,7 +77,7 @@ def time_of(time_ns: int) -> datetime:
     return _EPOCH + timedelta(microseconds=time_ns // 1000)
 
 
-def etag_of(attributes: Attributes, now_ns: int = 0) -> str:
+def etag_of(attributes: Attributes, now_ns: int = 0, *, promotions: int = 0) -> str:
     """Return what changes with a file's bytes, with the quotes of the header ETag.
 
     No attribute of a folder reflects changes deep inside it. So its tag has the time at which it
@@ -84,7 +85,7 @@ def etag_of(attributes: Attributes, now_ns: int = 0) -> str:
     """
     if stat.S_ISDIR(attributes.mode):
         return f'"{attributes.inode:x}-{max(0, attributes.ctime_ns):x}-{now_ns:x}"'
-    return f'"{attributes.inode:x}-{attributes.data_version:x}"'
+    return f'"{attributes.inode:x}-{version_of(attributes, promotions):x}"'
 
 
 def kind_of(mode: int) -> Kind:
@@ -103,7 +104,7 @@ def claimed_for(path: bytes) -> int:
     return 2 * memory_budget.ENTRY_BYTES + 10 * len(path)
 
 
-def shown(node: Node, owner: str, now_ns: int = 0) -> File:
+def shown(node: Node, owner: str, now_ns: int = 0, promotions: int = 0) -> File:
     """Return a file as JSON has it. `owner` is the name of its uid (`Accounts.shown`)."""
     path = node.path
     memory_budget.take(claimed_for(path))
@@ -119,7 +120,7 @@ def shown(node: Node, owner: str, now_ns: int = 0) -> File:
         time_of(found.mtime_ns),
         owner,
         _may(node, parent),
-        etag_of(found, now_ns),
+        etag_of(found, now_ns, promotions=promotions),
         type_of(node.name) if kind == "file" else "",
     )
 

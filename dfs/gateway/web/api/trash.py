@@ -77,7 +77,7 @@ async def delete_at_path(call: Call) -> Deleted:
 
 
 async def _delete(call: Call, node: Node) -> Deleted:
-    conditions = Conditions.of(call.request.headers)
+    conditions = Conditions.of(call.request.headers, call.promotions)
     conditions.check(node.attributes)
     is_exact = conditions.is_of_version
     since_ns = conditions.seen_ns(node.attributes) if is_exact and node.is_folder else 0

@@ -229,7 +229,7 @@ async def complete(call: Call) -> File:
 def _as_asked(call: Call, to: Destination) -> Destination:
     """The request may resolve a conflict that has come up since the beginning."""
     on_conflict = Options.of(call.request.query).on_conflict or to.options.on_conflict
-    conditions = Conditions.of(call.request.headers)
+    conditions = Conditions.of(call.request.headers, call.promotions)
     conditions = to.options.conditions if conditions == Conditions() else conditions
     options = replace(to.options, on_conflict=on_conflict, conditions=conditions)
     return Destination(to.folder, to.files, options, to.leftovers)
