@@ -111,6 +111,24 @@ def the_web_gateway_makes_a_thumbnail(machine: Machine) -> None:
             assert (small.width < 1600, red > 200, green < 50) == (True, True, True)
 
 
+def the_mirror_service_serves_a_second_site(machine: Machine) -> None:
+    machine.do("""
+        (umask 077; dfs mirror key >/etc/dfs/link.key)
+        echo 'DFS_MIRROR_OPTIONS="--peer 127.0.0.1:7011"' >/etc/default/dfs-mirror
+        systemctl enable --now dfs-mirror
+        dfs local up --root /srv/b --mount /srv/second --masters 1 --chunkservers 1
+        b="dfs --config /srv/b/client.toml mirror"
+        systemd-run -u b $b run --listen :7011 --peer 127.0.0.1:7010 --link-key /etc/dfs/link.key
+        $b follow
+        until grep hello /srv/second/first; do sleep 0.5; done
+        systemctl reload dfs-mirror; systemctl kill -s KILL dfs-mirror
+        echo again >/mnt/dfs/second
+        until grep again /srv/second/second; do sleep 0.5; done
+        systemctl disable --now dfs-mirror; systemctl stop b
+        dfs local down --root /srv/b; dfs mirror end
+    """)
+
+
 def a_server_for_each_disk_takes_over(machine: Machine) -> None:
     """It ends with the removal of the package."""
     machine.do("""
@@ -146,6 +164,7 @@ CHECKS = (
     a_master_says_how_to_move_its_directory,
     the_s3_gateway_starts,
     the_web_gateway_makes_a_thumbnail,
+    the_mirror_service_serves_a_second_site,
     a_server_for_each_disk_takes_over,
 )
 

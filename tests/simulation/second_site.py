@@ -8,17 +8,20 @@ mirroring ends, so that the other checks find no marks.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from dfs.client import Client, classes
+from dfs.errors import Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import EndMirror
 from dfs.runtime.current import current_env
+from master.state import packs
 from tests.mirror.sites import SimSite, Sites
 from tests.mirror.storm import Storm, use_small_steps
-from tests.simulation.archivist import CLASSES
+from tests.simulation.archivist import CLASSES, ORDER_S
 from tests.simulation.cluster import BUCKETS_DIR
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
@@ -57,14 +60,24 @@ class SecondSite:
         await mirror.follow()
 
     async def strike(self) -> None:
-        await self._storm.strike_mirror(self._stage.until_s)
+        await self._storm.strike_mirror(self._stage.until_s, self._pack)
+
+    async def _pack(self) -> None:
+        """Later rounds compare with packed chunks, and borrow their blocks."""
+        await self._sites.b.cluster.until_leader()
+        async with self._sites.b.client("packer") as client:
+            with suppress(Failure), self._stage.world.clock.move_on_after(ORDER_S):
+                await classes.freeze(client)
+                await classes.apply(client, None)
 
     async def check(self, observer: Client) -> None:
         sites, reach = self._sites, self._stage.reach
+        await self._pack()
         await self._storm.check()
         await self._storm.verify()
         await self._storm.must_be_tidy(sites.b)
         reach["mirror.landings"] += sites.landings.count
+        reach["mirror.packs"] += len(list(packs.after(sites.b.tables)))
         reach.update(self._storm.reach)
         for node in (
             sites.a.link,

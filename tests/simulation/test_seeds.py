@@ -48,6 +48,15 @@ def test_a_seed_of_the_day_holds(profile: str, number: str, expected_logs: Expec
     _hold(Job(profile, TODAY + int(number), SECONDS))
 
 
+@pytest.mark.parametrize("profile", always(sorted(PROFILES), "packs"))
+def test_a_seed_holds_with_a_second_site(profile: str, expected_logs: ExpectedLogs) -> None:
+    expected_logs("")
+    result = run_here(Job(profile, 1, SECONDS, mirror=True))
+    assert not result.failure, "\n".join(result.failure)
+    assert result.reach["mirror.landings"]
+    assert result.reach["mirror.packs"] or profile != "packs"
+
+
 @pytest.mark.rotating
 @pytest.mark.parametrize("part", always(("beginning", "whole"), "beginning"))
 @pytest.mark.parametrize("regression", REGRESSIONS, ids=lambda r: r.name)
