@@ -261,7 +261,8 @@ class ChunkserverLimits:
     report_page: int = 4096  # replicas in one page of a report to the leader
     downstream_timeout_s: float = 2.1  # longest silence of the next server in a write chain
     reserve_bytes: int = 64 << 20  # free space kept on each disk
-    unknown_grace_s: float = 60.0  # how long replicas unknown to the master are kept
+    # How long replicas unknown to the master are kept. A mirror needs at least 60.
+    unknown_grace_s: float = 60.0
     hop_margin_s: float = 0.25  # added to `downstream_timeout_s` for each further server of a chain
     # While a disk answers faster than this, its I/O runs in the event loop.
     inline_below_s: float = 0.02

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable
+from functools import partial
 from operator import attrgetter
 from typing import Literal
 
@@ -125,7 +126,8 @@ async def restore_frozen(
 
     with naming(path):
         where = place.parent, place.name
-        await from_snapshot.restore(files, frozen.attributes, *where, of_restored, as_new)
+        record = partial(of_restored, promotions=session.client.shared.sessions.promotions)
+        await from_snapshot.restore(files, frozen.attributes, *where, record, as_new)
 
 
 async def _make_parents(session: Access, files: Files, snapshot: Snapshot, path: bytes) -> None:

@@ -113,7 +113,7 @@ class Site(Message, tag=615):
 
     role: Role = Role.NONE
     id: int = 0  # random
-    promotions: int = 0  # forced ones, here and at the sources of this site
+    promotions: int = 0  # rises with each forced one; a mirror has its source's
     # Of a source: token and snapshot number of the marks that its mirror may have.
     given: tuple[tuple[int, int], ...] = ()
     # For its dumps: a master, the newest snapshot number at its dump, and when the hold expires.

@@ -129,7 +129,7 @@ class Extents:
 
     async def _commit(self, message: StageExtent, written_at: float = math.inf) -> None:
         def in_time() -> StageExtent:
-            if self._clock.monotonic() > written_at + STAGE_WITHIN_S:
+            if self._clock.boottime() > written_at + STAGE_WITHIN_S:
                 text = f"the mirror has needed more than {STAGE_WITHIN_S:g} s to store a chunk"
                 raise Failure(Code.ERRNO, text, errno=errno.ETIMEDOUT)
             return message
@@ -209,7 +209,7 @@ class _Builder:
         self._shared, self._own, self._similar = shared, own, similar
         self._kept, self._fetched = kept, fetched
         self._copies = Copies(shared, own.locations, shared.sessions.current, lambda _: None)
-        self.began_at = math.inf  # the last attempt
+        self.began_at = math.inf  # the last attempt; by `boottime`, since the machine may sleep
 
     async def write(self, generation: int) -> tuple[int, NewChunk]:
         """Return the durable chunk and its handle. If a server fails, others are tried."""
@@ -229,7 +229,7 @@ class _Builder:
     async def _try(self, generation: int) -> tuple[int, NewChunk]:
         bases = await self._copies.bases(self._similar, self._kept) if self._similar else {}
         target = await self._shared.places.get(self._shared.servers.to_avoid())
-        self.began_at = self._shared.env.clock.monotonic()
+        self.began_at = self._shared.env.clock.boottime()
         pieces = self._pieces(self._kept & ~sum(bases.values()))
         blocks = await self._copies.fill(target.handle, target, generation, pieces)
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())

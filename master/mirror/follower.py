@@ -113,7 +113,7 @@ class Follower:
                 rounds=round.number,
                 other=message.source,
                 epoch=site.epoch + (message.source != site.other),
-                promotions=max(site.promotions, message.promotions),
+                promotions=site.promotions if round.repairs else message.promotions,
             )
         return status_of(self._shared)
 

@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 
 KEEP_S, SERVE_FOR_S = 30 * 86_400, 2 * 3600
 OWN_SNAPSHOTS = Schedule(3600, 48), Schedule(86_400, 30)
-PLANNED_JUMP, FORCED_JUMP = 1 << 20, RECOVERY_JUMP // 2
+PLANNED_JUMP, FORCED_JUMP, TAKEN_BACK_JUMP = 1 << 20, RECOVERY_JUMP // 2, RECOVERY_JUMP // 4 * 3
 RELEASE_S = 20.0  # for clients to write out what they have
 SECONDS_END = 2**33
 
@@ -206,16 +206,16 @@ class Roles:
                 await self._follower.take_due(site.due)
         given = site.given if site.is_demoted else ()  # a demotion is taken back
         if last is not None:
-            given = ((last.token, snapshots.catalog(self._tables).last),)
+            jump, given = PLANNED_JUMP, ((last.token, snapshots.catalog(self._tables).last),)
             with ignoring(errno.EBUSY):  # then the other site compares
                 mark = self._source.find(last.token) or await self._source.take_mark(last.token)
                 given = ((last.token, mark.number),)
-        else:  # gateways change their ETags before any file changes; heartbeats tell them
-            await self._keeper.change(promotions=self._keeper.site.promotions + 1)
-            await self._env.clock.sleep(self._shared.limits.lease_ttl_s / 2)
+        else:
+            jump = TAKEN_BACK_JUMP if site.is_demoted else FORCED_JUMP
+            await self._change_etags()
         self._leases.forget_numbers()
         await self._keeper.change(
-            FORCED_JUMP if last is None else PLANNED_JUMP,
+            jump,
             role=Role.SOURCE,
             given=given,
             other=site.other if given else 0,
@@ -228,6 +228,16 @@ class Roles:
             verification=Verification(),
         )
         log.warning("%s: this cluster is promoted, and writable now", self._env.name)
+
+    async def _change_etags(self) -> None:
+        """Heartbeats tell the gateways before any file changes.
+
+        Both sites may be forced. So a demoted one takes an even number, and its mirror an odd one.
+        """
+        site = self._keeper.site
+        step = 2 if site.promotions % 2 != site.is_demoted else 1
+        await self._keeper.change(promotions=site.promotions + step)
+        await self._env.clock.sleep(self._shared.limits.lease_ttl_s / 2)
 
     def _must_be_mirror(self) -> None:
         if self._keeper.site.role != Role.MIRROR:

@@ -25,7 +25,7 @@ from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.mirror import Demote, Depth, Promote, Role, RowPage, Verify
-from dfs.mirror import process, pulling
+from dfs.mirror import chunks, process, pulling
 from dfs.mirror.protocol import Bytes
 from dfs.mirror.serving import Serving
 from dfs.namespace.records import key
@@ -325,6 +325,7 @@ def use_small_steps(chance: random.Random, taps: Taps) -> None:
     taps.replace(follower, "ROWS_AT_ONCE", chance.choice((1, 5, 500)))
     taps.replace(pulling, "STAGED_BYTES", chance.choice((100, 128 << 10)))
     taps.replace(process, "AFTER_NONSENSE_S", 1.0)
+    taps.replace(chunks, "STAGE_WITHIN_S", 0.75 * Knobs.unknown_grace_s)
     taps.replace(source, "WAIT_S", 2.0)
 
 

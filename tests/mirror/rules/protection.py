@@ -17,7 +17,7 @@ from dfs.gateway.common import mirror as gateways
 from dfs.messages import operations as ops
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
-from dfs.messages.mirror import Depth, EndMirror, PauseMirror, Promote, Verify
+from dfs.messages.mirror import Demote, Depth, EndMirror, PauseMirror, Promote, Verify
 from dfs.mirror import process, pulling, reading, serving
 from dfs.namespace import site_rows
 from dfs.namespace.records import Extent, Inode, encode_entry, key, key2
@@ -331,6 +331,29 @@ async def m9_both_sites_were_written_to(sites: Sites) -> None:
     assert sites.link_bytes - before < 100 << 10
     base, present = [await sites.a.files(b".snapshots/" + one) for one in sites.a.snapshot_names()]
     assert (len(base), len(present)) == (2, 5)
+
+
+@rule(
+    take_back_with_the_same_jump=lambda taps: taps.replace(roles, "TAKEN_BACK_JUMP", 1 << 39),
+    take_back_with_the_same_etags=edit(roles.Roles._change_etags, "site.is_demoted", "False"),
+)
+async def m9_both_sites_are_promoted_by_force(sites: Sites) -> None:
+    """A demotion is taken back while the link is down, and then the source is given up."""
+    await mirrored(sites)
+    sites.cut_link()
+    await sites.a.ask(Demote())
+    inodes, promotions = list[int](), list[int]()
+    for site in (sites.a, sites.b):
+        await site.ask(Promote(force=True))
+        async with site.client() as client:
+            inodes.append(await write(client, b"new", b"bytes"))
+            promotions.append(gateways.promotions_of(client))
+    assert abs(inodes[0] - inodes[1]) > 10**9
+    assert len({0, *promotions}) == 3
+    sites.mend_link()
+    await sites.a.follow(set_aside=7)
+    await sites.must_be_equal()
+    assert sites.a.site.promotions == promotions[1]
 
 
 @rule()

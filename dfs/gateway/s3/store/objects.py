@@ -255,7 +255,9 @@ class Objects:
     ) -> Found:
         attributes = await new.finish()
         await self.describe(files, attributes, record, is_sure=is_sure)
-        found = Found(key, new.directory, new.temporary, attributes, record)
+        found = Found(
+            key, new.directory, new.temporary, attributes, record, promotions_of(self._client)
+        )
         return await self.name(files, bucket, found, rules)
 
     async def describe(
@@ -299,7 +301,7 @@ class Objects:
 
     async def _name(self, files: Files, bucket: Bucket, new: Found, rules: Rules) -> Found:
         name = split(new.key)[0][-1]
-        named = Found(new.key, new.directory, name, new.attributes, new.record)
+        named = Found(new.key, new.directory, name, new.attributes, new.record, new.promotions)
         if rules.like is not None:
             await take_after(files, new.attributes, rules.like, is_peoples=bucket.as_mounted)
         if rules.taker is not None and _is_given(new, rules.taker):
@@ -468,7 +470,9 @@ class Objects:
                 raise S3Error("OperationAborted", text) from None
             raise
         await files.discard(there.directory, b"", there.file)
-        return Found(new.key, there.directory, there.temporary, new.attributes, new.record)
+        return Found(
+            new.key, there.directory, there.temporary, new.attributes, new.record, new.promotions
+        )
 
     async def guard(self, files: Files, inode: int) -> None:
         """Make the file immutable exactly as long as the object's lock forbids its removal."""

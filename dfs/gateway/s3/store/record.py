@@ -188,12 +188,14 @@ class Found:
         return len(self.record.body) if self.record.is_object else self.attributes.size_bytes
 
 
-def of_restored(own: bytes, then: Attributes, present: bytes, file: Attributes) -> bytes:
+def of_restored(
+    own: bytes, then: Attributes, present: bytes, file: Attributes, promotions: int = 0
+) -> bytes:
     """The record for a file that gets the bytes which it had `then`, with the record `own`.
 
     The object is as it was. If there is a `present` one, its grants, version id and lock stay.
     """
-    found, now = Found("", 0, b"", then, decode(own)), decode(present)
+    found, now = Found("", 0, b"", then, decode(own), promotions), decode(present)
     record = found.handed_on()
     if not found.is_doubtful:
         record.belongs_to(file)
