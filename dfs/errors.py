@@ -39,6 +39,7 @@ class Code(enum.IntEnum):
 
 
 LEADS = "leads"  # as `detail`: the peer is the leader, so do not ask other masters
+LANDING = "landing"  # as `detail`: a mirror applies a round, which may take minutes but ends
 REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
 
 RETRYABLE = frozenset(

@@ -500,6 +500,7 @@ async def open_client(
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
             shared.hard, shared.sync = hard, sync and not writes_behind
+            shared.leader.waits_for_landings = hard
             shared.sessions.follows_sizes = follows_sizes
             if not hard:  # one attempt to reach a master may take longer than `retry_for_s`
                 limits = config.limits

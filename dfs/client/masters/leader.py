@@ -23,7 +23,7 @@ import trio
 
 from dfs.client.meter import ClientMeter
 from dfs.config import Client
-from dfs.errors import LEADS, Code, Failure
+from dfs.errors import LANDING, LEADS, Code, Failure
 from dfs.messages.cluster import GetMasters, Masters
 from dfs.rpc import Connection, Pool
 from dfs.rpc.codec import Message
@@ -78,6 +78,7 @@ class Leader:
         self._last_logged = ""  # in the log: which master leads; "" for none
         self._postponed_logged_at = -math.inf
         self.waits_for_first = False  # without end: no master has answered this client yet
+        self.waits_for_landings = False  # at a mirror, however long they take
 
     async def call(self, message: Message, answer: type[A]) -> A:
         """Return the leader's answer. Raises its Failure, or the last one when time is up (EIO)."""
@@ -169,6 +170,8 @@ class Leader:
             if _is_postponed(failure):
                 self._log_postponed(failure, attempts)
             attempts.doubtful += failure.code in AMBIGUOUS
+            if failure.detail == LANDING and self.waits_for_landings:
+                backoff.extend()
             if backoff.is_over:
                 raise _gave_up(patience_s, failure) from failure
             # One redirection is followed at once; two masters naming each other are not.

@@ -25,7 +25,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from dfs.errors import Code, Failure
+from dfs.errors import LANDING, Code, Failure
 from dfs.messages.mirror import NO_LINEAGE, Role, Site
 from dfs.namespace import site_rows
 from dfs.namespace.records import NUMBER_END, Extent, decode_blob, encode_blob, key, key_number
@@ -93,7 +93,8 @@ def must_be_writable(tables: Readable) -> None:
 def must_be_whole(tables: Readable) -> None:
     """Raise OVERLOADED while the rows are partly those of one mark and partly of another (M2)."""
     if is_landing(tables):
-        raise Failure(Code.OVERLOADED, "the mirror is applying changes of its source")
+        text = "the mirror is applying changes of its source"
+        raise Failure(Code.OVERLOADED, text, detail=LANDING)
 
 
 def before_repair(tables: Tables) -> None:

@@ -75,11 +75,11 @@ async def first_handle(site: SimSite, path: bytes) -> int:
         return (await client.chunk_map(await inode_at(client, path), 0, 1)).chunks[0].handle
 
 
-def land_slowly(sites: Sites) -> None:
+def land_slowly(sites: Sites, command_s: float = 0.05) -> None:
     """One row at a time, and each command of the leader takes a moment."""
 
     async def slowly(commit: Callable[..., Any], keeper: SiteKeeper, command: object) -> Any:
-        await sites.clock.sleep(0.05)
+        await sites.clock.sleep(command_s if keeper.site.is_landing else 0.05)
         return await commit(keeper, command)
 
     sites.taps.replace(follower, "ROWS_AT_ONCE", 1)

@@ -9,6 +9,8 @@ from typing import Any
 
 import trio
 
+from dfs.client.masters import leader
+from dfs.config import ClientLimits
 from dfs.errors import ignoring
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
@@ -94,6 +96,21 @@ async def m2_nobody_sees_half_a_round(sites: Sites) -> None:
             await client.commit()
 
 
+@rule(give_up_during_a_landing=lambda taps: taps.replace(leader, "LANDING", "never"))
+async def m2_readers_wait_for_a_landing_of_minutes(sites: Sites) -> None:
+    await mirrored(sites)
+    land_slowly(sites, 10)
+    async with sites.b.client("mount", hard=True) as reader:
+        async with sites.a.client() as client:
+            for number in range(4):
+                await write(client, b"%d" % number, b"new")
+        await sites.until(lambda: sites.b.site.is_landing)
+        began_s = sites.clock.monotonic()
+        assert await read(reader, b"3") == b"new"
+        assert sites.clock.monotonic() - began_s > 2 * ClientLimits.retry_for_s
+        assert not reader.shared.meter.lost_sessions
+
+
 @rule(stop_landing_with_the_leader=edit(follower.Follower.work, "site.is_landing", "False"))
 async def m2_the_next_leader_finishes_a_landing(sites: Sites) -> None:
     land_slowly(sites)
@@ -103,8 +120,8 @@ async def m2_the_next_leader_finishes_a_landing(sites: Sites) -> None:
     await sites.b.follow()
     await sites.until(lambda: sites.b.site.is_landing)
     sites.b.cluster.check_invariants()  # as of a dump
-    sites.b.crash(leader := sites.b.cluster.leader())
-    sites.world.restart(leader)
+    sites.b.crash(node := sites.b.cluster.leader())
+    sites.world.restart(node)
     await sites.must_be_equal(40)
 
 
