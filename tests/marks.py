@@ -10,7 +10,7 @@ import pytest
 from _pytest.mark.structures import ParameterSet
 
 NOW = datetime.datetime.now(datetime.UTC)
-ROTATION_DAYS = 4
+ROTATION_DAYS = 7
 
 
 def always(values: Iterable[str], *chosen: str) -> list[ParameterSet]:

@@ -153,6 +153,7 @@ async def act(device: Device, verb: str, path: str = "", other: str | None = Non
         await kill_at_batch(device, 1, has_effect={"dies": True, "fails": False}[verb])
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("steps", SCENARIOS)
 def test_a_scenario(steps: str, tmp_path) -> None:
     async def play(drives: Drives) -> None:

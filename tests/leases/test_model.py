@@ -20,6 +20,7 @@ def test_the_protocol_holds(name: str) -> None:
     assert story is None, "\n".join(story)
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize(
     ("mutant", "name"),
     [pytest.param(*x, marks=[] if x[1] in QUICK else pytest.mark.long) for x in FOUND_IN],

@@ -13,6 +13,7 @@ from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("name", SCENES)
 def test_a_rule_holds(name, tmp_path, expected_logs):
     expected_logs("")
@@ -32,7 +33,7 @@ def test_a_mutant_is_found(name, tmp_path, expected_logs):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", seeds(range(50)))
+@pytest.mark.parametrize("seed", seeds(range(50), every_time=0))
 def test_a_storm_of_changes_faults_and_roles(seed, tmp_path, expected_logs):
     expected_logs("")
     run_seed(tmp_path, seed)

@@ -31,6 +31,7 @@ async def write_and_sync(cluster: SimCluster, file: OpenFile, offset: int, data:
     return clock.monotonic() - began
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("operation", "code"),

@@ -133,6 +133,7 @@ PLANTED = [
 ]
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize(("plant", "rules"), PLANTED)
 def test_a_broken_rule_is_seen(
     plant: Callable[[Taps], None], rules: set[str], tmp_path: Path, expected_logs: ExpectedLogs

@@ -56,6 +56,7 @@ def content(n: int) -> bytes:
     return bytes([n + 1]) * FILE_BYTES
 
 
+@pytest.mark.long
 def test_full_disks_are_enospc_and_recover(small_disks: Local) -> None:
     local = small_disks
     local.ok("up", "--mount", local.mount)

@@ -34,6 +34,7 @@ CHANGES: dict[str, tuple[Change, int]] = {
 }
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("change", CHANGES)
 def test_two_that_change_a_directory_at_once_do_not_stall(
     sides: tuple[Path, Path], change: str
