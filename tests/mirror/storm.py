@@ -269,7 +269,9 @@ class Storm:
     async def check(self) -> None:
         await self.sites.must_be_equal(400)
         ours, theirs = (set(site.snapshot_times()) for site in (self.source, self.mirror))
-        for name, _ in sorted(ours & theirs - self._compared)[-SNAPSHOTS_COMPARED:]:
+        times = Counter(taken_ns for _, taken_ns in theirs)  # equal ones, if the clock stood still
+        both = sorted(one for one in ours & theirs - self._compared if times[one[1]] == 1)
+        for name, _ in both[-SNAPSHOTS_COMPARED:]:
             path = b".snapshots/" + name
             if await self.source.files(path) != await self.mirror.files(path):
                 raise Violation("a received snapshot equals the source's", repr(name))

@@ -122,7 +122,7 @@ class RaftMonitor:
         self, original: Callable[..., bool], node: RaftNode, peer: int, message: Message
     ) -> bool:
         core, kind = node._core, message["type"]
-        if core is not None:
+        if core is not None and not core.env.dead:  # another task may have crashed in the flush
             if kind == "next_node_idx" and message["success"]:
                 self._check_acknowledgement(core, message["next_node_idx"] - 1)
             elif kind == "request_vote":
