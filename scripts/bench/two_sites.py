@@ -34,7 +34,7 @@ class Site:
     def attempt(self, *command: object, **variables: str) -> subprocess.CompletedProcess[str]:
         """Run a program on the site's host."""
         words, environment = self._hosts.on(self.host, *command), self.variables | variables
-        return subprocess.run(words, env=environment, capture_output=True, text=True, timeout=600)
+        return subprocess.run(words, env=environment, capture_output=True, text=True, timeout=3600)
 
     def run(self, *command: object, **variables: str) -> str:
         done = self.attempt(*command, **variables)
