@@ -47,6 +47,7 @@ def no_master_knows_a_server(s: Scene) -> Callable[[], None]:
     return s.world.heal
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("leave", [masters_end, chunkservers_stop, no_master_knows_a_server])
 def test_nothing_is_lost_and_no_error_told_while_servers_are_away(
     tmp_path: Path, expected_logs: ExpectedLogs, leave: Callable[[Scene], Callable[[], None]]
@@ -108,6 +109,7 @@ def test_the_log_tells_when_writing_stalls_and_when_it_goes_on(
     assert "goes out again" in told[4]
 
 
+@pytest.mark.long
 def test_the_log_tells_when_a_new_chunk_finds_too_few_servers(
     tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
 ) -> None:

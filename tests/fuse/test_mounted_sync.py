@@ -108,6 +108,7 @@ def test_close_fails(process: MountProcess, path: Path, number: int) -> None:
         wait_for_failure(process, before)  # closing does not wait for the data
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("number", DISK_ERRORS)
 @pytest.mark.parametrize("how", [os.O_SYNC, os.O_DSYNC, os.O_DSYNC | os.O_DIRECT])
 @pytest.mark.parametrize("access", [os.O_RDWR, os.O_WRONLY, os.O_WRONLY | os.O_APPEND])

@@ -64,6 +64,7 @@ def test_status_says_what_runs_where(local: Local) -> None:
     assert os.path.isdir(master["data_dir"])
 
 
+@pytest.mark.long
 def test_a_cluster_that_grows_makes_more_copies_of_what_it_has(local: Local) -> None:
     local.ok("up", "--mount", local.mount, "--masters", 1, "--chunkservers", 1)
     (local.mount / "file").write_bytes(bytes(1 << 20))

@@ -41,6 +41,7 @@ def test_a_fixed_seed_holds(profile: str, seed: str, expected_logs: ExpectedLogs
     _hold(Job(profile, int(seed), SECONDS, packs=seed != "0" or profile == "packs"))
 
 
+@pytest.mark.rotating
 @pytest.mark.parametrize("number", always(map(str, range(DATED)), "0"))
 @pytest.mark.parametrize("profile", always(sorted(PROFILES), *DUE))
 def test_a_seed_of_the_day_holds(profile: str, number: str, expected_logs: ExpectedLogs) -> None:

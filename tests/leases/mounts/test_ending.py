@@ -55,6 +55,7 @@ def test_a_mount_says_what_it_waits_for_and_a_second_signal_gives_it_up(stalled:
     assert LOST in log.read_text()
 
 
+@pytest.mark.long
 def test_an_unmount_by_force_says_what_is_lost(stalled: Local) -> None:
     _, process = mount_of(stalled)
     done = stalled.dfs("umount", "--force", stalled.mount)
