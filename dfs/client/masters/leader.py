@@ -3,7 +3,8 @@
 Owns the guess at the leader's address, to which requests go. The answer NOT_LEADER names a better
 one. After silence or a lost connection the next known master is asked, with jittered waits in
 between, until `limits.retry_for_s` are over. So an election shows as a stall. A server that does
-not have our key, or is no master, is skipped, unless all of them are like that.
+not have our key, or is no master, is skipped, unless all of them are like that. For a mount at a
+mirror, the time in which a round lands does not count.
 
 The leader keeps volatile state of this client, such as its open inodes. `introduce` sends it that
 state on each new connection, before any other request. It does so again after a master has said

@@ -129,7 +129,7 @@ class Sessions:
         self.pause: Pause  # `Shared` sets it
         self.level = 0  # of the state; all chunkservers know it
         self.serves_until_ns = 0  # as in `Registered`: above 0 at a mirror
-        self.promotions = 0
+        self.promotions = 0  # as in `Registered`; gateways put it into ETags
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`

@@ -1,4 +1,7 @@
-"""What gateways do differently at a mirror: no work that writes, and no outdated answers."""
+"""What gateways do differently at a mirror: no work that writes, and no outdated answers.
+
+After a forced promotion they also give files other ETags (`version_of`).
+"""
 
 from __future__ import annotations
 
