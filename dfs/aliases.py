@@ -78,6 +78,7 @@ dfs.s3>dfs.gateway.s3.store buckets directories documents encryption events expi
 dfs.s3>dfs.http access_log proxies tls
 dfs.web.api>dfs.gateway.web.api access=credentials shapes=schemas short=shortcuts
 dfs.web>dfs.files leftovers
+dfs.gateway.web>dfs.gateway.workers confinement
 dfs.web>dfs.gateway.web admission=authentication heirs=shared_file_replacement kept=earlier_files
     loans=share_rights moving=move_by_copy news=feed_reader proofs=login_checks running=job_runner
     shrinker=thumbnail_worker work=job_steps
@@ -268,7 +269,9 @@ dfs.gateway.web.conditions Wish=SaveOptions
 dfs.gateway.web.job_steps Place=JobTarget
 dfs.gateway.web.jobs Jobs.make_room=free_up_space
 dfs.gateway.web.login_checks Proofs=LoginChecks
-dfs.gateway.web.parts Parts.guesses=.dfs.retired: Parts.ways=.ancestries Parts.proofs=.login_checks
+dfs.gateway.web.markdown COMMAND=dfs.retired:MARKDOWN_COMMAND
+dfs.gateway.web.parts Parts.parsing=.dfs.retired:
+    Parts.guesses=.dfs.retired: Parts.ways=.ancestries Parts.proofs=.login_checks
     Parts.loans=.share_rights Parts.finder(visitor)=principal
 dfs.gateway.web.saving ATTEMPTS=dfs.files.replacing:
     UMASK,Destination.as_root,Destination.mode,Destination.create=dfs.retired:
@@ -278,7 +281,11 @@ dfs.gateway.web.share_rights Loans=ShareRights ShareRights.heirs=.replacements
     ShareRights.rights_on(way)=ancestry
 dfs.gateway.web.shared_file_replacement Heirs=Replacements Replacements.lent_at_name=shared_at_name
     SETTLE_S=RECORD_S Replacements.settle=record
-dfs.gateway.web.thumbnail_worker NOBODY=dfs.gateway.web.confinement:
+dfs.gateway.web.thumbnail_worker NOBODY=dfs.gateway.workers.confinement:
+    COMMAND=dfs.retired:THUMBNAIL_COMMAND
+dfs.gateway.web.thumbnails TIMEOUT_S=dfs.gateway.workers.pool: output_of=dfs.retired:
+    log=dfs.gateway.web.gateway:
+dfs.runtime.subprocesses filtered=dfs.retired:
 dfs.gateway.web.uploads Uploads.forget=purge
 dfs.gateway.web.zip_format Entry=ZipEntry
 dfs.http.connection Connection.answer_at_once=dfs.retired:

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import errno
 import re
+import sys
 from collections import namedtuple
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -33,6 +34,7 @@ from dfs.messages.operations import Create, Unlink
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import decode_entry, key_number
 from dfs.namespace.tables import DENTRIES
+from dfs.runtime.subprocesses import ForkServer
 
 ANNOUNCED_BLOCKS = 64
 AWAY_EPOCHS = 1 << 32
@@ -358,3 +360,29 @@ def client_in_head(proxies: Any, arrival: Any, head: bytes) -> Any:
     """Return the client's address for the access log, from the unparsed head of a request."""
     values = b",".join(re.findall(rb"(?i)\r\nx-forwarded-for:([^\r]*)", head))
     return proxies.requested(arrival, {"x-forwarded-for": values.decode("latin-1")}).shown
+
+
+_WORKER = "import sys; sys.path += sys.argv[{}:]; from dfs.gateway.web.{} import main; main({})"
+MARKDOWN_COMMAND = sys.executable, "-I", "-c", _WORKER.format(1, "markdown", "")
+THUMBNAIL_COMMAND = (
+    *MARKDOWN_COMMAND[:3],
+    _WORKER.format(2, "thumbnail_worker", "int(sys.argv[1])"),
+)
+
+
+def parsing(parts: Any) -> Any:
+    return parts.markdown.turns
+
+
+def filtered(command: Sequence[str], data: bytes, timeout_s: float, most_bytes: int) -> bytes:
+    """Return a program's output for that input; b"" if it fails, or takes or writes too much."""
+    program = (
+        "import os, sys; from dfs.runtime.subprocesses import serve_forks; "
+        "serve_forks(lambda *command: os.execvp(command[0], command))"
+    )
+    server = ForkServer((sys.executable, "-c", f"import sys; sys.path = {sys.path}; {program}"))
+    return server.filtered(command, data, timeout_s, most_bytes)
+
+
+async def output_of(env: Any, command: Sequence[str], data: bytes, most_bytes: int) -> Any:
+    return await env.run_blocking(partial(filtered, (*command, *sys.path), data, 30, most_bytes))

@@ -29,15 +29,22 @@ SIMULATED_WORLD = "tests/simulation/world"
 MAY_IMPORT = {"dfs": (), "master": ("dfs",), "chunkserver": ("dfs",), "fuse": ("dfs",)}
 # The packages of dfs that stand on its core, and those of them that each may import beside itself.
 _COMMON = ("client", "files", "gateway.common")
-_GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web")
+_BESIDE_WEB = ("gateway.workers", "gateway.search", "gateway.people")
+_GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web", *_BESIDE_WEB, "audit")
 LAYERS = {
     "client": (),
     "files": ("client",),
     "admin": ("client",),
     "mirror": ("client",),
     "retired": ("client", "files"),
-    "gateway.common": _COMMON,
-    **dict.fromkeys(_GATEWAYS, (*_COMMON, "admin", "gateway.accounts")),
+    "audit": ("client", "files"),
+    "gateway.workers": (),
+    "gateway.common": (*_COMMON, "audit"),
+    "gateway.accounts": (*_COMMON, "admin"),
+    "gateway.s3": (*_COMMON, "admin", "audit", "gateway.accounts"),
+    "gateway.search": (*_COMMON, "gateway.workers"),
+    "gateway.people": (*_COMMON, "gateway.accounts", "gateway.s3"),
+    "gateway.web": (*_COMMON, *_BESIDE_WEB, "admin", "audit", "gateway.accounts"),
     "rest": (),
     "drive": ("rest",),
     "library": ("client", "files", "rest", "gateway.s3", "local"),  # S3's records; a default path

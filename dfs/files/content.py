@@ -15,6 +15,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable
+from contextlib import aclosing
 
 from dfs.client import OpenFile
 from dfs.client.classes import set_class
@@ -214,6 +215,21 @@ class Content:
         file, self._file, self._stop = self._file, None, 0
         if file is not None:
             await file.close()
+
+
+async def start_of(files: Files, inode: int, most_bytes: int) -> bytearray:
+    """Return the first bytes of one version of a file. Raises EncryptedError."""
+
+    def span(file: Attributes) -> tuple[int, int]:
+        return 0, min(file.size_bytes, most_bytes)
+
+    version = await Version.of(files, await files.open(inode), span)
+    async with aclosing(version.content(*span(version.attributes))) as content:
+        memory_budget.take(span(version.attributes)[1] * 9 // 8)
+        found = bytearray()
+        async for piece in content:
+            found += piece
+        return found
 
 
 async def transfer(source: OpenFile, target: OpenFile, offset: int, size_bytes: int) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import errno
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -71,6 +71,7 @@ class Documents(Generic[T]):
         self._known_bytes = 0
         # Document name -> its directory. A removed directory is empty, so it cannot mislead.
         self._places: dict[str, int] = {}
+        self._all: tuple[Attributes, dict[str, T]] | None = None  # with their directory's row
 
     def known(self, name: str) -> T | None:
         """The document if it is known to be current without asking the masters, else None.
@@ -120,6 +121,15 @@ class Documents(Generic[T]):
                 return value
         raise self._too_busy()
 
+    async def put(self, name: str, change: Callable[[T | None], T]) -> T:
+        """Like `change`. If there is no document, `change` gets None and makes one."""
+        for _ in range(ATTEMPTS):
+            if (value := await self.change(name, change)) is not None:
+                return value
+            if await self.add(name, value := change(None)):
+                return value
+        raise self._too_busy()
+
     async def remove(self, name: str) -> bool:
         """Remove a document. Returns whether it existed."""
         folder = await self._directory(name, make=False)
@@ -138,18 +148,23 @@ class Documents(Generic[T]):
 
     async def remove_meant(self, name: str, is_meant: Callable[[T], bool]) -> None:
         """Like `remove_all`, unless another document has that name by now."""
+        if await self.remove_if(name, is_meant):
+            await self._clear(name)
+
+    async def remove_if(self, name: str, is_meant: Callable[[T], bool]) -> bool:
+        """Remove a document's file if it is the one that is meant. Returns whether it was."""
         for _ in range(ATTEMPTS):
             found, folder = await self._find(name), await self._directory(name, make=False)
             if found is None or folder is None or not is_meant(await self._parse(name, found)):
-                return
+                return False
             try:
                 await self._files.unlink(folder, self._file_name(name), stamp_of(found))
             except Failure as failure:
                 if not is_errno(failure, errno.ESTALE):
                     raise
                 continue  # the document was changed
-            await self._clear(name)
-            return
+            await self._files.client.commit()
+            return True
         raise self._too_busy()
 
     def _too_busy(self) -> Exception:
@@ -191,6 +206,18 @@ class Documents(Generic[T]):
                 value = None if entry.name.startswith(HIDDEN) else await self.read(name)
                 if value is not None:
                     yield name, value
+
+    async def all(self) -> Mapping[str, T]:
+        """All documents, which must be few. While none changes, this asks for nothing."""
+        client = self._files.client
+        if self._all is not None and client.is_unchanged(self._all[0]):
+            return self._all[1]
+        if (folder := await self._path(self._folder, make=False)) is None:
+            return {}
+        await client.attributes(folder)
+        row, found = client.known_row(folder), {name: one async for name, one in self.each()}
+        self._all = None if row is None else (row, found)
+        return found
 
     def claim(self, name: str) -> None:
         """Claim the memory of a document that was just read, and is held beside others."""

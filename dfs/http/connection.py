@@ -106,6 +106,11 @@ class Request:
             name, _, value = pair.partition("=")
             self.query[unquote_plus(name)] = unquote_plus(value, errors="surrogateescape")
 
+    def move_to(self, target: str) -> None:
+        """Give the request another target."""
+        self.target = target
+        self.__post_init__()
+
     @property
     def address(self) -> str:
         """The client's address without a port."""
@@ -132,7 +137,7 @@ def about_of(request: Request) -> str:
 
 @dataclass(slots=True)
 class Response:
-    """One answer. It has a `body`, or `pieces` of `length_bytes` together."""
+    """One answer. It has a `body`, or `pieces` of `length_bytes` together, if that is known."""
 
     status: int = 200
     headers: dict[str, str] = field(default_factory=dict)
@@ -267,6 +272,9 @@ class Connection:
         """Send an answer. Raises OSError if the client has left."""
         if self._body is not None and not self._body.can_finish:
             self._keeps = False
+        if response.pieces is not None and response.length_bytes is None and not self._is_head:
+            await self._stream(response, response.pieces)
+            return
         length = len(response.body) if response.length_bytes is None else response.length_bytes
         head = head_of(response, length, keeps=self._keeps)
         if self._is_head or response.status in (204, 304):
@@ -288,6 +296,19 @@ class Connection:
         # Not all promised bytes are available; the client sees that from the closed connection.
         if response.sent_bytes != length:
             self._keeps = False
+
+    async def _stream(self, response: Response, pieces: Pieces) -> None:
+        """Send pieces of unknown length: in chunks, or for HTTP/1.0 until the connection ends."""
+        self._keeps &= self._takes_chunks
+        if self._takes_chunks:
+            response.headers["Transfer-Encoding"] = "chunked"
+        async with aclosing(pieces):
+            await self.send(head_of(response, None, keeps=self._keeps))
+            async for piece in pieces:
+                await self.send(chunk(bytes(piece)) if self._takes_chunks and piece else piece)
+                response.sent_bytes += len(piece)
+        if self._takes_chunks:
+            await self.send(chunk(b""))
 
     async def send(self, *buffers: Buffer) -> None:
         """Send bytes, even if the client takes them slowly. Raises OSError.

@@ -305,3 +305,14 @@ class Kept(Message, tag=268):
 
     days: int
     names: int
+
+
+class PurgeLost(Message, tag=408):
+    """Purge these names and ids of a directory, from level 8 on. Answers as `EmptyTrash`.
+
+    A removed directory goes with all that was in it.
+    """
+
+    directory: int
+    lost: tuple[tuple[bytes, int], ...]
+    caller: Credentials

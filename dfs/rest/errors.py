@@ -30,6 +30,7 @@ _EXPLAINED = {
     "cursor": errno.ESTALE,
     "too_large": errno.EFBIG,
     "quota": errno.ENOSPC,
+    "locked": errno.EBUSY,
 }
 BUSY = 429, 502, 503, 504
 

@@ -50,6 +50,11 @@ class Pool:
         return self._endpoint.meter
 
     @property
+    def keys(self) -> tuple[bytes, ...]:
+        """The cluster's keys, as this node has them."""
+        return self._endpoint.keyring.keys
+
+    @property
     def buffers(self) -> BufferPool:
         """The buffers of this node's endpoint."""
         return self._endpoint.buffers

@@ -56,12 +56,14 @@ LEVELS = (
     Level("0.6.0", 4),
     Level("0.7.0", 4),
     Level("0.8.0", 4),
+    Level("0.9.0", 4),
 )
 AT_REST = 4  # the level of overlays, storage classes and packs
 SYNC = 5  # the level of sync clients, and of snapshots with cursors
 FAN_OUT = 6  # the level of small synced writes that go to all replicas at once
 MACHINES = 6  # the level from which masters store the machines of chunkservers
 MIRROR = 7  # the level of a second site
+OFFICE = 8  # the level of the audit trail, of search, and of purging single lost names
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -30,6 +30,7 @@ from dfs.messages.trash import (
     LossesOf,
     LostName,
     LostNames,
+    PurgeLost,
     SetKeep,
     ShowLost,
 )
@@ -71,6 +72,7 @@ class Trash:
             FindLossesOf: self._find_losses_of,
             ShowLost: self._show,
             EmptyTrash: self._empty,
+            PurgeLost: self._purge_named,
             SetKeep: self._set_keep,
             GetKeep: self._get_keep,
             **self.restores.handlers(),
@@ -233,22 +235,62 @@ class Trash:
     async def _empty_below(self, request: Request) -> int:
         """Purge what a directory and its files have lost, and what removed directories had."""
         top, caller = request.message.directory, request.message.caller
-        directories, forgotten = [top], 0
+        forgotten = 0
+        async for inodes in self._inodes_in(top):
+            mine = (inode.number for inode in inodes if _may_write(inode, caller))
+            forgotten += await self._purge(request, self._contents_of(mine))
+        return forgotten + await self._purge_trees(request, [top], caller)
+
+    async def _purge_named(self, request: Request) -> BroughtBack:
+        asked: PurgeLost = request.message
+        forgotten, above = 0, self._require(asked.directory, asked.caller, WRITE | EXECUTE)
+        for start in range(0, len(asked.lost), AT_ONCE):
+            page = [
+                (
+                    name,
+                    [
+                        one
+                        for one in trash.of_name(self._tables, above.number, name)
+                        if one[0] == id
+                    ],
+                )
+                for name, id in asked.lost[start : start + AT_ONCE]
+            ]
+            found = (self._inode(lost.inode) for _, versions in page for _, lost in versions)
+            removed = [
+                one.number
+                for one in found
+                if one and one.parent and not one.nlink
+                if may(one, asked.caller, EXECUTE) and not sticky_forbids(above, one, asked.caller)
+            ]
+            await self._purge_trees(request, removed, asked.caller)
+            keys = self._to_purge(above.number, page, asked.caller, only_last=True)
+            await self._purge(request, keys)
+            forgotten += sum(key_number(at) == above.number for at in keys)
+        return BroughtBack(forgotten)
+
+    async def _purge_trees(
+        self, request: Request, directories: list[int], caller: Credentials
+    ) -> int:
+        """Purge what these directories have lost, and what the removed ones among that had."""
+        forgotten = 0
         for directory in directories:  # it grows meanwhile
             async for page in self._pages(directory):
                 found = (self._inode(lost.inode) for _, versions in page for _, lost in versions)
                 inner = (one for one in found if one is not None and one.parent)
                 directories += [one.number for one in inner if may(one, caller, EXECUTE)]
-        async for inodes in self._inodes_in(top):
-            mine = (inode.number for inode in inodes if _may_write(inode, caller))
-            forgotten += await self._purge(request, self._contents_of(mine))
         for directory in reversed(directories):
             async for page in self._pages(directory):
                 forgotten += await self._purge(request, self._to_purge(directory, page, caller))
         return forgotten
 
-    def _to_purge(self, directory: int, page: trash.Page, caller: Credentials) -> list[bytes]:
-        """Return the records of a page that the caller may purge, after those of their files."""
+    def _to_purge(
+        self, directory: int, page: trash.Page, caller: Credentials, *, only_last: bool = False
+    ) -> list[bytes]:
+        """Return the records of a page that the caller may purge, after those of their files.
+
+        `only_last`: a file that still has a name keeps its earlier contents.
+        """
         names = {
             key(directory) + name + b"\0" + key(id): lost.inode
             for name, versions in page
@@ -256,6 +298,8 @@ class Trash:
             if self._may_purge(directory, lost, caller)
         }
         files = (n for n in dict.fromkeys(names.values()) if self._is_given_up(n, names, caller))
+        if only_last:
+            files = (n for n in files if not ((inode := self._inode(n)) and inode.nlink))
         return [*self._contents_of(files), *names]
 
     def _is_given_up(self, file: int, purged: Container[bytes], caller: Credentials) -> bool:

@@ -22,6 +22,7 @@ from dfs.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:8080"
 _ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
+_BASE = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
@@ -35,10 +36,13 @@ def command() -> None:
 
 def _origin(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
     """Return an address as browsers spell it."""
-    url = text.lower().removesuffix("/")
-    if text and not _ORIGIN.fullmatch(url):
-        raise click.BadParameter("Give scheme and host without a path: https://files.example.org.")
-    return url.removesuffix(":443" if url.startswith("https:") else ":80")
+    scheme, _, rest = text.removesuffix("/").partition("://")
+    host, slash, path = rest.partition("/")
+    origin = f"{scheme}://{host}".lower()
+    if text and not (_ORIGIN.fullmatch(origin) and _BASE.fullmatch(slash + path)):
+        raise click.BadParameter("Give scheme, host and perhaps a path: https://example.org/files.")
+    port = ":443" if origin.startswith("https:") else ":80"
+    return text and origin.removesuffix(port) + slash + path
 
 
 @command.command("run")
@@ -53,7 +57,7 @@ def _origin(_context: click.Context, _parameter: click.Parameter, text: str) -> 
     help="The address or network of a proxy that does HTTPS: its X-Forwarded headers count.",
 )
 @click.option(
-    "--url", default="", callback=_origin, help="The public address, which links then have."
+    "--url", default="", callback=_origin, help="The public address, which may have a path."
 )
 def run_command(
     target: Target,
@@ -110,7 +114,7 @@ async def _as_dict(session: CommandSession, registry: Registry, share: Share) ->
         "group": None if share.group is None else await accounts.groups.name_of(share.group),
         "is_link": bool(share.digest),
         "has_password": bool(share.password),
-        "permission": "edit" if share.may_change else "view",
+        "permission": share.permission,
         "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
         "path": ancestry and os.fsdecode(b"/" + b"/".join(step.name for step in ancestry[1:])),
     }

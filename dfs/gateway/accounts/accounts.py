@@ -42,6 +42,8 @@ class Account(msgspec.Struct, frozen=True, omit_defaults=True):
     invitation: str = ""  # the digest of a secret with which a password may be chosen
     invitation_ends_ns: int = 0
     networks: tuple[str, ...] = ()  # of past logins, the latest first
+    wants_mail: bool = True  # notices come by mail, too
+    is_suspended: bool = False  # it is not `enabled` until its provider vouches for it again
 
     @property
     def credentials(self) -> Credentials:

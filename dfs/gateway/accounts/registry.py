@@ -16,6 +16,7 @@ from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN, Files
 from dfs.gateway.accounts.accounts import Account, Accounts, Role
 from dfs.gateway.accounts.groups import Group
+from dfs.gateway.accounts.notices import Notices
 from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Shares
 from dfs.gateway.accounts.system_users import Machine
@@ -24,6 +25,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Env
 
+TEAMS = "teams"  # `teams/INODE` has the gid of a team folder
 NUMBERS = range(70_000, 100_000)
 _NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}")
 
@@ -49,6 +51,8 @@ class Registry:
         self.accounts = Accounts(env, client, machine)
         self.sessions, self.tokens = Sessions(env, client), Tokens(env, client)
         self.shares = Shares(env, client)
+        self.notices = Notices(env, client, self.accounts)
+        self.teams = Documents(env, client, int, TEAMS)
         self._numbers = Documents(env, client, str, "numbers")
         self.files, self._machine = Files(env, client, ROOT), machine
 
@@ -125,6 +129,7 @@ class Registry:
         await self.shares.end_all(uid)
         for name in await self.tokens.of(uid):
             await self.tokens.documents.remove(name)
+        await self.notices.inboxes.remove(str(uid))
         await self.accounts.documents.remove(str(uid))
 
     async def gid_for(self, name: str) -> int:

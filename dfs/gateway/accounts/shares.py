@@ -4,8 +4,10 @@ That document is authoritative. `share-lists/KEY` has the ids of what a person h
 (`from-UID`), or what a person (`to-UID`) or a group (`group-GID`) has received. An id is listed
 before its document is written, and it counts only while that exists.
 
-A link's token has 128 random bits, and only its SHA-256 is stored. The link's id is the start of
-that digest, so logs may have it. While `settings/links` says `false`, no link counts.
+A link's token has 128 random bits. Its SHA-256 is stored, and the token itself only encrypted with
+the cluster's key, which no dump has. The link's id is the start of that digest, so logs may have
+it. The digest of a link that takes uploads begins with `UPLOADS`, so that a gateway before 0.9.0,
+which would show the folder, does not find it. While `settings/links` says `false`, no link counts.
 
 A share that was made with a token ends with that token.
 """
@@ -14,6 +16,7 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import AsyncIterator
+from typing import Any, Literal
 
 import msgspec
 
@@ -24,11 +27,22 @@ from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
 from dfs.runtime import Env
 
+UPLOADS = "uploads-"
 LEVEL = 3  # from which links can be forbidden
 ID_BYTES = 8
 TOKEN_BYTES = 16
 GIVEN_MAX = 1000  # shares of one person
 SHARE_BYTES = 5000  # of memory, with the longest message
+
+
+Permission = Literal["view", "comment", "edit", "upload"]
+
+
+class Uploaded(msgspec.Struct, frozen=True):
+    """What has arrived through a link, at `link-uploads/ID`."""
+
+    files: int = 0
+    bytes: int = 0
 
 
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -56,6 +70,16 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     seen_ns: int = 0
     has_name: bool = True
     token: str = ""
+    may_comment: bool = False
+    sealed: str = ""  # a link's token, encrypted
+    files_max: int = 0  # the limits of a link that takes uploads
+    bytes_max: int = 0
+
+    @property
+    def permission(self) -> Permission:
+        if self.digest.startswith(UPLOADS):
+            return "upload"
+        return "edit" if self.may_change else "comment" if self.may_comment else "view"
 
     @property
     def lists(self) -> list[str]:
@@ -67,11 +91,12 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
 class Shares:
     """All shares. Those that have ended are not returned."""
 
-    def __init__(self, env: Env, client: Client) -> None:
+    def __init__(self, env: Env, client: Client, kind: str = "share") -> None:
         self._client = client
         self._env = env
-        self._shares = Documents(env, client, Share, "shares")
-        self._lists = Documents(env, client, tuple[str, ...], "share-lists")
+        self._shares = Documents(env, client, Share, f"{kind}s")
+        self._lists = Documents(env, client, tuple[str, ...], f"{kind}-lists")
+        self.uploaded = Documents(env, client, Uploaded, "link-uploads")
         self._settings = Documents(env, client, bool, "settings")
         self.tokens = Tokens(env, client)
 
@@ -92,25 +117,47 @@ class Shares:
         """Return the share as a new link, and the link's token."""
         token = self._env.random.token(TOKEN_BYTES).hex()
         digest = digest_of(token)
-        return msgspec.structs.replace(share, id=digest[: 2 * ID_BYTES], digest=digest), token
+        id, key = digest[: 2 * ID_BYTES], self._client.shared.pool.keys[0]
+        fields = {"digest": UPLOADS * bool(share.files_max) + digest}
+        return msgspec.structs.replace(
+            share, id=id, sealed=_masked(token, key, id), **fields
+        ), token
+
+    def token_of(self, link: Share) -> str:
+        """Return a link's token; "" if it was made before 0.9.0, or with a key that is gone."""
+        found = (_masked(link.sealed, key, link.id) for key in self._client.shared.pool.keys)
+        return next((one for one in found if one and link.digest.endswith(digest_of(one))), "")
 
     async def add(self, share: Share) -> None:
-        for key in share.lists:
-            while await self._lists.change(key, lambda ids: (*ids, share.id)) is None:
-                if await self._lists.add(key, (share.id,)):
-                    break
+        await self._list(share)
         await self._shares.add(share.id, share)
 
     async def remove(self, share: Share) -> None:
         await self._shares.remove(share.id)
-        for key in share.lists:
-            await self._lists.change(key, lambda ids: tuple(id for id in ids if id != share.id))
+        if share.files_max:
+            await self.uploaded.remove(share.id)
+        for key in self._lists_of(share):
+            await self._unlist(key, share.id)
+
+    def _lists_of(self, share: Share) -> list[str]:
+        return share.lists
+
+    async def _list(self, share: Share) -> None:
+        for key in self._lists_of(share):
+            await self._lists.put(key, lambda ids: tuple(dict.fromkeys((*(ids or ()), share.id))))
+
+    async def _unlist(self, key: str, id: str) -> None:
+        await self._lists.change(key, lambda ids: tuple(one for one in ids if one != id))
+
+    async def set(self, id: str, /, **fields: Any) -> Share | None:
+        """Change fields of a share. Returns None if it has ended."""
+        return await self._shares.change(id, lambda old: msgspec.structs.replace(old, **fields))
 
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
         """Note where a shared file is now, and `more` fields that have changed with that."""
         place = {"inode": inode, "folder": folder, "name": name.hex()}
         place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
-        await self._shares.change(id, lambda old: msgspec.structs.replace(old, **place))
+        await self.set(id, **place)
 
     async def update(self, share: Share, **fields: int) -> None:
         """Change a share, unless it has changed since it was read."""
@@ -137,7 +184,7 @@ class Shares:
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)
         share = await self.find(digest[: 2 * ID_BYTES])
-        is_right = share is not None and hmac.compare_digest(share.digest, digest)
+        is_right = share is not None and hmac.compare_digest(share.digest[-64:], digest)
         return share if is_right and await self.allows_links() else None
 
     async def given(self, uid: int) -> list[Share]:
@@ -173,3 +220,9 @@ class Shares:
         if share.token and await self.tokens.by_digest(share.token) is None:
             return True
         return 0 < share.expires_ns <= self._env.clock.wall_ns()
+
+
+def _masked(token: str, key: bytes, id: str) -> str:
+    """Encrypt or decrypt a token. Each link has a pad of its own."""
+    pad = hmac.digest(key, f"dfs link {id}".encode(), "sha256")
+    return bytes(a ^ b for a, b in zip(bytes.fromhex(token), pad, strict=False)).hex()

@@ -38,6 +38,7 @@ async def make_team_folder(
                 await _open_to_group(files, entry.attributes, gid)
                 yield entry.name, entry.attributes
     await files.commit()
+    await registry.teams.put(str(top.inode), lambda _: gid)
 
 
 async def _open_to_group(files: Files, found: Attributes, gid: int) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
+from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.runtime import Env
 
@@ -31,6 +32,11 @@ class Turn:
         self._env, self._documents, self._name = env, documents, name
         self._term_ns = int(term_s * 1e9)
         self._me = env.random.token(8).hex()
+
+    @classmethod
+    def of(cls, env: Env, client: Client, name: str, term_s: float) -> Turn:
+        """Return the turn whose document is `turns/NAME`."""
+        return cls(env, Documents(env, client, Holder, "turns"), name, term_s)
 
     async def take(self) -> bool:
         """Take or renew the task. Returns whether this gateway has it."""

@@ -45,6 +45,7 @@ class Right(NamedTuple):
     share_id: str = ""
     shared_inode: int = 0
     since_ns: int = 0
+    may_comment: bool = True
 
 
 RightsOn = Callable[

@@ -52,7 +52,9 @@ async def static(call: Call) -> Response:
 async def document(call: Call) -> Response:
     if call.known is None:
         return Response(303, {"Location": "/login"})
-    page = _files()["index.html"].replace(b"STATIC/", static_url("").encode())
+    base = call.parts.base
+    page = _files()["index.html"].replace(b"STATIC/", (base + static_url("")).encode())
+    page = page.replace(b"BASE/", f"{base}/".encode())
     headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": PAGE_POLICY}
     return Response(200, headers, page)
 

@@ -82,7 +82,8 @@ def session_name(request: Request, url: str = "") -> str:
 def require_own_page(request: Request, url: str = "") -> None:
     """Raise 403 unless one of our own pages has sent the request. `url` is the public address."""
     site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin")
-    is_own = site == "same-origin" if site else origin in {origin_of(request), url} - {""}
+    ours = {origin_of(request), "/".join(url.split("/")[:3])} - {""}
+    is_own = site == "same-origin" if site else origin in ours
     if not is_own:
         help = "Use this server's own pages, or a token."
         raise WebError(403, "cross_site", "The request comes from another site.", help)

@@ -68,6 +68,8 @@ class Call:
     segments: dict[str, str]
     known: Principal | None  # None only for a route that is open
     began_ns: int = field(init=False)  # before anything was read for the answer
+    events: list[tuple[str, bytes, str]] = field(default_factory=list)  # see `record`
+    held: list[tuple[int, str]] = field(default_factory=list)  # uid and token of submitted locks
 
     def __post_init__(self) -> None:
         self.began_ns = self.parts.env.clock.wall_ns()
@@ -107,6 +109,11 @@ class Call:
         if f" {file} " not in f" {line} ":
             self.request.operation = f"{line} {file}"
 
+    def record(self, action: str, node: Node | None = None, detail: str = "") -> None:
+        """Have the audit trail record something that is no change of a file."""
+        path = b"/" + b"/".join(step.name for step in node.ancestry[1:]) if node else b""
+        self.events.append((action, path, detail))
+
     def begin_line(self, operation: str) -> None:
         """Begin another line for the access log. The request's own line is left as it is."""
         self.request = replace(
@@ -129,6 +136,16 @@ class Call:
                 raise
         text, help = "Another file has taken its name.", "Use the id in `file_id`."
         raise WebError(410, "replaced", text, help, file_id=str(new.inode))
+
+    async def require_free(self, folder: Node, name: bytes, *, comes_or_goes: bool = False) -> None:
+        """Raise 423 if a lock of WebDAV forbids changing that name."""
+        locks = self.parts.locks
+        await locks.require_free(folder.ancestry, name, self.held, comes_or_goes=comes_or_goes)
+
+    async def require_removable(self, node: Node) -> None:
+        """Raise 423 if a lock forbids removing or renaming a file, or a folder and all in it."""
+        place, tree = (node.ancestry[:-1], node.name), node.inode if node.is_folder else 0
+        await self.parts.locks.require_free(*place, self.held, comes_or_goes=True, tree=tree)
 
     def files(self, caller: Credentials) -> Files:
         """Return the cluster's files on behalf of that user, for this request."""

@@ -8,6 +8,7 @@ from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
 from dfs.files.encrypted import EncryptedError
 from dfs.gateway.common.mirror import MirrorError
+from dfs.gateway.workers.pool import MissingLibraryError
 from dfs.http.connection import Refusal
 from dfs.http.server import OVERLOADED
 
@@ -77,6 +78,8 @@ def of_failure(failure: Failure) -> WebError:
         return WebError(
             503, "unavailable", f"{failure.message}.", "Use the other site.", headers=RETRY
         )
+    if isinstance(failure, MissingLibraryError):
+        return WebError(415, "no_preview", "The server lacks a library.", "Its log names it.")
     if isinstance(failure, EncryptedError):
         return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:

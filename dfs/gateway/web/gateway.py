@@ -18,6 +18,7 @@ from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import Error
 from dfs.gateway.web.call import API, Call, access_log, json_response
 from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.pages import render
 from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.routes import ROUTES, Router
 from dfs.http import server
@@ -57,22 +58,36 @@ class Gateway:
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
+        base = self.parts.base
+        if base and (request.raw_path == base or request.target.startswith(f"{base}/")):
+            request.move_to("/" + request.target.removeprefix(base).removeprefix("/"))
         try:
             response = await self._answer(request)
         except Refusal as refusal:
-            response = refused(errors.of_refusal(refusal))
+            response = self._refused(request, errors.of_refusal(refusal))
         except Failure as failure:
             if errors.is_for_the_log(failure):
                 log.warning("%s: %s: %s", self._env.name, request.operation, failure.message)
-            response = refused(errors.of_failure(failure))
+            response = self._refused(request, errors.of_failure(failure))
         except OSError:
             raise
         except Exception:  # a bug in one answer must not end the others
             log.exception("%s: answering %s", self._env.name, request.operation)
-            response = refused(errors.internal())
+            response = self._refused(request, errors.internal())
+        if base and response.headers.get("Location", "").startswith("/"):
+            response.headers["Location"] = base + response.headers["Location"]
         shared = FOR_TOKENS if authentication.secret_of(request) is not None else {}
         response.headers = ALWAYS | shared | response.headers
         return response
+
+    def _refused(self, request: Request, error: WebError) -> Response:
+        """A person who has opened an address gets a page, and a program JSON."""
+        is_page = "text/html" in request.headers.get("accept", "")
+        if not is_page or request.raw_path.startswith((API, "/dav")):
+            return refused(error)
+        page = render("error.html", error.status, base=self.parts.base, error=error)
+        page.headers |= error.headers
+        return page
 
     async def _answer(self, request: Request) -> Response:
         if request.method == "OPTIONS" and "access-control-request-method" in request.headers:

@@ -153,7 +153,7 @@ class Run:
                 progress.done = progress.of - (len(self._order.files) - number)
             job.state = "done"
             if self._order.do == "zip" and job.results:
-                job.download_url = f"{API}/jobs/{self._name}/download"
+                job.download_url = f"{self._call.parts.base}{API}/jobs/{self._name}/download"
         except StoppedError:
             job.state = "stopped"
         self._worked.set()

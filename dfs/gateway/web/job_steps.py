@@ -77,6 +77,7 @@ class Work:
         `since_ns`.
         """
         files, items = await self._survey(node, removes=True)
+        await self._call.require_removable(node)
         if unchanged and node.is_folder:
             trees.must_be_older(items, since_ns)
         self._progress.of += len(items) - 1
@@ -97,13 +98,14 @@ class Work:
             await self._copy(items, files, place)
         return await self._arrived(_result(node), place)
 
-    async def move(self, node: Node, to: Node) -> Result | None:
-        """Move a file or tree into a folder."""
+    async def move(self, node: Node, to: Node, name: bytes = b"") -> Result | None:
+        """Move a file or tree into a folder, under its own name or another."""
         node.remover()
         source = node.parent
-        if source is None or source.inode == to.inode:
+        if source is None or (source.inode == to.inode and name in (b"", node.name)):
             return None
-        place = await self._place(to, node.name, node.is_folder, node)
+        await self._call.require_removable(node)
+        place = await self._place(to, name or node.name, node.is_folder, node)
         if place is None:
             return None
         callers = _changers_of_both(source, to)
@@ -131,6 +133,16 @@ class Work:
 
     async def _place(
         self, to: Node, name: bytes, is_folder: bool, source: Node | None = None
+    ) -> JobTarget | None:
+        place = await self._choose(to, name, is_folder, source)
+        if place is not None:
+            await self._call.require_free(to, place.name, comes_or_goes=place.old is None)
+            if place.old is not None and is_folder:
+                await self._call.require_removable(place.old)
+        return place
+
+    async def _choose(
+        self, to: Node, name: bytes, is_folder: bool, source: Node | None
     ) -> JobTarget | None:
         if not to.is_folder:
             raise os_failure(errno.ENOTDIR)

@@ -103,6 +103,10 @@ class LoginChecks:
             await self.counts.forgive(begun)
         return is_right
 
+    async def count_request(self, address: str) -> None:
+        """Count what a stranger may ask for, but not without end, as a wrong password."""
+        await self._begin(self._addresses.of(network_of(address)))
+
     async def remember(self, account: Account, address: str) -> None:
         """Note from where the owner has logged in, with the second factor if there is one."""
         networks = tuple(dict.fromkeys((network_of(address), *account.networks)))[:NETWORKS_KEPT]

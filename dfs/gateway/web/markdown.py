@@ -2,8 +2,8 @@
 
 HTML in the text stays text. A picture becomes a link, so that a preview contacts no other site.
 
-A short text can swell to gigabytes, by references and by tables. So gateways run this as a process
-of its own (`COMMAND`), with limits on memory, time and output.
+A short text can swell to gigabytes, by references and by tables. So gateways run this as a worker
+(`dfs.gateway.workers.pool`), with limits on memory, time and output.
 """
 
 from __future__ import annotations
@@ -17,10 +17,9 @@ from markdown_it import MarkdownIt
 from markdown_it.token import Token
 from msgspec import Struct, json
 
-from dfs.gateway.web.confinement import LIMITS, NO_SECCOMP, confine
+from dfs.gateway.workers.confinement import LIMITS, NO_SECCOMP, confine
+from dfs.gateway.workers.plain_text import decoded
 
-_PROGRAM = "import sys; sys.path += sys.argv[1:]; from dfs.gateway.web.markdown import main; main()"
-COMMAND = sys.executable, "-I", "-c", _PROGRAM  # the places of the code follow
 MEMORY_BYTES = 256 << 20
 DEPTH_MAX = 40
 ELEMENTS_MAX = 100_000
@@ -46,26 +45,21 @@ class Document(Struct):
     nodes: list[Element]
 
 
+def preload() -> None:
+    """Load what the parser would load on demand."""
+    elements_of("[a](http://ü)")
+
+
 def main() -> None:
     """Read a text, and write its document as JSON."""
-    elements_of("[a](http://ü)")  # this loads what cannot be loaded later
-    data = _decoded(sys.stdin.buffer.read())
+    preload()
+    data = decoded(sys.stdin.buffer.read()) or ""
     try:
         confine(LIMITS | {resource.RLIMIT_AS: MEMORY_BYTES})
     except OSError:
         sys.stdout.buffer.write(NO_SECCOMP)
         return
     sys.stdout.buffer.write(json.encode(Document(elements_of(data))))
-
-
-def _decoded(data: bytes) -> str:
-    """UTF-16 has a byte order mark. What is not UTF-8 either counts as Windows-1252."""
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return data.decode("utf-16", errors="replace")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("cp1252", errors="replace")
 
 
 def elements_of(text: str) -> list[Element]:

@@ -1,6 +1,6 @@
 """The extra steps of a move that copies and deletes, so that its files get new inodes.
 
-Shares and tokens follow the files. While the source is removed, the copy of a folder has the
+Shares, comments and tokens follow. While the source is removed, the copy of a folder has the
 attribute `COPY_OF` with the source's inode. It stays if the move ends halfway, also when the
 gateway dies. So the rest of the source is never taken for a replacement of the whole copy.
 """
@@ -46,6 +46,7 @@ async def follow(
 
     `made` has the copy of each inode, and `top` is the copy of the first item.
     """
+    await parts.comments.follow_copy(items, top, made)
     for uid in dict.fromkeys((*uids, *(item.attributes.uid for item in items))):
         for share in await parts.shares.given(uid):
             if (shared_inode := await parts.share_rights.top_of(share)) in made:

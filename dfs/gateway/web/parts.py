@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Sequence, Sized
+from urllib.parse import urlsplit
 from weakref import WeakSet
 
-import trio
-
 from dfs.client import Client
+from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.invitations import Invitations
+from dfs.gateway.accounts.notices import Notices
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.accounts.registry import TEAMS
 from dfs.gateway.accounts.second_factor import Factors
 from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
-from dfs.gateway.common.rights import Finder, Right
+from dfs.gateway.common.rights import Finder, Node, Right
+from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.feed_reader import Feed
 from dfs.gateway.web.jobs import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
-from dfs.gateway.web.share_rights import ShareRights
+from dfs.gateway.web.name_locks import NameLocks
+from dfs.gateway.web.share_rights import ShareRights, reached
 from dfs.gateway.web.sync.outlines import Outlines
 from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
+from dfs.gateway.workers.pool import Workers
 from dfs.runtime import Env
 
 
@@ -37,6 +42,7 @@ class Parts:
     ) -> None:
         self.env, self.client = env, client
         self.url = url  # the public address, if the administrator has named one
+        self.base = urlsplit(url).path  # below which the gateway runs, such as /files; or ""
         self.ancestries = AncestryFinder(client)
 
         self.accounts = Accounts(env, client, machine)
@@ -49,8 +55,13 @@ class Parts:
 
         self.shares = Shares(env, client)
         self.share_rights = ShareRights(env, client, self.ancestries, self.accounts, self.shares)
+        self.teams = Documents(env, client, int, TEAMS)
+        self.notices = Notices(env, client, self.accounts)
+        self.comments = Comments(env, client, self.accounts)
+        self.locks = NameLocks(env, client, self.accounts, self.ancestries)
         self.thumbnails = Thumbnails(env)
-        self.parsing = trio.Lock()  # of Markdown: one process at a time
+        self.markdown = Workers(env, "dfs.gateway.web.markdown")
+        self.extraction = Workers(env, "dfs.gateway.workers.extraction")
         self.feed = Feed(env, client)
 
         self.outlines = Outlines(env, client)
@@ -65,6 +76,20 @@ class Parts:
             return [*self._own(principal), *await self.share_rights.rights_on(principal, ancestry)]
 
         return Finder(self.client, self.ancestries, rights_on)
+
+    async def team_folders(self, principal: Principal) -> list[Node]:
+        """Return the team folders of the principal's groups."""
+        gids, finder = (principal.account.gid, *principal.account.groups), self.finder(principal)
+        inodes = [int(name) async for name, gid in self.teams.each() if gid in gids]
+        return [node for inode in inodes if (node := await reached(finder.by_id(inode)))]
+
+    async def shared_with(self, principal: Principal) -> list[Node]:
+        """Return the principal's team folders, and what others have shared, the oldest first."""
+        found, finder = await self.team_folders(principal), self.finder(principal)
+        for share in await self.shares.received(principal.account):
+            if node := await reached(finder.by_id(await self.share_rights.top_of(share))):
+                found.append(node)
+        return list({node.inode: node for node in found}.values())
 
     def _own(self, principal: Principal) -> list[Right]:
         if principal.account.role == "guest":

@@ -6,6 +6,7 @@ import trio
 
 from dfs import config
 from dfs.client import Client
+from dfs.gateway.accounts.mail import MailSender
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.process import Listening, Service, serve
 from dfs.gateway.web.gateway import Gateway, Server
@@ -32,6 +33,9 @@ async def run(
             parts.uploads.run,
             parts.share_rights.replacements.run,
             parts.login_checks.counts.run,
+            parts.comments.run,
+            parts.locks.run,
+            MailSender(env, client, parts.accounts, parts.notices).run,
         )
         return Service(server, gateway.meter, chores)
 

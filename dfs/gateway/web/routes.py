@@ -8,10 +8,12 @@ from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
 from dfs.gateway.web.api import (
+    comments,
     content,
     credentials,
     files,
     jobs,
+    notices,
     openapi,
     people,
     posix,
@@ -19,11 +21,13 @@ from dfs.gateway.web.api import (
     search,
     shares,
     shortcuts,
+    sizes,
     sync,
     trash,
     uploads,
 )
 from dfs.gateway.web.call import Route
+from dfs.gateway.web.dav import methods as dav
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import account, links, login
 from dfs.gateway.web.sync import batches, contents, following
@@ -53,9 +57,13 @@ ROUTES: tuple[Route, ...] = (
     *batches.ROUTES,
     *search.ROUTES,
     *previews.ROUTES,
+    *sizes.ROUTES,
+    *comments.ROUTES,
+    *notices.ROUTES,
     # -- jobs, trash, search, news
     *jobs.ROUTES,
     *trash.ROUTES,
+    *dav.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )

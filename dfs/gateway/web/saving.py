@@ -47,13 +47,14 @@ class Destination:
     files: Files
     options: SaveOptions
     leftovers: Leftovers
+    call: Call | None = None  # whose locks count; None: locks are ignored
 
     @classmethod
     def of(cls, call: Call, folder: Node, options: SaveOptions) -> Destination:
         """Raises ENOTDIR, EACCES, and EINVAL for the name."""
         caller = must_be_folder(folder).caller_for(CHANGE)
         check_name(options.name)
-        return cls(folder, call.files(caller), options, call.parts.uploads.leftovers)
+        return cls(folder, call.files(caller), options, call.parts.uploads.leftovers, call)
 
     async def save(self, body: Body) -> tuple[Node, bool]:
         """Write the body as the file. Returns the file, and whether it has replaced one."""
@@ -89,6 +90,16 @@ class Destination:
 
     async def place(self) -> FinalName:
         """Return the name that the file would get now, and the file that it would replace."""
+        place = await self._place()
+        await self.require_free(place)
+        return place
+
+    async def require_free(self, place: FinalName) -> None:
+        """Raise 423 if the name is locked."""
+        if self.call is not None:
+            await self.call.require_free(self.folder, place.name, comes_or_goes=place.old is None)
+
+    async def _place(self) -> FinalName:
         options, (name, old) = self.options, await self._alike(self.options.name)
         options.conditions.check(old)
         if old is None:

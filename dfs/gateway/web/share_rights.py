@@ -94,7 +94,8 @@ class ShareRights:
         if maker is None or maker.role == "guest":
             return None
         top, since_ns = await self.top_of(share), await self._shares.began_ns(share)
-        return Right(top, maker.credentials, share.may_change, share.id, top, since_ns)
+        may_comment = share.may_change or share.may_comment
+        return Right(top, maker.credentials, share.may_change, share.id, top, since_ns, may_comment)
 
 
 async def reached(finding: Awaitable[Node]) -> Node | None:

@@ -1,7 +1,7 @@
-"""A program that reads a picture and writes a smaller one as WebP: `COMMAND SIZE PATH...`.
+"""The worker that reads a picture and writes a smaller one as WebP.
 
-Decoders of pictures have had many bugs, and users choose their input. So this is a process of its
-own. It loads its code from the PATHs, and is confined before it decodes a byte.
+Decoders of pictures have had many bugs, and users choose their input. So each picture has a process
+of its own (`dfs.gateway.workers.pool`), which is confined before it decodes a byte.
 """
 
 from __future__ import annotations
@@ -10,20 +10,24 @@ import io
 import sys
 from typing import TYPE_CHECKING
 
-from dfs.gateway.web.confinement import LIMITS as LIMITS
-from dfs.gateway.web.confinement import NO_LIBHEIF, NO_SECCOMP
-from dfs.gateway.web.confinement import confine as confine
+from dfs.gateway.workers.confinement import LIMITS as LIMITS
+from dfs.gateway.workers.confinement import NO_LIBHEIF, NO_SECCOMP
+from dfs.gateway.workers.confinement import confine as confine
 
 if TYPE_CHECKING:
     from PIL import Image
 
-_PROGRAM = (
-    "import sys; sys.path += sys.argv[2:]; "
-    "import dfs.gateway.web.thumbnail_worker as s; s.main(int(sys.argv[1]))"
-)
-COMMAND = sys.executable, "-I", "-c", _PROGRAM
 FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF")
 PIXELS_MAX = 120_000_000
+
+
+def preload() -> None:
+    """Load all decoders."""
+    from PIL import Image, ImageCms, ImageOps  # noqa: F401  Pillow loads ImageCms late, for Lab
+
+    from dfs.gateway.web import heif  # noqa: F401
+
+    Image.init()
 
 
 def main(size: int) -> None:
@@ -32,11 +36,11 @@ def main(size: int) -> None:
 
 
 def _thumbnail(data: bytes, size: int) -> bytes:
-    from PIL import Image, ImageCms, ImageOps  # noqa: F401  Pillow loads ImageCms late, for Lab
+    from PIL import Image, ImageOps
 
     from dfs.gateway.web import heif
 
-    Image.init()
+    preload()
     Image.MAX_IMAGE_PIXELS = PIXELS_MAX // 2  # Pillow refuses twice this number
     try:
         decoder = heif.Decoder() if heif.is_heif(data) else None

@@ -11,13 +11,12 @@ from pathlib import Path
 import pytest
 from PIL import Image
 
-from dfs.gateway.web import thumbnail_worker
-from dfs.gateway.web.confinement import NO_SECCOMP
+from dfs.gateway.workers.confinement import NO_SECCOMP
 from tests.support.images import HEIC
 
 WORKER = """
 import ctypes, json, mmap, os, signal, socket, sys, threading
-from dfs.gateway.web.confinement import confine
+from dfs.gateway.workers.confinement import confine
 
 file, parent = sys.argv[1], os.getppid()
 os.chdir(os.path.dirname(file))
@@ -67,7 +66,8 @@ os.execv(sys.argv[2], sys.argv[2:])
 
 
 def output(data: bytes, *before: str) -> bytes:
-    command = [*before, *thumbnail_worker.COMMAND, "100", *sys.path]
+    program = "from dfs.gateway.web.thumbnail_worker import main; main(100)"
+    command = [*before, sys.executable, "-c", program]
     return subprocess.run(command, input=data, stdout=subprocess.PIPE, check=True).stdout
 
 

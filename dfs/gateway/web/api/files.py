@@ -99,6 +99,7 @@ async def make_folder(call: Call) -> File:
     check_name(bytes_of(name))
     if await call.finder.alike(folder.inode, bytes_of(name)):
         raise os_failure(errno.EEXIST)
+    await call.require_free(folder, bytes_of(name), comes_or_goes=True)
     made = await files.make_directory(folder.inode, bytes_of(name))
     await files.commit()
     call.note(str(made.inode), bytes_of(name))
@@ -141,6 +142,8 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
         alike = await call.finder.alike(target.inode, name)
         if alike and (target.inode, alike.name) != (source.inode, node.name):
             raise os_failure(errno.EEXIST)
+        await call.require_removable(node)
+        await call.require_free(target, name, comes_or_goes=True)
         await files.give_name(source.inode, node.name, target.inode, name, exclusive=True)
         call.note(str(node.inode), name)
         call.parts.ancestries.remember(node.inode, target.inode, name)

@@ -160,6 +160,7 @@ async def mkdir(call: Call) -> None:
     files = call.files(folder.caller_for(CHANGE))
     if await call.finder.alike(folder.inode, name):
         raise os_failure(errno.EEXIST)
+    await call.require_free(folder, name, comes_or_goes=True)
     made = await files.make_directory(folder.inode, name)
     await files.commit()
     call.note(str(made.inode), name)
@@ -178,6 +179,8 @@ async def rename(call: Call) -> None:
         name = old.name
     elif old is not None and old.name == name and not node.is_folder:
         raise invalid("These are the same file.", "Choose another name.")
+    await call.require_removable(node)
+    await call.require_free(folder, name, comes_or_goes=old is None)
     with _exact_errors():
         names = source.inode, node.name, folder.inode, name
         await files.give_name(*names, exclusive=on_conflict == "fail")
@@ -196,6 +199,7 @@ async def _remove(call: Call, kind: type[Unlink | RemoveDirectory]) -> None:
     node = await _node(call)
     files, folder = call.files(node.remover()), node.parent
     assert folder is not None
+    await call.require_removable(node)
     with _exact_errors():
         await files.perform(kind(folder.inode, node.name, files.caller, None, int(Keep.ALONE)))
     await files.commit()

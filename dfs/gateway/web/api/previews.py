@@ -1,28 +1,45 @@
-"""Thumbnails of pictures, and Markdown as a tree."""
+"""Thumbnails of pictures, and Markdown and office documents as a tree."""
 
 from __future__ import annotations
 
 import stat
+from itertools import groupby
 
+from dfs.files.content import start_of
 from dfs.files.user_files import Files
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.markdown import COMMAND, Document
-from dfs.gateway.web.thumbnails import PICTURE_MAX_BYTES, output_of, start_of
+from dfs.gateway.web.markdown import Document, Element
+from dfs.gateway.web.thumbnails import PICTURE_MAX_BYTES
+from dfs.gateway.workers import extraction
+from dfs.gateway.workers.extraction import Block
 from dfs.http.connection import Response
 from dfs.namespace.permissions import READ
 
 SIZE, SIZE_MAX = 256, 2048
 MARKDOWN_MAX_BYTES = 256 << 10
 DOCUMENT_MAX_BYTES = 8 << 20
+BLOCKS_SHOWN = 2000
+_FOR_A_MONTH = "private, max-age=2592000, immutable"
+
+
+def version_in_url(call: Call, node: Node) -> str:
+    """Return the parameter `v`, with which a browser may keep a file's thumbnail."""
+    return etag_of(node.attributes, promotions=call.promotions).strip('"')
 
 
 async def thumbnail(call: Call) -> Response:
-    node, size = await call.node(), call.number("size", SIZE, SIZE_MAX) or 1
-    files = _reading(call, node, PICTURE_MAX_BYTES)
-    headers = {"ETag": f'{etag_of(node.attributes, promotions=call.promotions)[:-1]}-{size}"'}
+    return await send_thumbnail(call, await call.node())
+
+
+async def send_thumbnail(call: Call, node: Node) -> Response:
+    """Return the answer with a small picture, as the query's `size` and `v` want it."""
+    size, version = call.number("size", SIZE, SIZE_MAX) or 1, version_in_url(call, node)
+    files, headers = _reading(call, node, PICTURE_MAX_BYTES), {"ETag": f'"{version}-{size}"'}
+    if call.request.query.get("v") == version:
+        headers["Cache-Control"] = _FOR_A_MONTH
     if call.request.headers.get("if-none-match") == headers["ETag"]:
         return Response(304, headers)
     picture = await call.parts.thumbnails.of(files, node.attributes, size)
@@ -32,14 +49,37 @@ async def thumbnail(call: Call) -> Response:
 
 
 async def markdown(call: Call) -> Response:
-    node = await call.node()
+    node, workers = await call.node(), call.parts.markdown
     files = _reading(call, node, MARKDOWN_MAX_BYTES)
-    async with call.parts.parsing:
+    async with workers.turns:
         data = await start_of(files, node.inode, MARKDOWN_MAX_BYTES)
-        document = await output_of(call.parts.env, COMMAND, data, DOCUMENT_MAX_BYTES)
+        document = await workers.output(data, DOCUMENT_MAX_BYTES)
     if not document:
         raise _no_preview("The text makes too large a document.")
     return Response(200, {"Content-Type": "application/json"}, document)
+
+
+async def document(call: Call) -> Document:
+    node, workers = await call.node(), call.parts.extraction
+    files, blocks = _reading(call, node, extraction.DOCUMENT_MAX_BYTES), list[Block]()
+    if format := extraction.format_of(node.name):
+        async with workers.turns:
+            data = await start_of(files, node.inode, extraction.DOCUMENT_MAX_BYTES)
+            output = await workers.output(data, extraction.OUTPUT_MAX_BYTES, format)
+        blocks = extraction.blocks_of(output)
+    if not blocks:
+        raise _no_preview("The server finds no text in this file.")
+    nodes = list[Element]()
+    for tag, alike in groupby(blocks[:BLOCKS_SHOWN], lambda block: block.tag):
+        if tag == "tr":
+            rows = [[Element("td", text=text) for text in row.texts] for row in alike]
+            nodes.append(Element("table", children=[Element("tr", children=one) for one in rows]))
+        else:
+            nodes += (
+                Element(tag if tag == "h2" else "p", text=" ".join(one.texts)) for one in alike
+            )
+    more = [Element("p", text="… Download the file for the rest.")] * (len(blocks) > BLOCKS_SHOWN)
+    return Document(nodes + more)
 
 
 def _reading(call: Call, node: Node, most_bytes: int) -> Files:
@@ -55,8 +95,9 @@ def _no_preview(why: str) -> WebError:
     return WebError(415, "no_preview", why, "Download it instead.")
 
 
-_FILE = API + "/files/{file_id}"
+_FILE, _SMALL = API + "/files/{file_id}", {"size": int, "v": str}
 ROUTES = (
-    Route("GET", f"{_FILE}/thumbnail", thumbnail, "A small picture", bytes, query={"size": int}),
+    Route("GET", f"{_FILE}/thumbnail", thumbnail, "A small picture", bytes, query=_SMALL),
     Route("GET", f"{_FILE}/markdown", markdown, "Markdown as a tree of elements", Document),
+    Route("GET", f"{_FILE}/document", document, "An office file's text and tables", Document),
 )

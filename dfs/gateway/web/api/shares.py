@@ -1,4 +1,4 @@
-"""The calls that create, list and end shares, and that edit a shared file.
+"""The calls that create, list, change and end shares, and that edit a shared file.
 
 A share cannot be shared on. Whoever may read a file may share it, so its owner sees and ends the
 shares that others have made. An administrator sees and ends all.
@@ -9,14 +9,16 @@ from __future__ import annotations
 import errno
 import stat
 from datetime import datetime
-from typing import Annotated, Literal
+from typing import Annotated, Any
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
+from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts import shares as stored
+from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import GIVEN_MAX
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.content import save_options_of
@@ -24,20 +26,45 @@ from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, Kind, text_of, time_of
 from dfs.gateway.web.authentication import origin_of
 from dfs.gateway.web.call import API, Call, Route, bytes_of
+from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.saving import Destination
 from dfs.gateway.web.share_rights import reached
+from dfs.http.connection import Body
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
 
-Permission = Literal["view", "edit"]
+Permission = stored.Permission
+Limit = Annotated[int, Meta(ge=1, lt=2**62)]
+FILES_MAX, BYTES_MAX = 1000, 10**10  # what a link takes by default
 Names = Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(max_length=50)]
 LATEST_NS = 2**63 - 1
 
 
 class Link(Struct, forbid_unknown_fields=True):
-    """A public link, which may ask for a password."""
+    """A public link, which may ask for a password. The limits are for the permission `upload`."""
 
     password: Annotated[str, Meta(max_length=256)] | None = None
+    max_files: Limit = FILES_MAX
+    max_bytes: Limit = BYTES_MAX
+
+
+class ShareChange(Struct, forbid_unknown_fields=True):
+    """What is to be different. With null a share has no last day, or no password."""
+
+    permission: Permission | None = None
+    expires_at: Annotated[datetime, Meta(tz=True)] | UnsetType | None = UNSET
+    password: Annotated[str, Meta(max_length=256)] | UnsetType | None = UNSET
+    max_files: Limit | None = None
+    max_bytes: Limit | None = None
+
+
+class Uploads(Struct):
+    """What has arrived through a link, and its limits."""
+
+    files: int
+    bytes: int
+    max_files: int
+    max_bytes: int
 
 
 class NewShares(Struct, forbid_unknown_fields=True):
@@ -51,8 +78,8 @@ class NewShares(Struct, forbid_unknown_fields=True):
     message: Annotated[str, Meta(max_length=1000)] = ""
 
 
-class Share(Struct):
-    """A share. A link's `url` is returned only once, when it is made."""
+class Share(Struct, omit_defaults=True):
+    """A share. Only its maker gets a link's `url`, and none for a link from before 0.9.0."""
 
     share_id: str
     file: File
@@ -65,6 +92,7 @@ class Share(Struct):
     permission: Permission
     expires_at: datetime | None
     message: str
+    uploads: Uploads | None = None
 
 
 class Made(Struct):
@@ -74,11 +102,15 @@ class Made(Struct):
 
 
 class Shares(Struct, omit_defaults=True):
-    """The shares of a person. `by_others` are shares of their files, and lack messages."""
+    """The shares of a person. `by_others` are shares of their files, and lack messages.
+
+    `teams` are the team folders of the person's groups.
+    """
 
     given: list[Share]
     received: list[Share]
     by_others: list[Share] = []
+    teams: list[File] = []
 
 
 async def give(call: Call) -> Made:
@@ -88,15 +120,44 @@ async def give(call: Call) -> Made:
     _must_be_shareable(node)
     wanted, shares = await call.json(NewShares), call.parts.shares
     model = _model(call, node, wanted)
+    if wanted.permission == "upload":
+        if wanted.users or wanted.groups or not node.is_folder:
+            raise _only_links_take_uploads()
+        node.caller_for(CHANGE)
     new = [(one, "") for one in await _for_people(call, model, wanted)]
     if wanted.link is not False:
         await _must_allow_link(call, node)
-        new.append(await _link(call, model, wanted.link))
+        new.append(await _link(call, model, wanted))
     await _require_space(call, len(new))
     for one, _ in new:
         await shares.add(one)
+        call.record("share", node, await _in_words(call, one))
+    await _notify(call, [one for one, _ in new], node)
     file = await described(call, node)
     return Made([await _shown(call, one, file, token) for one, token in new])
+
+
+def _only_links_take_uploads() -> WebError:
+    return invalid("Only a link to a folder takes uploads.", "Give people the permission `edit`.")
+
+
+async def _in_words(call: Call, share: stored.Share) -> str:
+    accounts, receiver = call.parts.accounts, "a link"
+    if share.user is not None:
+        receiver = await accounts.shown(share.user)
+    if share.group is not None:
+        receiver = f"group {await accounts.groups.name_of(share.group)}"
+    return f"{share.id}: {share.permission} for {receiver}"
+
+
+async def _notify(call: Call, shares: list[stored.Share], node: Node) -> None:
+    maker, gids = call.principal.account, {one.group for one in shares} - {None}
+    uids = [one.user for one in shares if one.user is not None]
+    for account in await call.parts.accounts.all() if gids else ():
+        if account.uid != maker.uid and not gids.isdisjoint((account.gid, *account.groups)):
+            uids.append(account.uid)
+    notice = Notice("share", maker.name, node.inode, text_of(node.name), shares[0].message)
+    await call.parts.notices.send(uids, notice)
 
 
 def _must_be_shareable(node: Node) -> None:
@@ -120,18 +181,24 @@ async def _must_allow_link(call: Call, node: Node) -> None:
 
 def _model(call: Call, node: Node, wanted: NewShares) -> stored.Share:
     """Return what all new shares have in common. None outlives the token."""
-    end = wanted.expires_at
-    expires_ns = 0 if end is None else min(int(end.timestamp()) * 10**9, LATEST_NS)
-    if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
-        raise invalid("The share would have ended already.", "Choose a later day.")
-    expires_ns = min(filter(None, (expires_ns, call.principal.ends_ns)), default=0)
+    expires_ns = _end_ns(call, wanted.expires_at)
     model = stored.Share("", call.principal.account.uid, node.inode, name=node.name.hex())
     model = replace(model, token=call.principal.token)
     if not node.is_folder:
         folder, now_ns = node.ancestry[-2].attributes.inode, call.parts.client.now_ns()
         model = replace(model, folder=folder, owner=node.attributes.uid, seen_ns=now_ns)
-    may_change = wanted.permission == "edit"
-    return replace(model, may_change=may_change, expires_ns=expires_ns, message=wanted.message)
+    return replace(model, **_may(wanted.permission), expires_ns=expires_ns, message=wanted.message)
+
+
+def _may(permission: Permission) -> dict[str, bool]:
+    return {"may_change": permission == "edit", "may_comment": permission == "comment"}
+
+
+def _end_ns(call: Call, end: datetime | None) -> int:
+    expires_ns = 0 if end is None else min(int(end.timestamp()) * 10**9, LATEST_NS)
+    if end is not None and expires_ns <= call.parts.env.clock.wall_ns():
+        raise invalid("The share would have ended already.", "Choose a later day.")
+    return min(filter(None, (expires_ns, call.principal.ends_ns)), default=0)
 
 
 async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> list[stored.Share]:
@@ -149,12 +216,70 @@ async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> lis
     return found
 
 
-async def _link(call: Call, model: stored.Share, link: bool | Link) -> tuple[stored.Share, str]:
-    if model.may_change:
-        raise invalid("A link cannot allow changes.", "Choose `view`, or share with a person.")
-    if isinstance(link, Link) and link.password:
+async def _link(call: Call, model: stored.Share, wanted: NewShares) -> tuple[stored.Share, str]:
+    link = wanted.link if isinstance(wanted.link, Link) else Link()
+    if wanted.permission in ("comment", "edit"):
+        raise _links_change_nothing()
+    if wanted.permission == "upload":
+        model = replace(model, files_max=link.max_files, bytes_max=link.max_bytes)
+    if link.password:
         model = replace(model, password=await call.parts.passwords.hash(link.password))
     return call.parts.shares.as_link(model)
+
+
+def _links_change_nothing() -> WebError:
+    return invalid("A link cannot allow changes.", "Choose `view`, or share with a person.")
+
+
+def _may_manage(call: Call, share: stored.Share) -> bool:
+    """A token manages only the shares that it has made, and that end with it."""
+    principal = call.principal
+    is_same = bool(principal.session) or principal.token == share.token
+    return principal.account.uid == share.maker and principal.may_change and is_same
+
+
+async def change(call: Call) -> Share:
+    wanted, shares = await call.json(ShareChange), call.parts.shares
+    share = await shares.find(call.segments["share_id"])
+    if share is None or share.maker != call.principal.account.uid:
+        raise _no_share()
+    if not _may_manage(call, share):
+        text = "A token changes only the shares that it has made."
+        raise WebError(403, "forbidden", text, "Use a browser.")
+    node = await call.node(str(await call.parts.share_rights.top_of(share)))
+    changed = await shares.set(share.id, **await _changes(call, share, wanted))
+    if changed is None:
+        raise _no_share()
+    call.record("share-change", node, await _in_words(call, changed))
+    return await _shown(call, changed, await described(call, node))
+
+
+async def _changes(call: Call, share: stored.Share, wanted: ShareChange) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    if wanted.permission not in (None, share.permission):
+        if share.digest:
+            raise invalid("A link keeps its permission.", "Make another link.")
+        if wanted.permission == "upload":
+            raise _only_links_take_uploads()
+        fields |= _may(wanted.permission or share.permission)
+    if wanted.expires_at is not UNSET:
+        fields["expires_ns"] = _end_ns(call, wanted.expires_at)
+    if wanted.password is not UNSET:
+        if not share.digest:
+            raise invalid("Only links have passwords.", "Leave it out.")
+        fields["password"] = (
+            wanted.password and await call.parts.passwords.hash(wanted.password)
+        ) or ""
+    if wanted.max_files or wanted.max_bytes:
+        if share.permission != "upload":
+            raise _only_links_take_uploads()
+        fields["files_max"] = wanted.max_files or share.files_max
+        fields["bytes_max"] = wanted.max_bytes or share.bytes_max
+    return fields
+
+
+def _no_share() -> WebError:
+    return WebError(404, "not_found", "There is no such share.", "It may have ended.")
 
 
 async def _require_space(call: Call, count: int) -> None:
@@ -191,7 +316,8 @@ async def listed(call: Call) -> Shares:
         memory_budget.take(stored.SHARE_BYTES)
         file = _missing(share) if top is None else await described(call, top)
         by_others.append(await _shown(call, replace(share, message=""), file))
-    return Shares(given, received, by_others)
+    teams = [] if node else await call.parts.team_folders(call.principal)
+    return Shares(given, received, by_others, [await described(call, one) for one in teams])
 
 
 def _is_administrator(call: Call) -> bool:
@@ -255,10 +381,11 @@ async def end(call: Call) -> None:
     node = await call.node(id) if id else None  # first, so that no answer reveals others' shares
     share = await call.parts.shares.find(call.segments["share_id"])
     if share is None or not await _may_end(call, share, node):
-        raise WebError(404, "not_found", "There is no such share.", "It may have ended.")
+        raise _no_share()
     if not principal.may_change:
         raise os_failure(errno.EACCES)
     await call.parts.shares.remove(share)
+    call.record("unshare", None, await _in_words(call, share))
 
 
 async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
@@ -280,7 +407,11 @@ async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
 
 
 async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -> Share:
-    accounts = call.parts.accounts
+    accounts, shares, uploads = call.parts.accounts, call.parts.shares, None
+    token = token or (shares.token_of(share) if _may_manage(call, share) else "")
+    if share.files_max:
+        arrived = await shares.uploaded.read(share.id) or stored.Uploaded()
+        uploads = Uploads(arrived.files, arrived.bytes, share.files_max, share.bytes_max)
     return Share(
         share.id,
         file,
@@ -290,26 +421,30 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
         bool(share.digest),
         f"{call.parts.url or origin_of(call.request)}/s/{token}" if token else None,
         bool(share.password),
-        "edit" if share.may_change else "view",
+        share.permission,
         time_of(share.expires_ns) if share.expires_ns else None,
         share.message,
+        uploads,
     )
 
 
 async def replace_content(call: Call) -> File:
-    """Replace a file by its id. So a file that is shared without its folder can be edited."""
     node = await call.node()
+    options = replace(save_options_of(call, node.name, "replace"), on_conflict="replace")
+    return await described(call, await replace_file(call, node, options, call.request.body))
+
+
+async def replace_file(call: Call, node: Node, options: SaveOptions, body: Body) -> Node:
+    """Save a body in a file's place. So a file that is shared without its folder can be edited."""
     if node.right_to(WRITE) is None:
         raise os_failure(errno.EACCES)
     if not stat.S_ISREG(node.attributes.mode):
         raise os_failure(errno.EISDIR if node.is_folder else errno.EINVAL)
-    options = replace(save_options_of(call, node.name, "replace"), on_conflict="replace")
-    to = Destination.of(call, Node(node.ancestry[:-1], node.rights), options)
-    new, _ = await to.save(call.request.body)
+    new, _ = await Destination.of(call, Node(node.ancestry[:-1], node.rights), options).save(body)
     call.note(str(new.inode), new.name)
     await call.parts.share_rights.follow(node, new)
     moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
-    return await described(call, Node(new.ancestry, tuple(moved)))
+    return Node(new.ancestry, tuple(moved))
 
 
 ROUTES = (
@@ -318,6 +453,7 @@ ROUTES = (
     Route(
         "GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str, "all": bool}
     ),
+    Route("PATCH", API + "/shares/{share_id}", change, "Change a share", Share, ShareChange),
     Route(
         "DELETE", API + "/shares/{share_id}", end, "End a share", query={"file_id": str}, status=204
     ),

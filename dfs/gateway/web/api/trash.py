@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import heapq
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from itertools import groupby
 from typing import Literal
 
 from msgspec import Struct
@@ -12,6 +14,9 @@ from msgspec.structs import replace
 
 from dfs.client.paging import Pages
 from dfs.daemon import memory_budget
+from dfs.errors import os_failure
+from dfs.files.user_files import CHANGE
+from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.history import InTrash, right_to_history
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import earlier_files as kept
@@ -22,12 +27,23 @@ from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.conditions import Conditions
 from dfs.gateway.web.download import send_open
 from dfs.gateway.web.earlier_files import Kept
-from dfs.gateway.web.errors import not_found
+from dfs.gateway.web.errors import WebError, not_found
 from dfs.gateway.web.folders import by_meant_name, must_be_folder
 from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.share_rights import reached
 from dfs.http.connection import Response
-from dfs.messages.trash import LEVEL, FindLosses, FindLossesOf, GetKeep, How, Losses, LossesOf
+from dfs.messages.common import Credentials
+from dfs.messages.trash import (
+    LEVEL,
+    FindLosses,
+    FindLossesOf,
+    GetKeep,
+    How,
+    Losses,
+    LossesOf,
+    PurgeLost,
+)
+from dfs.upgrade.levels import OFFICE
 
 LISTED, LISTED_MAX = 1000, 5000
 LOOKED_AT_MAX = 100_000  # lost names, for one listing
@@ -51,6 +67,17 @@ class Trash(Struct):
     """What was deleted, the newest first. Unless it is `complete`, ask for a smaller folder."""
 
     kept: list[Kept]
+    complete: bool
+
+
+class Purged(Struct):
+    """How many names are gone for good, and how many the principal may not purge.
+
+    Unless it is `complete`, ask again.
+    """
+
+    purged: int
+    refused: int
     complete: bool
 
 
@@ -91,7 +118,73 @@ async def keep(call: Call) -> Keeping:
 
 
 async def trash(call: Call) -> Trash:
-    limit, top = call.number("limit", LISTED, LISTED_MAX), await _top(call)
+    limit, (found, complete) = call.number("limit", LISTED, LISTED_MAX), await _deleted(call)
+    newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
+    memory_budget.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
+    shown = [await kept.described(call, *one) for one in newest]
+    return Trash(shown, complete and len(found) <= limit)
+
+
+async def empty(call: Call) -> Purged:
+    (found, complete), purged = await _deleted(call), 0
+    for _, alike in groupby(found, lambda one: one[0].inode):
+        folders, names = zip(*alike, strict=True)
+        if _purger(folders[0]) is not None:
+            purged += await _purge(call, folders[0], names)
+    return Purged(purged, len(found) - purged, complete)
+
+
+async def purge(call: Call) -> None:
+    history, version = await kept.find(call, call.segments["kept_id"])
+    if not isinstance(version, InTrash):
+        text = "That version is in a snapshot."
+        raise WebError(403, "forbidden", text, "It goes when the snapshot ends.")
+    if version.holder != history.folder.inode:
+        text = "These are the earlier contents of a file that exists."
+        raise WebError(403, "forbidden", text, "They go with the file.")
+    if not await _purge(call, history.folder, [version]):
+        raise os_failure(errno.EACCES)
+
+
+def _purger(folder: Node) -> Credentials | None:
+    """No share lets its receiver destroy something for good."""
+    own = Node(folder.ancestry, tuple(one for one in folder.rights if not one.share_id))
+    return next(iter(own.callers_for(CHANGE)), None)
+
+
+async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
+    """Purge lost names; a deleted file with the versions that it has replaced. Returns how many."""
+    caller, client, count = _purger(folder), call.parts.client, 0
+    if caller is None:
+        raise os_failure(errno.EACCES)
+    if client.shared.sessions.level < OFFICE:
+        text = "The masters cannot purge single files yet."
+        raise WebError(409, "too_early", text, "Upgrade all nodes to 0.9.0.")
+    wanted, versions = {one.lost.id for one in names}, list[tuple[bytes, int]]()
+    async with aclosing(kept.history_of(call, folder).lost()) as lost:
+        before = list[tuple[bytes, int]]()
+        async for one in lost:
+            if one.lost.how == How.REPLACED:
+                before.append((one.name, one.lost.id))
+                continue
+            versions += [at for at in before if at[0] == one.name and one.lost.id in wanted]
+            before = []
+    for start in range(0, len(versions), LISTED):
+        asked = PurgeLost(folder.inode, tuple(versions[start : start + LISTED]), caller)
+        await client.cluster_call(asked, may_last=True)
+    for start in range(0, len(names), LISTED):
+        some = tuple((one.name, one.lost.id) for one in names[start : start + LISTED])
+        count += (
+            await client.cluster_call(PurgeLost(folder.inode, some, caller), may_last=True)
+        ).names
+    for one in names if count else ():
+        call.record("purge", Node((*folder.ancestry, Step(one.name, folder.attributes)), ()))
+    return count
+
+
+async def _deleted(call: Call) -> tuple[list[tuple[Node, InTrash]], bool]:
+    """Return what the trash shows, with its folders, and whether that is all."""
+    top = await _top(call)
     found, complete = list[tuple[Node, InTrash]](), False
     with call.parts.env.clock.move_on_after(LOOK_S):
         seen, is_whole = set[int](), True
@@ -101,10 +194,7 @@ async def trash(call: Call) -> Trash:
             uid = call.principal.account.uid
             is_whole &= await _collect(call, _losing(call, FindLossesOf(uid)), seen, found, uid)
         complete = is_whole
-    newest = heapq.nlargest(limit, found, key=lambda one: (one[1].lost.lost_ns, one[1].lost.id))
-    memory_budget.take(sum(claimed_for(folder.path + one.name) for folder, one in newest))
-    shown = [await kept.described(call, *one) for one in newest]
-    return Trash(shown, complete and len(found) <= limit)
+    return found, complete
 
 
 async def _top(call: Call) -> Node | None:
@@ -193,6 +283,8 @@ ROUTES = (
     Route("DELETE", CONTENT, delete_at_path, "Delete by path", Deleted),
     Route("GET", f"{FILE}/keep", keep, "For how long a folder keeps what is deleted", Keeping),
     Route("GET", f"{API}/trash", trash, "What was deleted below a folder", Trash, query=_WHERE),
+    Route("DELETE", f"{API}/trash", empty, "Empty that trash", Purged, query={"under": str}),
+    Route("DELETE", _KEPT, purge, "Delete an earlier file for good", status=204),
     Route("GET", f"{FILE}/versions", versions, "The earlier versions of a file", Versions),
     Route("GET", f"{_KEPT}/download", download, "An earlier file's bytes", bytes, query=INLINE),
     Route(

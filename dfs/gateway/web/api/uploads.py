@@ -232,7 +232,7 @@ def _as_asked(call: Call, to: Destination) -> Destination:
     conditions = Conditions.of(call.request.headers, call.promotions)
     conditions = to.options.conditions if conditions == Conditions() else conditions
     options = replace(to.options, on_conflict=on_conflict, conditions=conditions)
-    return Destination(to.folder, to.files, options, to.leftovers)
+    return Destination(to.folder, to.files, options, to.leftovers, call)
 
 
 async def _complete(call: Call, upload: Upload, to: Destination) -> File:

@@ -30,7 +30,9 @@ def _templates() -> jinja2.Environment:
 
 def render(template: str, status: int = 200, **values: object) -> Response:
     """Return a page. Browsers do not store it: it may show a secret."""
-    text = _templates().get_template(template).render(static_url=static_url, **values)
+    base = values.setdefault("base", "")
+    values["static_url"] = lambda name: f"{base}{static_url(name)}"
+    text = _templates().get_template(template).render(values)
     headers = {
         "Content-Type": "text/html; charset=utf-8",
         "Content-Security-Policy": PAGE_POLICY,
@@ -39,8 +41,13 @@ def render(template: str, status: int = 200, **values: object) -> Response:
     return Response(status, headers, text.encode(errors="replace"))
 
 
+def page_for(call: Call, template: str, status: int = 200, /, **values: object) -> Response:
+    """Like `render`, with the addresses of a gateway that runs below a path."""
+    return render(template, status, base=call.parts.base, **values)
+
+
 def redirect(to: str, headers: dict[str, str] | None = None) -> Response:
-    """Return the answer that sends a browser to another page."""
+    """Return the answer that sends a browser to another page. Our own paths lack the base."""
     return Response(303, {"Location": to, **(headers or {})})
 
 

@@ -24,7 +24,7 @@ from dfs.gateway.web.api import credentials, people
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.pages import Form, form_of, redirect, render
+from dfs.gateway.web.pages import Form, form_of, page_for, redirect
 from dfs.gateway.web.pages.login import new_password
 from dfs.gateway.web.sync.scope import require_level
 from dfs.http.connection import Response
@@ -55,7 +55,8 @@ async def show(call: Call) -> Response:
 
 async def _page(call: Call, status: int = 200, **values: object) -> Response:
     tokens = (await credentials.list_tokens(call)).tokens
-    return render(
+    return page_for(
+        call,
         "account.html",
         status,
         account=call.principal.account,
@@ -64,6 +65,8 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         devices=[token for token in tokens if token.is_device],
         tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
         days=_DAYS,
+        has_mail=await call.parts.notices.outbox.server(),
+        url=call.parts.url or authentication.origin_of(call.request),
         **values,
     )
 
@@ -114,7 +117,9 @@ def _offer(call: Call, account: Account) -> Response:
     host = authentication.origin_of(call.request).partition("//")[2].rsplit(":", 1)[0][:100]
     address = second_factor.address_for(account, host)
     picture = segno.make_qr(address).svg_inline(scale=5, light="#fff", title="QR code")
-    return render("factor.html", picture=picture, address=address, secret=account.factor_offered)
+    return page_for(
+        call, "factor.html", picture=picture, address=address, secret=account.factor_offered
+    )
 
 
 async def confirm_factor(call: Call, form: Form) -> Response:
@@ -124,9 +129,9 @@ async def confirm_factor(call: Call, form: Form) -> Response:
         return redirect("/account")
     codes = await call.parts.login_checks.confirm(account, form["code"])
     if not codes:
-        return render("factor.html", 403, problem="That code is wrong. Type the next one.")
+        return page_for(call, "factor.html", 403, problem="That code is wrong. Type the next one.")
     await call.parts.sessions.end_all(account.uid, but=call.principal.session)
-    return render("recovery.html", codes=codes)
+    return page_for(call, "recovery.html", codes=codes)
 
 
 async def remove_factor(call: Call, form: Form) -> Response:
@@ -168,7 +173,7 @@ async def offer_device(call: Call) -> Response:
         return redirect(f"/login?next={quote(here, safe='')}")
     digest, name = _device(query)
     account, code = call.principal.account, device_code(digest)
-    return render("device.html", account=account, digest=digest, name=name, code=code)
+    return page_for(call, "device.html", account=account, digest=digest, name=name, code=code)
 
 
 async def add_device(call: Call, form: Form) -> Response:
@@ -182,7 +187,13 @@ async def end_token(call: Call, _form: Form) -> Response:
     return redirect("/account?done=token")
 
 
+async def choose_mail(call: Call, form: Form) -> Response:
+    await call.parts.accounts.set(call.principal.account.uid, wants_mail=form["wanted"] == "yes")
+    return redirect("/account")
+
+
 _ACTIONS: dict[str, Action] = {
+    "mail": choose_mail,
     "password": change_password,
     "factor": offer_factor,
     "factor/confirm": confirm_factor,

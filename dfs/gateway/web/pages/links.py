@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import hmac
+import re
 import stat
 from typing import NamedTuple
 from urllib.parse import quote
@@ -18,19 +19,22 @@ from dfs.files.user_files import is_errno
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication, folders
+from dfs.gateway.web.api import previews
 from dfs.gateway.web.api.content import send
-from dfs.gateway.web.api.schemas import text_of, time_of, type_of
+from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, redirect, render
+from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, link_uploads, page_for, redirect
 from dfs.http.connection import Response, number_in
 from dfs.namespace.permissions import READ
 
 COOKIE, LOCAL_COOKIE = "__Secure-dfs-link", "dfs-link"
 COOKIE_S = 12 * 3600
 ROWS = 1000
-_PICTURES = ("image/png", "image/jpeg", "image/gif", "image/webp")
+_PICTURES = (b"png", b"jpg", b"jpeg", b"gif", b"webp", b"bmp", b"tif", b"tiff", b"heic", b"heif")
+_CLUTTER = re.compile(rb"\.DS_Store|\._.*|Thumbs\.db|desktop\.ini", re.DOTALL)
+NEIGHBOURS_MAX = 20_000  # names among which a picture's neighbours are looked for
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
@@ -42,17 +46,18 @@ class Row(NamedTuple):
     is_folder: bool
     size: str
     day: str
+    thumbnail: str = ""  # an address to which a size is added; "" unless it is a picture
 
 
 async def answer(call: Call) -> Response:
     try:
         response = await _answer(call)
     except EncryptedError:
-        response = render("no_link.html", 409, is_encrypted=True)
+        response = page_for(call, "no_link.html", 409, is_encrypted=True)
     except Failure as failure:
         if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
             raise
-        response = render("no_link.html", 404)
+        response = page_for(call, "no_link.html", 404)
     response.headers["X-Robots-Tag"] = "noindex, nofollow"
     return response
 
@@ -65,9 +70,21 @@ async def _answer(call: Call) -> Response:
     finder, top = await call.parts.share_rights.open(share)
     if call.request.method == "POST":
         return await _unlock(call, share)
+    is_upload = call.request.method == "PUT"
     if share.password and not _is_unlocked(call, share):
+        if is_upload:
+            raise WebError(403, "forbidden", "This link has a password.", "Load its page again.")
         problem = NEEDS_HTTPS if "insecure" in call.request.query else ""
-        return render("link_password.html", action=_top_url(call), problem=problem)
+        return page_for(call, "link_password.html", action=_top_url(call), problem=problem)
+    if share.permission == "upload":
+        if is_upload:
+            return await link_uploads.receive(call, share, top)
+        if call.segments.get("path"):
+            raise os_failure(errno.ENOENT)
+        maker, most = await call.parts.accounts.shown(share.maker), _size(share.bytes_max)
+        return page_for(call, "link_upload.html", maker=maker, share=share, most=most)
+    if is_upload:
+        raise WebError(405, "method", "This link takes no uploads.", headers={"Allow": "GET"})
     ancestry = [top]
     for name in filter(None, bytes_of(call.segments.get("path", "")).split(b"/")):
         node = await finder.child(folders.must_be_folder(ancestry[-1]), name)
@@ -76,6 +93,8 @@ async def _answer(call: Call) -> Response:
         ancestry.append(node)
     if call.request.query.keys() & {"download", "inline"}:
         return await send(call, ancestry[-1])
+    if "size" in call.request.query:
+        return await previews.send_thumbnail(call, ancestry[-1])
     return await _page(call, share, ancestry)
 
 
@@ -88,33 +107,56 @@ def _top_url(call: Call) -> str:
 
 
 async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
-    node, steps = ancestry[-1], [_row(ancestry[0], _top_url(call))]
+    node, steps = ancestry[-1], [_row(call, ancestry[0], _top_url(call))]
     node.caller_for(READ)
     for step in ancestry[1:]:
-        steps.append(_row_in(steps[-1], step))
+        steps.append(_row_in(call, steps[-1], step))
     after = bytes_of(call.request.query.get("after", ""))
     found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
-    return render(
+    shown = [one for one in found if _is_shown(one) and not _CLUTTER.fullmatch(one.name)]
+    rows = [_row_in(call, steps[-1], one) for one in shown]
+    neighbours = await _neighbours(call, ancestry) if steps[-1].thumbnail else []
+    return page_for(
+        call,
         "link.html",
         above=steps[:-1],
         here=steps[-1],
-        rows=[_row_in(steps[-1], one) for one in found if _is_shown(one)],
+        rows=[row for row in rows if not row.thumbnail],
+        pictures=[row for row in rows if row.thumbnail],
+        neighbours=[one and _row_in(call, steps[-2], one) for one in neighbours],
         after="" if ends else quote(found[-1].name, safe=""),
         maker=await call.parts.accounts.shown(share.maker),
         message=share.message,
-        is_picture=type_of(node.name) in _PICTURES,
         opens=headers_for(node.name, inline=True)["Content-Disposition"].startswith("inline"),
     )
 
 
-def _row_in(folder: Row, node: Node) -> Row:
-    return _row(node, f"{folder.url}/{quote(node.name, safe='')}")
+def _is_picture(node: Node) -> bool:
+    is_file = stat.S_ISREG(node.attributes.mode) and not _CLUTTER.fullmatch(node.name)
+    return is_file and node.name.rpartition(b".")[2].lower() in _PICTURES
 
 
-def _row(node: Node, url: str) -> Row:
+async def _neighbours(call: Call, ancestry: list[Node]) -> list[Node | None]:
+    """Return the pictures before and after the last node, in a folder that may be listed."""
+    name, before = ancestry[-1].name, None
+    if len(ancestry) < 2 or ancestry[-2].right_to(READ) is None:
+        return []
+    for one in (await folders.page(call, ancestry[-2], b"", NEIGHBOURS_MAX))[0]:
+        if _is_picture(one) and one.name > name:
+            return [before, one]
+        before = one if _is_picture(one) and one.name < name else before
+    return [before, None]
+
+
+def _row_in(call: Call, folder: Row, node: Node) -> Row:
+    return _row(call, node, f"{folder.url}/{quote(node.name, safe='')}")
+
+
+def _row(call: Call, node: Node, url: str) -> Row:
     name, found = UNPRINTABLE.sub("_", text_of(node.name)) or "Files", node.attributes
-    size = "" if node.is_folder else _size(found.size_bytes)
-    return Row(name, url, node.is_folder, size, time_of(found.mtime_ns).date().isoformat())
+    size, day = "" if node.is_folder else _size(found.size_bytes), time_of(found.mtime_ns).date()
+    small = f"{url}?v={previews.version_in_url(call, node)}&size=" if _is_picture(node) else ""
+    return Row(name, url, node.is_folder, size, day.isoformat(), small)
 
 
 def _size(size_bytes: int) -> str:
@@ -130,16 +172,16 @@ async def _unlock(call: Call, share: Share) -> Response:
         is_right = await call.parts.login_checks.of_link(share, password, call.request.address)
     except WebError as error:
         problem = f"{error.message} {error.help}"
-        page = render("link_password.html", error.status, action=url, problem=problem)
+        page = page_for(call, "link_password.html", error.status, action=url, problem=problem)
         page.headers |= error.headers
         return page
     if not is_right:
         problem = "The password is wrong. Try again."
-        return render("link_password.html", 403, action=url, problem=problem)
+        return page_for(call, "link_password.html", 403, action=url, problem=problem)
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
     is_local = authentication.is_local_page(call.request)
     pair = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
-    terms = f"HttpOnly; SameSite=Lax; Path={url}; Max-Age={COOKIE_S}"
+    terms = f"HttpOnly; SameSite=Lax; Path={call.parts.base}{url}; Max-Age={COOKIE_S}"
     to = f"{url}?insecure" if authentication.drops_cookies(call.request) else url
     return redirect(to, {"Set-Cookie": f"{pair}; {terms}"})
 
@@ -158,6 +200,7 @@ def _is_unlocked(call: Call, share: Share) -> bool:
 
 ROUTES = (
     Route("GET", "/s/{token}", answer, is_open=True),
+    Route("PUT", "/s/{token}/{path*}", answer, is_open=True),
     Route("POST", "/s/{token}", answer, is_open=True),
     Route("GET", "/s/{token}/{path*}", answer, is_open=True),
 )

@@ -12,15 +12,17 @@ from urllib.parse import quote
 
 from dfs.gateway.accounts import passwords
 from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.invitations import LASTS_NS
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.pages import NEEDS_HTTPS, Form, form_of, redirect, render
+from dfs.gateway.web.pages import NEEDS_HTTPS, Form, form_of, page_for, redirect
 from dfs.http.connection import Response
 
 log = logging.getLogger(__name__)
 
 _OWN_PATH = re.compile(r"/(?!/)[!-\[\]-~]{0,2000}")  # browsers take a backslash for a slash
+ASKED_AGAIN_NS = 900 * 10**9  # after so long a person gets another mail for a new password
 _BROWSERS = {"Edg": "Edge", "Firefox": "Firefox", "Chrome": "Chrome", "Safari": "Safari"}
 _SYSTEMS = ("Android", "iPhone", "iPad", "Windows", "Mac", "Linux")
 
@@ -37,7 +39,7 @@ def _query(call: Call) -> str:
 
 def _page(call: Call, template: str, error: WebError | None = None, **values: object) -> Response:
     problem = f"{error.message} {error.help}" if error else ""
-    page = render(template, 200, problem=problem, query=_query(call), **values)
+    page = page_for(call, template, 200, problem=problem, query=_query(call), **values)
     if error is not None:
         page.status, page.headers = error.status, page.headers | error.headers
     return page
@@ -49,7 +51,7 @@ async def show(call: Call) -> Response:
     if is_in or (is_insecure and await _half_in(call)):
         return redirect(_next(call))
     problem = NEEDS_HTTPS if is_insecure else ""
-    return render("login.html", problem=problem, query=_query(call))
+    return page_for(call, "login.html", problem=problem, query=_query(call))
 
 
 async def log_in(call: Call) -> Response:
@@ -135,25 +137,44 @@ def new_password(form: Form) -> str:
 
 async def show_invitation(call: Call) -> Response:
     account = await call.parts.invitations.invited(call.segments["token"])
-    return render("invite.html", 200 if account else 404, name=account and account.name)
+    return page_for(call, "invite.html", 200 if account else 404, name=account and account.name)
 
 
 async def accept_invitation(call: Call) -> Response:
     form, secret, parts = await form_of(call), call.segments["token"], call.parts
     account = await parts.invitations.invited(secret)
     if account is None:
-        return render("invite.html", 404)
+        return page_for(call, "invite.html", 404)
     try:
         stored = await parts.passwords.hash(new_password(form))
     except WebError as error:
         return _page(call, "invite.html", error, name=account.name)
     if not await parts.invitations.accept(account.uid, secret, stored):
-        return render("invite.html", 404)
+        return page_for(call, "invite.html", 404)
     await parts.sessions.end_all(account.uid)
     return await _begin(call, account, is_half=bool(account.factor))
 
 
+async def ask_who_forgot(call: Call) -> Response:
+    return page_for(call, "forgot.html", has_mail=await call.parts.notices.outbox.server())
+
+
+async def mail_new_password(call: Call) -> Response:
+    """The answer is the same for every name. Asking again soon changes nothing."""
+    name, parts = (await form_of(call))["name"].strip().lower(), call.parts
+    await parts.login_checks.count_request(call.request.address)
+    for account in await parts.accounts.all():
+        is_meant = name in (account.name.lower(), account.email.lower()) and account.email
+        is_fresh = account.invitation_ends_ns - LASTS_NS > call.began_ns - ASKED_AGAIN_NS
+        if is_meant and account.enabled and account.password and not is_fresh:
+            await parts.notices.outbox.add("password", account.uid)
+            call.record("password-request", None, account.name)
+    return page_for(call, "forgot.html", is_sent=True)
+
+
 ROUTES = (
+    Route("GET", "/login/forgot", ask_who_forgot, is_open=True),
+    Route("POST", "/login/forgot", mail_new_password, is_open=True),
     Route("GET", "/login", show, is_open=True),
     Route("POST", "/login", log_in, is_open=True),
     Route("GET", "/login/code", ask_code, is_open=True),

@@ -102,6 +102,7 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
     if not save.upload:
         _must_match(hashlib.sha256(save.data).digest(), save.sum)
     if _is_new_and_plain(save) and call.parts.client.shared.leases.small_files:
+        await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []
 
@@ -109,7 +110,9 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         old = await to.files.child(folder.inode, save.name)
         if (stamp_of(old) if old else None) != save.replaces:
             raise os_failure(errno.ESTALE)
-        return FinalName(save.name, old, True, to.replacer(old) if old else None)
+        final = FinalName(save.name, old, True, to.replacer(old) if old else None)
+        await to.require_free(final)
+        return final
 
     async def adjust(place: FinalName) -> None:
         inode = new.attributes.inode
@@ -214,6 +217,8 @@ async def _move(scope: Scope, move: Move) -> messages.Node:
     files, node = scope.call.files(mover(source, target)), await scope.child(move.folder, move.name)
     if node.inode != move.id:
         raise os_failure(errno.ESTALE)
+    await scope.call.require_removable(node)
+    await scope.call.require_free(target, move.new_name, comes_or_goes=True)
     await files.rename(move.folder, move.name, move.new_folder, move.new_name, exclusive=True)
     moved = await files.child(move.new_folder, move.new_name)
     if moved is not None and moved.inode != move.id:  # a rename cannot name its source's inode
@@ -227,6 +232,7 @@ async def _make_folder(scope: Scope, make: MakeFolder) -> messages.Node:
     check_name(make.name)
     folder = await scope.folder(make.folder)
     files = scope.call.files(folder.caller_for(CHANGE))
+    await scope.call.require_free(folder, make.name, comes_or_goes=True)
     made = await files.make_directory(folder.inode, make.name, 0o700 if make.permissions else 0o777)
     if make.permissions is not None:
         await _restrict(scope, made.inode, files.caller, make.permissions)
@@ -239,6 +245,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     where = remove.folder, remove.name, node.remover()
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
+    await scope.call.require_removable(node)
     if node.is_folder:
         await _clear_hidden(scope, node.inode)
         expects = node.inode, (await scope.root.attributes(node.inode)).ctime_ns

@@ -1,0 +1,81 @@
+"""What people are notified of: one document for each person, at `notices/UID`, with the latest.
+
+A notice has the name that its file had then. It gives no right to the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from dfs.client import Client
+from dfs.files.documents import Documents
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.outbox import Outbox
+from dfs.runtime import Env
+
+KEPT, TEXT_MAX = 40, 200
+Kind = Literal["share", "comment", "upload", "conflict"]
+
+
+class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Something that `by` has done with a file. `count` says how often in a row."""
+
+    kind: Kind
+    by: str
+    inode: int
+    name: str
+    text: str = ""
+    time_ns: int = 0
+    count: int = 1
+
+    @property
+    def sentence(self) -> str:
+        files = "A file was" if self.count == 1 else f"{self.count} files were"
+        return {
+            "share": f"{self.by} shared “{self.name}” with you",
+            "comment": f"{self.by} commented on “{self.name}”",
+            "upload": f"{files} uploaded to “{self.name}” through your link",
+            "conflict": f"Your typing could not be saved, and is in “{self.name}”",
+        }[self.kind]
+
+
+class Inbox(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A person's notices, the newest first. Those up to these times were seen, and mailed."""
+
+    notices: tuple[Notice, ...] = ()
+    seen_ns: int = 0
+    mailed_ns: int = 0
+
+    def adding(self, notice: Notice) -> Inbox:
+        """Uploads that follow each other become one notice."""
+        last = self.notices[0] if self.notices else None
+        notice = replace(notice, time_ns=max(notice.time_ns, last.time_ns + 1 if last else 0))
+        is_alike = last and (last.kind, last.inode) == ("upload", notice.inode)
+        if last and is_alike and notice.kind == "upload" and last.time_ns > self.seen_ns:
+            return replace(self, notices=(replace(notice, count=last.count + 1), *self.notices[1:]))
+        return replace(self, notices=(notice, *self.notices)[:KEPT])
+
+
+class Notices:
+    """The inboxes of all people."""
+
+    def __init__(self, env: Env, client: Client, accounts: Accounts) -> None:
+        self._env, self._accounts = env, accounts
+        self.inboxes = Documents(env, client, Inbox, "notices")
+        self.outbox = Outbox(env, client)
+
+    async def send(self, uids: Iterable[int], notice: Notice) -> None:
+        """Notify people, also by mail if that is set up and wanted."""
+        notice = replace(notice, text=notice.text[:TEXT_MAX], time_ns=self._env.clock.wall_ns())
+        for uid in dict.fromkeys(uids):
+            if (account := await self._accounts.active(uid)) is not None:
+                await self.inboxes.put(str(uid), lambda old: (old or Inbox()).adding(notice))
+                if account.email and account.wants_mail:
+                    await self.outbox.add("notices", uid)
+
+    async def of(self, uid: int) -> Inbox:
+        return await self.inboxes.read(str(uid)) or Inbox()

@@ -1,0 +1,48 @@
+"""Adds up what is below a folder, as far as the principal may list it."""
+
+from __future__ import annotations
+
+import errno
+import stat
+
+from msgspec import Struct
+
+from dfs.daemon import memory_budget
+from dfs.errors import ignoring
+from dfs.gateway.web import folders
+from dfs.gateway.web.api.files import FILE
+from dfs.gateway.web.call import Call, Route
+from dfs.namespace.permissions import EXECUTE, READ
+
+NAMES, NAMES_MAX, TIME_S = 100_000, 10_000_000, 30.0
+
+
+class Size(Struct):
+    """The files below a folder, and their bytes. Unless it is `complete` there are more."""
+
+    files: int
+    bytes: int
+    complete: bool
+
+
+async def size(call: Call) -> Size:
+    top, left = folders.must_be_folder(await call.node()), call.number("limit", NAMES, NAMES_MAX)
+    top.caller_for(READ | EXECUTE)
+    pending, found = [top], Size(0, 0, False)
+    with call.parts.env.clock.move_on_after(TIME_S):
+        while pending:
+            with ignoring(errno.ENOENT, errno.EACCES):
+                async for node in folders.entries(call, pending.pop()):
+                    if (left := left - 1) < 0:
+                        return found
+                    if node.is_folder:
+                        pending.append(node)
+                        memory_budget.keep("folders", len(pending) * node.weight)
+                    elif stat.S_ISREG(node.attributes.mode):
+                        found.files += 1
+                        found.bytes += node.attributes.size_bytes
+        found.complete = True
+    return found
+
+
+ROUTES = (Route("GET", f"{FILE}/size", size, "The size of a folder", Size, query={"limit": int}),)

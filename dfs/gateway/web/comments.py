@@ -1,0 +1,132 @@
+"""The comments of files and folders. They follow a file as its shares do.
+
+A file with comments has an *anchor*: a `Share` that nobody has received, at `anchors/ID`.
+`anchor-lists` finds it by its inode and by its name. `comments/ID` has the comments. Those of a
+file that is gone for good are removed.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import logging
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
+
+import msgspec
+
+from dfs.client import Client
+from dfs.errors import Failure, ignoring
+from dfs.files.documents import Documents
+from dfs.files.trees import Item
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.common.election import Turn
+from dfs.gateway.common.mirror import is_mirror
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
+from dfs.messages.names import GetNames, Names
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+
+class Comment(msgspec.Struct, frozen=True):
+    """One comment."""
+
+    id: str
+    uid: int
+    time_ns: int
+    text: str
+
+
+def _by_name(folder: int, name: bytes) -> str:
+    return f"name-{folder}-{hashlib.sha256(name).hexdigest()[:32]}"
+
+
+class _Anchors(Shares):
+    def _lists_of(self, share: Share) -> list[str]:
+        by_name = _by_name(share.folder, bytes.fromhex(share.name))
+        return [f"inode-{share.inode}", *[by_name] * bool(share.folder)]
+
+    async def at(self, inode: int, folder: int, name: bytes) -> list[Share]:
+        return [*await self._listed(f"inode-{inode}"), *await self._listed(_by_name(folder, name))]
+
+    async def put(self, old: Share, new: Share) -> None:
+        """Change an anchor, and list it under its new place."""
+        await self._list(new)
+        await self._shares.change(old.id, lambda found: new if found == old else found)
+        for key in self._lists_of(old):
+            if key not in self._lists_of(new):
+                await self._unlist(key, old.id)
+
+    async def update(self, share: Share, **fields: int) -> None:
+        await self.put(share, msgspec.structs.replace(share, **fields))
+
+
+class Comments:
+    """All comments. The caller checks the rights."""
+
+    def __init__(self, env: Env, client: Client, accounts: Accounts) -> None:
+        self._env, self._client = env, client
+        self._anchors = _Anchors(env, client, "anchor")
+        self._replacements = Replacements(env, client, accounts, self._anchors)
+        self.threads = Documents(env, client, tuple[Comment, ...], "comments")
+
+    async def thread_of(self, node: Node, *, make: bool = False) -> str:
+        """Return the name of a file's document in `threads`; "" if it has none."""
+        folder = 0 if node.is_folder else node.ancestry[-2].attributes.inode
+        place = node.inode, folder, node.name.hex()
+        here = Share("", node.attributes.uid, *place, owner=node.attributes.uid)
+        here = msgspec.structs.replace(here, seen_ns=self._client.now_ns())
+        for anchor in await self._anchors.at(node.inode, folder, node.name):
+            at_name = anchor.folder and await self._replacements.shared_at_name(anchor)
+            if (at_name or anchor.inode) == node.inode:
+                is_moved = (anchor.inode, anchor.folder, anchor.name) != place
+                if is_moved and not is_mirror(self._client):
+                    await self._anchors.put(anchor, msgspec.structs.replace(here, id=anchor.id))
+                return anchor.id
+        if not make:
+            return ""
+        id = f"{node.inode}x{node.attributes.ctime_ns}"  # two first comments get the same
+        await self._anchors.add(msgspec.structs.replace(here, id=id))
+        return id
+
+    async def follow_copy(self, items: Sequence[Item], top: Item, made: Mapping[int, int]) -> None:
+        """Move the comments of a tree to its copy, as `move_by_copy.follow` does with shares."""
+        for item in items if await self.threads.has_folder() else ():
+            inode = item.attributes.inode
+            for anchor in await self._anchors.at(inode, item.directory, item.name):
+                at_name = anchor.folder and await self._replacements.shared_at_name(anchor)
+                if inode in made and (at_name or anchor.inode) == inode:
+                    folder, name = (
+                        top[:2] if item is items[0] else (made[item.directory], item.name)
+                    )
+                    place = {"inode": made[inode], "folder": anchor.folder and folder}
+                    moved = msgspec.structs.replace(anchor, name=name.hex(), **place)
+                    await self._anchors.put(anchor, moved)
+
+    async def run(self) -> NoReturn:
+        """Note replacements, and remove the comments of purged files, until cancelled."""
+        turn = Turn.of(self._env, self._client, "comments", 3 * RECORD_S)
+        while True:
+            try:
+                if await self.threads.has_folder() and await turn.take():
+                    await self.tidy()
+            except Failure as failure:
+                log.info("%s: comments are tidied later: %s", self._env.name, failure.message)
+            await self._env.clock.sleep(self._env.clock.about(RECORD_S))
+
+    async def tidy(self) -> None:
+        await self._replacements.record()
+        async for anchor in self._anchors.each():
+            if not (anchor.folder and anchor.has_name) and not await self._exists(anchor.inode):
+                await self.threads.remove(anchor.id)
+                await self._anchors.remove(anchor)
+
+    async def _exists(self, inode: int) -> bool:
+        with ignoring(errno.ENOENT):
+            await self._client.attributes(inode)
+            return True
+        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        return bool(lost.names)

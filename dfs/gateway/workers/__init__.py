@@ -1,0 +1,4 @@
+"""Processes that parse users' files, so that a bug in a parser gains an attacker nothing.
+
+`pool` runs them, `confinement` locks them in, and `extraction` is the one that reads documents.
+"""
