@@ -262,7 +262,9 @@ dfs.gateway.s3.store.objects KEY_MAX_BYTES,can_be=dfs.gateway.s3.store.paths:
     transfer=dfs.files.content: Keeper=VersionArchive Objects.at_hand=cached New=NewFile
     Rules.keeper=archive Rules[keeper]=archive
 dfs.gateway.s3.store.uploads Uploads.forget=purge
+dfs.cli.operators.user P,registry_of=dfs.cli.operators.accounts:
 dfs.gateway.web.api.content wish_of=save_options_of Options.wish=for_saving receive(wish)=options
+dfs.gateway.web.api.search FOLDERS_MAX,TIME_S=dfs.gateway.search.finding:
 dfs.gateway.web.authentication visitor_of=principal_of
 dfs.gateway.web.call Call.visitor=principal
 dfs.gateway.web.conditions Wish=SaveOptions

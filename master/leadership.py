@@ -20,6 +20,8 @@ are:
     trash         brings lost names back, and purges them in time
     names         lists the names of an inode
     feed          lists what has changed
+    audit         moves the records of the audit trail into files
+    search        knows which search processes run
     snapshots     takes and removes them, as asked or scheduled
     mirror        serves a second site, or follows one
     recovery      rebuilds the chunk map after a loss of all masters
@@ -85,6 +87,7 @@ from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
+from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
 from master.history.snapshots.taking import Taking
@@ -99,6 +102,7 @@ from master.mirror.service import MirrorService
 from master.operators import Maintenance
 from master.packs.idleness import Idleness
 from master.packs.service import PackService
+from master.search import SearchDirectory
 from master.shared import Shared
 from master.state import queries
 from master.state.mirror.records import must_be_whole
@@ -133,6 +137,8 @@ class Leadership:
         self.trash = Trash(shared, self.leases, self.chunkservers)
         self._names = NameIndex(shared, self.leases)
         self.feed = FeedReader(shared, self.leases, self._names.want)
+        self.audit = AuditService(shared, self.leases, self._names.want)
+        self.search = SearchDirectory(shared, self.leases)
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
@@ -190,6 +196,8 @@ class Leadership:
             **self._names.handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
+            **self.audit.handlers(),
+            **self.search.handlers(),
             **self.snapshots.handlers(),
             **self.mirror.handlers(),
             **self._timekeeping.handlers(),
@@ -233,6 +241,7 @@ class Leadership:
                 nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.run)
+                nursery.start_soon(self.audit.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.upgrade.run)

@@ -73,6 +73,7 @@ class MasterMetrics:
         leadership = self._leadership()
         if leadership is not None and self._raft.may_read():
             yield from self._servers(leadership.chunkservers)
+            yield from self._services(leadership)
             yield from self._repair(leadership.maintenance.repair_status())
             yield from self._leases(leadership.leases)
             yield from self._history()
@@ -184,6 +185,14 @@ class MasterMetrics:
         yield gauge("dfs_mirror_split", about, is_split if site.role == Role.SOURCE else None)
 
     # -- known only to the leader
+
+    def _services(self, leadership: Leadership) -> Iterator[Metric]:
+        audit, search = leadership.audit.status(), leadership.search.status()
+        yield counter("dfs_audit_records", "Records of the audit trail.", audit.last)
+        about = "Records that wait for their file."
+        yield gauge("dfs_audit_waiting_records", about, audit.last - audit.moved)
+        about = "1 if a search process is expected, and none runs."
+        yield gauge("dfs_search_missing", about, int(search.is_missed))
 
     def _servers(self, heard: Chunkservers) -> Iterator[Metric]:
         alive, (total, free) = heard.alive(), heard.space()

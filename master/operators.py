@@ -14,6 +14,7 @@ import msgspec
 
 from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure, ignoring
+from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
     AddMaster,
@@ -39,6 +40,7 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.common import Done, Refused
 from dfs.messages.mirror import MirrorStatus
+from dfs.messages.search import SearchStatus
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
 from master.chunks import repair_plan
@@ -78,7 +80,12 @@ class Operators:
         chunkservers: Callable[[], Chunkservers | None],
         level_awaits: Callable[[], tuple[str, ...]],
         pack_status: Callable[[], PackStatus | None] = lambda: None,
+        services: Callable[[], tuple[AuditStatus | None, SearchStatus | None]] = lambda: (
+            None,
+            None,
+        ),
     ) -> None:
+        self._services = services
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._data_dir, self._store = shared.config.data_dir, shared.store
@@ -105,7 +112,7 @@ class Operators:
         lacks = missing_replicas.lacks(
             queries.replica_sets(self._tables), [live.id for live in alive]
         )
-        level = level_of(self._tables)
+        level, (audit, search) = level_of(self._tables), self._services()
         return ClusterStatus(
             cluster=self._cluster,
             master=raft.id,
@@ -142,6 +149,8 @@ class Operators:
             lacks_lease=raft.is_leader() and not raft.may_read(),
             packs=self._pack_status(),
             mirror=self._mirror(),
+            audit=audit,
+            search=search,
         )
 
     def _mirror(self) -> MirrorStatus | None:

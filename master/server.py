@@ -15,7 +15,9 @@ import trio
 
 from dfs.config import Master
 from dfs.config.key_file import Keyring
+from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
+from dfs.messages.search import SearchStatus
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
@@ -54,7 +56,7 @@ class MasterServer:
         self._shared = Shared(env, endpoint, config, self.raft, store)
         self._dumps = Dumps(env, self.raft, store, config)
         self._dumps.around = partial(holding_marks, self._shared)
-        of_leader = self._chunkservers, self._level_awaits, self._pack_status
+        of_leader = self._chunkservers, self._level_awaits, self._pack_status, self._services
         self._operators = Operators(self._shared, *of_leader)
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
@@ -75,6 +77,12 @@ class MasterServer:
 
     def _pack_status(self) -> PackStatus | None:
         return None if self.leadership is None else self.leadership.packs.status()
+
+    def _services(self) -> tuple[AuditStatus | None, SearchStatus | None]:
+        if self.leadership is None:
+            return None, None
+        audit = self.leadership.audit.status()
+        return audit if audit.trail else None, self.leadership.search.status()
 
     def handlers(self) -> Handlers:
         """Return the handlers that every master has. The leadership answers all other messages."""

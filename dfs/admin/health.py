@@ -9,7 +9,7 @@ These functions use only the masters' answers. The cluster has the worst state t
                  wanted), but something is missing: copies, a master, a server with data, a disk
                  with data on it, blocks that match their checksums, free space. Or names or data
                  cannot be written, a server is not who it claims to be, or a schedule does not run.
-                 Or a second site is not kept up to date.
+                 Or a second site is not kept up to date, or the audit trail loses records.
                  Or the cluster may well work, but its leader does not answer this machine.
     safe         nothing of all that. A cluster without any chunkserver yet is safe, too.
 
@@ -18,15 +18,22 @@ with the state safe is a note. It reports something that is no problem: a drain,
 an empty server that may be removed. A dead server or a failed disk without chunks is a note, too,
 since the data does not need it.
 
-This module judges chunks and chunkservers; `master_health`, `pack_health`, `mirror_health` and
-`setup_health` judge the rest.
+This module judges chunks and chunkservers; `master_health`, `pack_health`, `mirror_health`,
+`service_health` and `setup_health` judge the rest.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs.admin import chunkservers, master_health, mirror_health, pack_health, setup_health
+from dfs.admin import (
+    chunkservers,
+    master_health,
+    mirror_health,
+    pack_health,
+    service_health,
+    setup_health,
+)
 from dfs.admin.chunkservers import Chunkserver, Disk
 from dfs.admin.findings import STALLED_S
 from dfs.admin.findings import Finding as Finding
@@ -54,6 +61,7 @@ def judge(answers: Sequence[Answer]) -> Health:
         found += master_health.of_leader(answers, status)
         found += [*_repair(leader), *_writing(status, repair), *_chunks(status, repair)]
         found += mirror_health.of_site(status.mirror)
+        found += [*service_health.of_audit(status.audit), *service_health.of_search(status.search)]
         for server in chunkservers.joined(status, repair):
             found += _server(server, is_stuck=bool(repair and repair.stuck))
     if view is not None:

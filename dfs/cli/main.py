@@ -62,6 +62,7 @@ SECTIONS: dict[str, dict[str, str]] = {
     "In the browser": {
         "web": "Serve the same files to browsers, and to scripts by REST.",
         "user": "Accounts: create, invite, disable, export.",
+        "search": "Find files by their contents; run the process that indexes them.",
     },
     "For operators": {
         "status": "Is the data safe, why not, and what is being done about it.",
@@ -74,6 +75,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
         "mirror": "A read-only copy at a second site: run, follow, status, promote.",
         "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
+        "audit": "Who did what to which path, when and from where.",
         "key": "The cluster's keys: which process uses which.",
         "info": "Where a file's chunks are, and whether its replicas agree.",
         "fsck": "Check that all is sound and fully redundant; --repair fixes it.",

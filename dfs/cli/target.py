@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
 import click
 
 from dfs import config
+from dfs.cli import audited
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.output import remark
@@ -156,6 +157,8 @@ def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P,
     @click.pass_context
     def with_target(ctx: click.Context, /, *args: P.args, **kwargs: P.kwargs) -> R:
         target = Target(ctx.meta[_CONFIG], ctx.meta[_TIMEOUT])
+        if audited.is_audited(ctx) and not target.is_gateway:
+            audited.record(ctx, target.settings())
         return command(target, *args, **kwargs)
 
     named = functools.update_wrapper(with_target, command)

@@ -16,6 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs import config as configuration
+from dfs.client import origin
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
@@ -253,6 +254,8 @@ class Client(Files):
         A caller that is cancelled does not know whether the change was made. A change that belongs
         to a `session` is not made in a later one, where earlier changes may be lost: NO_SESSION.
         """
+        if self.shared.sessions.audits:
+            operation = origin.stamped(operation)
         if type(operation) is SetAttributes:
             return await self.set_attributes(operation)
         read_only.check(operation)
@@ -430,7 +433,7 @@ class Client(Files):
         `may_last`: an attempt goes on while the leader reports progress.
         """
         await self.commit()
-        ask = self.shared.leader.ask
+        ask, message = self.shared.leader.ask, origin.stamped(message)
         return await ask(lambda: message, object, retry_for_s=retry_for_s, may_last=may_last)
 
     async def known(self) -> None:

@@ -28,9 +28,11 @@ class FileUse:
     def __init__(self, shared: Shared, now_open: Iterable[int]) -> None:
         self._shared, self._sessions, self._now_open = shared, shared.sessions, now_open
         self._used: dict[int, None] = {}
+        self.counts = True  # False for a client whose reads are no sign that a file is in use
 
     def note(self, inode: int) -> None:
-        if self._sessions.use_report_s and len(self._used) < USED_MAX and not is_history(inode):
+        is_wanted = self._sessions.use_report_s and self.counts
+        if is_wanted and len(self._used) < USED_MAX and not is_history(inode):
             self._used[inode] = None
 
     async def run(self) -> None:

@@ -17,7 +17,7 @@ import os
 from collections.abc import Callable
 from contextlib import aclosing
 
-from dfs.client import OpenFile
+from dfs.client import OpenFile, origin
 from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import ChangedError as ChangedError
@@ -67,6 +67,7 @@ class Version:
     ) -> Version:
         """Take over an open file. Only the `span` may be read. Raises EncryptedError."""
         version = cls(files, file)
+        origin.note_read(file.inode)
         try:
             version.attributes = await files.attributes(file.inode)
             version.record = await encrypted.record_if_encrypted(files, version.attributes, file)

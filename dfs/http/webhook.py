@@ -16,7 +16,7 @@ class WebhookSender:
     """Sends with the proxy settings that the environment had when it was made."""
 
     def __init__(self) -> None:
-        self._opener = urllib.request.build_opener(_NoRedirects)
+        self._opener = urllib.request.build_opener(NoRedirects)
 
     def post(self, url: str, body: bytes, headers: dict[str, str], timeout_s: float) -> str:
         """Send a body. Blocks. Returns why that failed; "" if the receiver has confirmed it."""
@@ -28,15 +28,15 @@ class WebhookSender:
             error.close()
             return f"answers {error.code} {http.client.responses.get(error.code, '')}".rstrip()
         except (OSError, http.client.HTTPException, ValueError) as error:
-            return _problem(error)
+            return problem_of(error)
 
 
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
+class NoRedirects(urllib.request.HTTPRedirectHandler):
     def redirect_request(self, *_: object) -> None:
         return None
 
 
-def _problem(error: Exception) -> str:
+def problem_of(error: Exception) -> str:
     """Return why sending failed, without texts of exceptions that may contain the URL."""
     reason = error.reason if isinstance(error, urllib.error.URLError) else error
     match reason:

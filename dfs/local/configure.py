@@ -14,7 +14,7 @@ from collections.abc import Mapping
 
 from dfs import config
 from dfs.errors import Failure
-from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
+from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
 from dfs.local.state import State, write_file
 from dfs.runtime import Env
 
@@ -139,7 +139,7 @@ def metrics_listen(root: Root, state: State, member: Member) -> str:
     """Return a process's address for metrics from its own file, or "" if there is none."""
     if member.role == GATEWAY:
         return ""
-    if member.role in (MOUNT, WEB):
+    if member.role in (MOUNT, WEB, SEARCH):
         return state.metrics_address(member)
     try:
         if member.role == MASTER:

@@ -12,7 +12,7 @@ import trio
 from dfs import config
 from dfs.errors import Code, Failure, ignoring
 from dfs.local import mounts, processes, state
-from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
+from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
 from dfs.runtime import Env
 
 _END_S = 10.0
@@ -32,7 +32,7 @@ async def down(env: Env, root: Root, report: Report, *, force: bool = False) -> 
     with state.locked(root):
         members = _known_members(root)
         ended = [await _end_mount(env, root, m, force, report) for m in members if m.role == MOUNT]
-        for role in (WEB, GATEWAY, CHUNKSERVER, MASTER):
+        for role in (SEARCH, WEB, GATEWAY, CHUNKSERVER, MASTER):
             await _end_all(env, root, [m for m in members if m.role == role], report)
     lost = "; ".join(text for text in ended if text)
     if lost and not force:
@@ -68,7 +68,7 @@ def _known_members(root: Root) -> list[Member]:
     found = []
     for name in names:
         role, _, number = name.removesuffix(".json").rpartition("-")
-        if role in (MASTER, CHUNKSERVER, MOUNT, GATEWAY, WEB) and number.isdigit():
+        if role in (MASTER, CHUNKSERVER, MOUNT, GATEWAY, WEB, SEARCH) and number.isdigit():
             found.append(Member(role, int(number)))
     return found
 

@@ -7,7 +7,7 @@ ROOT/client.toml            for --config and DFS_CONFIG
 ROOT/s3-key.json            the first key of the S3 gateway, mode 0600
 ROOT/web-login.json         the first login and token of the web gateway, mode 0600
 ROOT/master-1.toml          configuration of one process; also chunkserver-1.toml
-ROOT/master-1/              its data; also chunkserver-1/
+ROOT/master-1/              its data; also chunkserver-1/, and search-1/ with the index
 ROOT/logs/master-1.log      its standard output and error
 ROOT/run/master-1.json      its pid and start time (`processes`)
 """
@@ -18,6 +18,7 @@ import os
 from dataclasses import dataclass
 
 MASTER, CHUNKSERVER, MOUNT, GATEWAY, WEB = "master", "chunkserver", "mount", "s3", "web"
+SEARCH = "search"
 
 
 def default_root() -> str:

@@ -9,7 +9,7 @@ from dfs import config
 from dfs.client.masters.direct_queries import ask_all, leader_among
 from dfs.daemon.mountinfo import mount_table
 from dfs.local import configure, processes, state
-from dfs.local.layout import GATEWAY, MASTER, MOUNT, WEB, Member, Root
+from dfs.local.layout import GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
 from dfs.local.state import State
 from dfs.runtime import Env
 
@@ -39,7 +39,7 @@ async def report(env: Env, root: Root) -> list[Row]:
     leader = await _leader_address(env, root, known)
     servers = [_row(root, known, member, leader) for member in known.members()]
     gateways = [_row(root, known, Member(GATEWAY, 1), leader)] if known.s3 else []
-    gateways += [_row(root, known, Member(WEB, 1), leader)] if known.web else []
+    gateways += [_row(root, known, Member(role, 1), leader) for role in (WEB, SEARCH) if known.web]
     mounts = [_row(root, known, member, leader) for member in known.mount_members()]
     return servers + gateways + mounts
 
@@ -63,7 +63,7 @@ def _row(root: Root, known: State, member: Member, leader: str) -> Row:
         address=address,
         data_dir="" if member.role in (GATEWAY, WEB, MOUNT) else root.data(member),
         alive=process is not None,
-        leader=address == leader,
+        leader=bool(leader) and address == leader,
         metrics=configure.metrics_listen(root, known, member),
     )
 

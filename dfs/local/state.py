@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from dfs.errors import Code, Failure
-from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, WEB, Member, Root
+from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
 
 MAGIC, VERSION = "dfs-local", 1
 MASTERS_MAX = 9  # one port each, below the chunkservers' ports
@@ -40,7 +40,7 @@ class State:
     Ports: masters begin at `base_port`, and chunkservers at +10. The servers' metrics begin at
     `metrics_port`, in the same order, and those of mounts at +50. The S3 gateway has the last port.
     The web gateway has the one after the masters' metrics. Its own metrics take the port of the
-    last mount's.
+    last mount's, and those of the search process the one before. That process listens on any port.
     """
 
     name: str
@@ -62,13 +62,15 @@ class State:
 
     def address(self, member: Member) -> str:
         """Return the address of a server."""
+        if member.role == SEARCH:
+            return ""
         return f"{HOST}:{self.base_port + _offset(member)}"
 
     def metrics_address(self, member: Member) -> str:
         """Return the address of a process's metrics, or ""."""
-        if member.role == WEB:
-            member = Member(MOUNT, MOUNTS_MAX)
-        elif member.role == MOUNT and member.id > MOUNTS_MAX - self.web:
+        if member.role in (WEB, SEARCH):
+            member = Member(MOUNT, MOUNTS_MAX - (member.role == SEARCH))
+        elif member.role == MOUNT and member.id > MOUNTS_MAX - 2 * self.web:
             return ""
         return f"{HOST}:{self.metrics_port + _offset(member)}" if self.metrics_port else ""
 
@@ -77,7 +79,7 @@ class State:
         gateways = Member(GATEWAY, 1), Member(WEB, 1)
         addresses = [self.address(member) for member in (*self.members(), *gateways)]
         addresses += [self.metrics_address(member) for member in self.members()]
-        addresses += [self.metrics_address(Member(WEB, 1))] if self.web else []
+        addresses += [self.metrics_address(Member(role, 1)) for role in (WEB, SEARCH) if self.web]
         return [int(address.rpartition(":")[2]) for address in addresses if address]
 
     def guard_port(self) -> int:

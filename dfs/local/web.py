@@ -1,4 +1,4 @@
-"""Starts the web gateway of a local cluster, and makes its first account."""
+"""Starts the web gateway and the search process of a local cluster, and makes its first account."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Keys, User
 from dfs.local import gateway, processes
 from dfs.local.launcher import Launcher
-from dfs.local.layout import WEB, Member, Root
+from dfs.local.layout import SEARCH, WEB, Member, Root
 from dfs.local.state import State, write_file
 from dfs.runtime import Env
 
-MEMBER = Member(WEB, 1)
+MEMBER, SEARCHER = Member(WEB, 1), Member(SEARCH, 1)
 ADMINISTRATOR = "admin"
 PASSWORD_BYTES = 10
 
@@ -56,6 +56,10 @@ async def start(
             async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
                 login = await _make_login(env, client, machine)
             write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
+    if processes.running(root, SEARCHER) is None:  # it is not waited for: names are found without
+        options = ["--config", root.client_config, "--index", root.data(SEARCHER)]
+        options += ["--metrics-listen", wanted.metrics_address(SEARCHER)]
+        launcher.start(root, SEARCHER, [SEARCH, "run", *options])
     if processes.running(root, MEMBER) is None:
         report(f"serving browsers at http://{wanted.address(MEMBER)}")
         await gateway.launch(env, root, MEMBER, wanted, launcher, timeout_s)

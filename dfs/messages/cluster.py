@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus, Storage
 from dfs.messages.mirror import MirrorStatus
+from dfs.messages.search import SearchStatus
 from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -436,6 +438,8 @@ class ClusterStatus(Message, tag=173):
     lacks_lease: bool = False  # it leads, but a majority has not confirmed that recently
     packs: PackStatus | None = None  # from the leader, from release 0.5.0 on
     mirror: MirrorStatus | None = None  # None without a second site
+    audit: AuditStatus | None = None  # from the leader, if the trail was ever on
+    search: SearchStatus | None = None  # from the leader
 
 
 class GetStateDigest(Message, tag=174):

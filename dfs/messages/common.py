@@ -9,12 +9,14 @@ class Credentials(Message, tag=1):
     """The user on whose behalf an operation runs. uid 0 passes every permission check.
 
     `actor`: the person who uses that user's share. It gives no right; the trash records it.
+    `origin`: uid and address of the person for whom a gateway works, for the audit trail.
     """
 
     uid: int
     gid: int
     groups: tuple[int, ...] = ()
     actor: int | None = None
+    origin: tuple[int, str] | None = None
 
 
 ROOT = Credentials(0, 0)

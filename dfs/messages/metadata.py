@@ -92,6 +92,7 @@ class Registered(Message, tag=62):
     # 0, unless the cluster is a mirror. Then it is read-only, and gateways serve until that time.
     serves_until_ns: int = 0
     promotions: int = 0  # as in `mirror.Site`
+    audits: int = 0  # 1: the audit trail is on; 2: it wants reads, too
 
 
 class ReportAccess(Message, tag=75):

@@ -41,7 +41,7 @@ from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
-from master.state import queries, quota_use, snapshots, trash
+from master.state import audit, queries, quota_use, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.level import level_of
 from master.state.mirror import records as mirror
@@ -163,7 +163,9 @@ class Clients:
         pause = snapshots.catalog(self._tables).last, pauses
         ttl_s = self._limits.lease_ttl_s
         report_s = self.use_report_s()
-        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, *self._site())
+        trail = audit.stored(self._tables).settings
+        site, audits = self._site(), trail.is_on * (1 + trail.reads)
+        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, *site, audits)
 
     def _site(self) -> tuple[int, int]:
         """Return `serves_until_ns` and `promotions`."""

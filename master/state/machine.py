@@ -13,10 +13,12 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
+from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import StageExtent, StageRows
+from dfs.messages.search import ExpectSearch
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
@@ -28,6 +30,7 @@ from dfs.upgrade.levels import AT_REST
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     access_times,
+    audit,
     chunks,
     clock_jumps,
     deferred_sizes,
@@ -48,6 +51,7 @@ from master.state import (
     repair,
     replicas,
     restoring,
+    search,
     sessions,
     snapshots,
     storage_classes,
@@ -141,11 +145,32 @@ def _perform(
     return answer
 
 
+def _recorded(
+    recorder: audit.Recorder, perform: Callable[[Numbered], Answer], numbered: Numbered
+) -> Answer:
+    operation: Any = numbered.operation
+    what, answer = recorder.describe(operation), perform(numbered)
+    if what is not None and type(answer) is not Refused:
+        recorder.add(what, operation.caller)
+    return answer
+
+
+def _restore_name(transaction: Transaction, command: RestoreName) -> object:
+    answer = restoring.restore_name(transaction, command)
+    audit.note_restore(transaction, command)
+    return answer
+
+
 def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Submitted:
+    recorder = audit.Recorder.of(transaction, command.session)
     try:
         perform = partial(_perform, transaction, command, mirror.is_mirror(transaction.tables))
+        if recorder is not None:
+            perform = partial(_recorded, recorder, perform)
         return sessions.apply_operations(transaction, command, perform)
     finally:
+        if recorder is not None:
+            recorder.close()
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
         transaction.keep, transaction.operation, transaction.called_ns = 0, None, 0
         transaction.days.clear()
@@ -185,7 +210,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     AdjustCounts: repair.adjust_counts,
     RaiseLevel: _raise_level,
     CloseEnd: deferred_sizes.close_end,
-    RestoreName: restoring.restore_name,
+    RestoreName: _restore_name,
     WakeKept: trash.wake_kept,
     ForgetLost: trash.forget_lost,
     EvictLost: trash.evict_lost,
@@ -193,6 +218,10 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     IndexNames: name_index.index_names,
     SetFeed: feed.set_feed,
     PruneFeed: feed.prune_feed,
+    AuditSettings: audit.set_audit,
+    RecordEvents: audit.record_events,
+    AuditMoved: audit.audit_moved,
+    ExpectSearch: search.expect_search,
     TakeSnapshot: snapshots.take_snapshot,
     ShowSnapshot: snapshots.show_snapshot,
     DropSnapshot: snapshots.drop_snapshot,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from dfs.gateway.common.process import Listening
     from dfs.gateway.s3.process import Wanted
 F = TypeVar("F", bound=Callable[..., Any])
+_ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
+_BASE = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
 
 
 def gateway_options(listen: str) -> Callable[[F], F]:
@@ -53,6 +56,17 @@ def networks(
         return tuple(ip_network(one) for one in values)
     except ValueError as error:
         raise click.BadParameter(f"{error}. Say 10.0.0.7 or 10.0.0.0/24.") from None
+
+
+def public_url(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
+    """Return an address as browsers spell it."""
+    scheme, _, rest = text.removesuffix("/").partition("://")
+    host, slash, path = rest.partition("/")
+    origin = f"{scheme}://{host}".lower()
+    if text and not (_ORIGIN.fullmatch(origin) and _BASE.fullmatch(slash + path)):
+        raise click.BadParameter("Give scheme, host and perhaps a path: https://example.org/files.")
+    port = ":443" if origin.startswith("https:") else ":80"
+    return text and origin.removesuffix(port) + slash + path
 
 
 def certificate_of(tls_cert: str | None, tls_key: str | None) -> tuple[str, str] | None:

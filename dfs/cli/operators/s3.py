@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators.accounts import registry_of
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
-from dfs.cli.operators.user import registry_of
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.errors import Code, Failure

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import PurePosixPath
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, TypeVar
 
 import click
-from msgspec.structs import replace
 
 from dfs.cli import output
-from dfs.cli.exits import Exit
+from dfs.cli.operators import user_providers
+from dfs.cli.operators.accounts import managing, people_of, run_managed
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import CommandSession, Target, cluster_options
@@ -22,12 +21,9 @@ from dfs.gateway.accounts.accounts import Account, Role
 from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.registry import Registry, home_names, refusal
-from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.team_folders import make_team_folder
-from dfs.gateway.s3.auth.accounts import follow, release
-from dfs.gateway.s3.auth.keys import Keys
+from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
 
-P = ParamSpec("P")
 F = TypeVar("F", bound=Callable[..., Any])
 
 ROLES = click.Choice(("admin", "user", "guest"))
@@ -42,69 +38,19 @@ def command() -> None:
     """Accounts for the web gateway, each for a user of the file system."""
 
 
-def run_managed(target: Target, work: Callable[[CommandSession, Registry], Awaitable[None]]) -> int:
-    """Run an administrator's work."""
-
-    async def managed(session: CommandSession) -> int:
-        if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
-            raise click.UsageError("Only root and the owner of / manage accounts: use sudo.")
-        await work(session, registry_of(session))
-        return Exit.OK
-
-    return target.run(managed)
+command.add_command(user_providers.command)
 
 
-def managing(
-    work: Callable[Concatenate[CommandSession, Registry, P], Awaitable[None]],
-) -> Callable[P, int]:
-    """Decorator: like `in_session`, for an administrator's work."""
-
-    @functools.wraps(work)
-    def command(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
-        return run_managed(target, lambda *opened: work(*opened, *args, **kwargs))
-
-    return cluster_options(command)
-
-
-def registry_of(session: CommandSession) -> Registry:
-    """Return the accounts as the session's configuration has them."""
-    machine = Machine(session.env, rules=session.settings.people == "system")
-    return Registry(session.env, session.client, machine)
-
-
-async def _update_s3(session: CommandSession, registry: Registry, uid: int) -> None:
-    """Have the uid's access keys follow its account."""
-    keys = Keys(session.env, session.client)
-    old = await keys.name_of(uid)
-    await follow(keys, registry.accounts, uid)
-    if old not in (new := await keys.name_of(uid), f"uid-{uid}"):
+async def _point_out_new_name(session: CommandSession, uid: int, old: str) -> None:
+    if old not in (new := await people_of(session).keys.name_of(uid), f"uid-{uid}", ""):
         output.remark(f"S3 calls this user {new} now: change the bucket policies that name {old}")
-
-
-async def _must_be_free_in_s3(session: CommandSession, uid: int, name: str, email: str) -> None:
-    """Policies and grants find users by name and address, so these must mean nobody else."""
-    keys = Keys(session.env, session.client)
-    holders = await keys.uids_of(name) if name else []
-    if name.startswith("uid-") and name[4:].isascii() and name[4:].isdecimal():
-        holders.append(int(name[4:]))
-    if others := [one for one in holders if one != uid]:
-        remedy = f"choose another name, or --uid {others[0]} if it is the same person"
-        raise refusal(f"in S3 the name {name} means uid {others[0]}: {remedy}")
-    if (other := await keys.uid_by_email(email)) not in (None, uid):
-        raise refusal(f"in S3 {email} is the address of uid {other}: choose another one")
-
-
-async def _disable(session: CommandSession, registry: Registry, uid: int) -> None:
-    await registry.accounts.set(uid, enabled=False, invitation="")
-    await _update_s3(session, registry, uid)
-    await registry.sessions.end_all(uid)
 
 
 def _details(function: F) -> F:
     """Decorator: the options that `create` and `set` share."""
     for option in (
         click.option("--password-stdin", is_flag=True, help="Read a password from standard input."),
-        click.option("--email", help="The user's address in S3's access control lists."),
+        click.option("--email", help="For mail, and in S3's access control lists."),
         click.option("--home", metavar="PATH", help="Made if missing; at first /home/NAME."),
         click.option("--groups", metavar="A,B", help="Names or gids; a new name makes a group."),
     ):
@@ -129,21 +75,11 @@ async def _folder(session: CommandSession, text: str) -> str:
     return path if path == text else str(PurePosixPath(path))
 
 
-async def _values(
-    session: CommandSession, registry: Registry, groups: str | None, password: str, **options: Any
-) -> dict[str, Any]:
+async def _values(session: CommandSession, password: str, **options: Any) -> dict[str, Any]:
     """Check the options, and return the fields of an account that they set."""
-    values = {name: value for name, value in options.items() if value is not None}
-    if session.settings.people == "system" and (groups is not None or "name" in values):
-        raise refusal('with people = "system" names and groups are the machine\'s: use usermod')
-    if (email := values.get("email")) and not ("@" in email and email.isprintable()):
-        raise refusal(f"{email!r} is no e-mail address: give one such as ann@example.org")
-    if values.get("home"):
-        values["home"] = await _folder(session, values["home"])
-        home_names(values["home"])
-    if groups is not None:
-        gids = [await registry.gid_for(name.strip()) for name in groups.split(",") if name.strip()]
-        values["groups"] = tuple(dict.fromkeys(gids))
+    if options.get("home"):
+        options["home"] = await _folder(session, options["home"])
+    values = await people_of(session).checked(**options)
     if password:
         values |= {"password": await Passwords(session.env).hash(password), "invitation": ""}
     return values
@@ -160,6 +96,7 @@ async def _as_dict(registry: Registry, account: Account) -> dict[str, Any]:
         "home": account.home,
         "email": account.email,
         "enabled": account.enabled,
+        "suspended": account.is_suspended,
         "has_password": bool(account.password),
         "has_second_factor": bool(account.factor),
     }
@@ -209,14 +146,11 @@ def create_command(
 
     async def work(session: CommandSession, registry: Registry) -> None:
         await registry.check_name(name)
-        values = await _values(session, registry, password=password, **details)
-        draft, keys = await registry.draft(name, role, uid), Keys(session.env, session.client)
-        in_s3 = await keys.users.read(str(draft.uid))
-        home, email = "" if role == "guest" else f"/home/{name}", in_s3.email if in_s3 else ""
-        account = replace(draft, **{"home": home, "email": email} | values)
-        await _must_be_free_in_s3(session, account.uid, name, values.get("email", ""))
-        await registry.add(account)
-        await _update_s3(session, registry, account.uid)
+        people, values = people_of(session), await _values(session, password, **details)
+        user = await people.machine.user(name)
+        in_s3 = await people.keys.name_of(known) if (known := uid or (user and user.uid)) else ""
+        account = await people.create(name, role, uid, values)
+        await _point_out_new_name(session, account.uid, in_s3)
         invitation = {} if password else await _invite(session, registry, account.uid, url)
         if as_json:
             output.emit_json(await _as_dict(registry, account) | invitation)
@@ -242,6 +176,7 @@ async def list_command(_session: CommandSession, registry: Registry, as_json: bo
 def _row(one: dict[str, Any]) -> list[str]:
     login = "password and second factor" if one["has_second_factor"] else "password"
     login = "disabled" if not one["enabled"] else login if one["has_password"] else "invited"
+    login = "suspended" if one["suspended"] else login
     groups = ",".join(one["groups"]) or "-"
     return [one["name"], str(one["uid"]), one["role"], groups, one["home"] or "-", login]
 
@@ -268,24 +203,18 @@ def set_command(
     """Change an account. A new password logs out its browsers."""
     password = _read_password() if password_stdin else ""
     if enable:
-        details["enabled"] = True
+        details |= ENABLED
     if no_second_factor:
-        details |= {"factor": "", "factor_offered": "", "recovery": ()}
+        details |= NO_SECOND_FACTOR
 
     async def work(session: CommandSession, registry: Registry) -> None:
         old = await registry.named(who)
         if details["name"] not in (None, who):
             await registry.check_name(details["name"])
-        values = await _values(session, registry, password=password, **details)
-        account = replace(old, **values)
-        new = {key: value for key, value in values.items() if value != getattr(old, key)}
-        await _must_be_free_in_s3(session, old.uid, new.get("name", ""), new.get("email", ""))
-        if "home" in values:
-            await registry.make_home(account)
-        await registry.accounts.set(account.uid, **values)
-        if password:
-            await registry.sessions.end_all(account.uid)
-        await _update_s3(session, registry, account.uid)
+        people = people_of(session)
+        in_s3 = await people.keys.name_of(old.uid)
+        account = await people.change(old, await _values(session, password, **details))
+        await _point_out_new_name(session, old.uid, in_s3)
         if as_json:
             output.emit_json(await _as_dict(registry, account))
 
@@ -301,7 +230,7 @@ async def disable_command(
 ) -> None:
     """Log a user out, and disable the password, tokens and S3 keys."""
     account = await registry.named(name)
-    await _disable(session, registry, account.uid)
+    await people_of(session).disable(account.uid)
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
@@ -315,9 +244,7 @@ async def delete_command(
 ) -> None:
     """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
     account = await registry.named(name)
-    await _disable(session, registry, account.uid)
-    await release(Keys(session.env, session.client), account.uid)
-    await registry.remove(account.uid)
+    await people_of(session).delete(account.uid)
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
@@ -327,13 +254,23 @@ async def delete_command(
 @click.argument("name")
 @_url_option
 @_json_option
+@click.option("--mail", is_flag=True, help="Have a gateway send it, instead of printing it.")
 async def invite_command(
-    session: CommandSession, registry: Registry, name: str, url: str, as_json: bool
+    session: CommandSession,
+    registry: Registry,
+    name: str,
+    url: str,
+    as_json: bool,
+    mail: bool = False,
 ) -> None:
     """Print a link with which a user chooses a password, or resets a forgotten one."""
     account = await registry.named(name)
     if not account.enabled:
         raise refusal(f"{name} is disabled: first `dfs user set {name} --enable`")
+    if mail:
+        if not (account.email and await registry.notices.outbox.add("invitation", account.uid)):
+            raise refusal("that takes the user's --email, and a mail server: `dfs web mail set`")
+        return
     invitation = await _invite(session, registry, account.uid, url)
     if as_json:
         output.emit_json({"name": name} | invitation)

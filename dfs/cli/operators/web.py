@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -11,8 +10,15 @@ from typing import Any
 import click
 
 from dfs.cli import output
-from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
-from dfs.cli.operators.user import managing
+from dfs.cli.operators import web_mail
+from dfs.cli.operators.accounts import managing
+from dfs.cli.operators.gateways import (
+    certificate_of,
+    gateway_options,
+    networks,
+    public_url,
+    run_gateway,
+)
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.shares import LEVEL, Share
@@ -21,8 +27,6 @@ from dfs.gateway.web.share_rights import ShareRights
 from dfs.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:8080"
-_ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
-_BASE = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
@@ -34,15 +38,7 @@ def command() -> None:
     """
 
 
-def _origin(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
-    """Return an address as browsers spell it."""
-    scheme, _, rest = text.removesuffix("/").partition("://")
-    host, slash, path = rest.partition("/")
-    origin = f"{scheme}://{host}".lower()
-    if text and not (_ORIGIN.fullmatch(origin) and _BASE.fullmatch(slash + path)):
-        raise click.BadParameter("Give scheme, host and perhaps a path: https://example.org/files.")
-    port = ":443" if origin.startswith("https:") else ":80"
-    return text and origin.removesuffix(port) + slash + path
+command.add_command(web_mail.command)
 
 
 @command.command("run")
@@ -57,7 +53,7 @@ def _origin(_context: click.Context, _parameter: click.Parameter, text: str) -> 
     help="The address or network of a proxy that does HTTPS: its X-Forwarded headers count.",
 )
 @click.option(
-    "--url", default="", callback=_origin, help="The public address, which may have a path."
+    "--url", default="", callback=public_url, help="The public address, which may have a path."
 )
 def run_command(
     target: Target,

@@ -130,6 +130,7 @@ class Sessions:
         self.level = 0  # of the state; all chunkservers know it
         self.serves_until_ns = 0  # as in `Registered`: above 0 at a mirror
         self.promotions = 0  # as in `Registered`; gateways put it into ETags
+        self.audits = 0  # as in `Registered`
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
@@ -473,7 +474,7 @@ class Sessions:
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
         self.leader_passes_sizes = registered.passes_sizes
-        self.use_report_s = registered.use_report_s
+        self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions
         self.pause.answered(registered, turn)
         self._leases.confirmed(registered, sent_at)

@@ -97,3 +97,15 @@ class Accounts:
         """Return the name under which listings show a uid."""
         known = await self.find(uid) or (self.machine and await self.machine.user(uid))
         return known.name if known else f"user {uid}"
+
+
+class Names:
+    """Shows the uids of many records."""
+
+    def __init__(self, accounts: Accounts) -> None:
+        self._accounts, self._known = accounts, {-1: "anonymous"}
+
+    async def of(self, uid: int) -> str:
+        if uid not in self._known:
+            self._known[uid] = await self._accounts.shown(uid)
+        return self._known[uid]

@@ -19,7 +19,11 @@ EACH_MAX = 50  # sessions of one person; the one that was idle longest is evicte
 
 
 class LoginSession(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One browser. `is_half`: it has shown the password, but not yet the second factor."""
+    """One browser. `is_half`: it has shown the password, but not yet the second factor.
+
+    `proven_ns`: when its person last showed the password or a code again, or logged in anew at a
+    provider.
+    """
 
     uid: int
     device: str
@@ -27,6 +31,7 @@ class LoginSession(msgspec.Struct, frozen=True, omit_defaults=True):
     created_ns: int
     seen_ns: int
     is_half: bool = False
+    proven_ns: int = 0
 
 
 def name_of(cookie: str) -> str:
@@ -60,6 +65,10 @@ class Sessions:
         if session.seen_ns > now_ns - RENEW_NS:
             return session
         return await self.documents.change(name, lambda old: replace(old, seen_ns=now_ns))
+
+    async def prove(self, name: str) -> None:
+        now_ns = self._env.clock.wall_ns()
+        await self.documents.change(name, lambda old: replace(old, proven_ns=now_ns))
 
     async def of(self, uid: int) -> dict[str, LoginSession]:
         """Return a person's sessions by name, the latest first. Ended ones are removed."""

@@ -58,6 +58,10 @@ class Turn:
         taken = await self._documents.change(self._name, take)
         return taken is not None and taken.gateway == self._me
 
+    async def end(self) -> None:
+        """Remove the document of work that is over for good."""
+        await self._documents.remove(self._name)
+
     async def done_ns(self) -> int:
         """When the work was last done by any gateway; 0 for never."""
         found = await self._documents.read(self._name)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import logging
 
-from dfs.client import Client
+from dfs.audit.events import EventSender
+from dfs.client import Client, origin
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
 from dfs.gateway.common.mirror import must_be_current
@@ -37,6 +38,7 @@ from dfs.runtime import Env
 log = logging.getLogger(__name__)
 
 ID_BYTES = 8
+_OF_SETTINGS = ("CreateBucket", "DeleteBucket", "PutBucket", "PutPublic", "DeletePublic")
 _IN_URLS = (
     "x-amz-meta-",
     "x-amz-acl",
@@ -61,6 +63,7 @@ class Gateway:
         secrets = Documents(env, client, Secret, "state")
         keys = Keys(env, client)
         notices, warnings = Notices(env, client), PolicyWarnings(env.name)
+        self._events = EventSender(client, "s3 gateway")
         self.parts = Parts(
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
@@ -78,6 +81,18 @@ class Gateway:
 
     async def _dispatch(self, request: Request) -> tuple[str, Response]:
         """The operation and its answer."""
+        if (person := self._events.origin_of(request.address)) is None:
+            return await self._respond(request)
+        with origin.working_for(person):
+            operation, response = await self._respond(request)
+            if response.status == 403:
+                origin.note("refused", detail=f"403 {operation} {request.raw_path}")
+            elif response.status < 300 and operation.startswith(_OF_SETTINGS):
+                origin.note("bucket", detail=f"{operation} {request.raw_path}")
+        await self._events.send(person)
+        return operation, response
+
+    async def _respond(self, request: Request) -> tuple[str, Response]:
         operation = "?"
         try:
             must_be_current(self._client)
@@ -106,6 +121,8 @@ class Gateway:
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
         identity, signer = await self.identify(request)
         request.who, request.operation = identity.name or "-", operation
+        if not identity.is_anonymous:
+            origin.identify(identity.uid)
         has_body, files = request.method in ("PUT", "POST"), self.parts.objects.files(identity)
         payload = Payload(self._env, request, signer) if has_body else self._no_payload
         call = Call(self.parts, request, identity, operation, bucket, key, payload, files)

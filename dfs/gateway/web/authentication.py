@@ -100,8 +100,12 @@ def cookie_in(request: Request, name: str, local_name: str) -> str:
     """Return the value of a cookie, which has another name on localhost; "" if there is none."""
     pairs = (pair.strip().partition("=") for pair in request.headers.get("cookie", "").split(";"))
     found = {one: value for one, _, value in reversed(list(pairs))}
-    is_local = _is_local(origin_of(request))
-    return (is_local and found.get(local_name)) or found.get(name, "")
+    return (is_local(request) and found.get(local_name)) or found.get(name, "")
+
+
+def is_local(request: Request) -> bool:
+    """Whether the client knows this gateway as localhost, by plain HTTP."""
+    return _is_local(origin_of(request))
 
 
 def is_local_page(request: Request) -> bool:

@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from dfs.client import origin
 from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
@@ -68,7 +69,6 @@ class Call:
     segments: dict[str, str]
     known: Principal | None  # None only for a route that is open
     began_ns: int = field(init=False)  # before anything was read for the answer
-    events: list[tuple[str, bytes, str]] = field(default_factory=list)  # see `record`
     held: list[tuple[int, str]] = field(default_factory=list)  # uid and token of submitted locks
 
     def __post_init__(self) -> None:
@@ -111,8 +111,7 @@ class Call:
 
     def record(self, action: str, node: Node | None = None, detail: str = "") -> None:
         """Have the audit trail record something that is no change of a file."""
-        path = b"/" + b"/".join(step.name for step in node.ancestry[1:]) if node else b""
-        self.events.append((action, path, detail))
+        origin.note(action, node.inode if node else 0, b"", detail)
 
     def begin_line(self, operation: str) -> None:
         """Begin another line for the access log. The request's own line is left as it is."""

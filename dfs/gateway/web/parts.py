@@ -21,7 +21,10 @@ from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
+from dfs.gateway.people.identities import Identities
+from dfs.gateway.people.management import People
 from dfs.gateway.web.comments import Comments
+from dfs.gateway.web.editing.log import Logs
 from dfs.gateway.web.feed_reader import Feed
 from dfs.gateway.web.jobs import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
@@ -59,6 +62,9 @@ class Parts:
         self.notices = Notices(env, client, self.accounts)
         self.comments = Comments(env, client, self.accounts)
         self.locks = NameLocks(env, client, self.accounts, self.ancestries)
+        self.people = People(env, client, machine or Machine(env, rules=False))
+        self.identities = Identities(env, client, self.people)
+        self.edits = Logs(env, client)
         self.thumbnails = Thumbnails(env)
         self.markdown = Workers(env, "dfs.gateway.web.markdown")
         self.extraction = Workers(env, "dfs.gateway.workers.extraction")

@@ -9,6 +9,7 @@ from dfs.client import Client
 from dfs.gateway.accounts.mail import MailSender
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.process import Listening, Service, serve
+from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.gateway import Gateway, Server
 from dfs.http.tls import Certificate
 from dfs.runtime import Env
@@ -35,6 +36,8 @@ async def run(
             parts.login_checks.counts.run,
             parts.comments.run,
             parts.locks.run,
+            parts.identities.run,
+            Saver(parts).run,
             MailSender(env, client, parts.accounts, parts.notices).run,
         )
         return Service(server, gateway.meter, chores)

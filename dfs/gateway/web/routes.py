@@ -28,8 +28,9 @@ from dfs.gateway.web.api import (
 )
 from dfs.gateway.web.call import Route
 from dfs.gateway.web.dav import methods as dav
+from dfs.gateway.web.editing import calls as editing
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.pages import account, links, login
+from dfs.gateway.web.pages import account, links, login, provider_login
 from dfs.gateway.web.sync import batches, contents, following
 from dfs.http.connection import Request
 
@@ -47,6 +48,7 @@ ROUTES: tuple[Route, ...] = (
     *people.ROUTES,
     *credentials.ROUTES,
     *login.ROUTES,
+    *provider_login.ROUTES,
     *account.ROUTES,
     # -- shares and links
     *shares.ROUTES,
@@ -60,6 +62,7 @@ ROUTES: tuple[Route, ...] = (
     *sizes.ROUTES,
     *comments.ROUTES,
     *notices.ROUTES,
+    *editing.ROUTES,
     # -- jobs, trash, search, news
     *jobs.ROUTES,
     *trash.ROUTES,

@@ -19,6 +19,7 @@ from itertools import count
 
 import trio
 
+from dfs.client import origin
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure
 from dfs.files.content import ChangedError, Version, claim_reading
@@ -62,6 +63,8 @@ async def send_zip(call: Call, nodes: Sequence[Node], name: bytes) -> Response:
     claim_reading(READ_BYTES)  # now, so that the answer does not end halfway for lack of memory
     memory_budget.take(READ_BYTES // 2)
     await archive.plan(nodes)
+    for node in nodes:
+        origin.note_read(node.inode, "as a zip")
     headers = headers_for((name or b"files") + b".zip")
     return Response(200, headers, pieces=archive.pieces(), length_bytes=archive.length_bytes)
 

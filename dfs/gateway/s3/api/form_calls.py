@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from urllib.parse import urlencode
 
+from dfs.client import origin
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import forms, headers
 from dfs.gateway.s3.api.call import Call
@@ -38,6 +39,7 @@ async def post_object(call: Call) -> Response:
         now_s = call.parts.env.clock.wall_ns() / 1e9
         allowed = forms.check_policy(form.fields, call.bucket.name, now_s)
         call.identity = await call.parts.keys.identity(access_key, key)
+        origin.identify(call.identity.uid)
     call.files = call.parts.objects.files(call.identity)
     call.take_bucket(call.bucket)
     call.key = form.fields["key"]

@@ -16,7 +16,7 @@ from typing import Protocol
 
 import msgspec
 
-from dfs.client import Client, OpenFile
+from dfs.client import Client, OpenFile, origin
 from dfs.client.tree import require
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.content import ChangedError, Content, Span, Version, whole
@@ -141,6 +141,7 @@ class Objects:
         if found.record.is_object:
             return found.record.body
         require(file := found.attributes, files.caller, READ, b"")
+        origin.note_read(file.inode)
         return files.client.known_contents(file.inode, file.data_version)
 
     # -- putting

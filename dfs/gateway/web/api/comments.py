@@ -93,6 +93,7 @@ async def add(call: Call) -> Comment:
 
     name = await parts.comments.thread_of(node, make=True)
     thread = await parts.comments.threads.put(name, adding)
+    call.record("comment", node)
     uids = dict.fromkeys((node.attributes.uid, *(one.uid for one in thread)))
     others = [uid for uid in uids if uid != account.uid and await _still_may(call, uid, node)]
     notice = Notice("comment", account.name, node.inode, text_of(node.name), text)

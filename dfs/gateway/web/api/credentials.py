@@ -110,6 +110,7 @@ async def make_token(call: Call, wanted: NewToken) -> Token:
     top, ends_ns = folder.inode if folder else 0, int(ends.timestamp() * 1e6) * 1000 if ends else 0
     token = tokens.Token(uid, wanted.name, wanted.scope, top, now_ns, ends_ns, call.principal.token)
     secret = await call.parts.tokens.create(token)
+    call.record("token", None, f"made: {wanted.name} ({wanted.scope})")
     return _shown(tokens.digest_of(secret), token, secret)
 
 
@@ -124,6 +125,7 @@ async def add_device(call: Call, digest: str, name: str) -> None:
         if known is None or known.uid != uid:
             text = "Another account has confirmed this device."
             raise WebError(409, "exists", text, "Run `dfs drive login` again.")
+    call.record("token", None, f"made for the device {name}")
 
 
 async def _require_space(call: Call, uid: int) -> None:
@@ -137,7 +139,9 @@ async def end_token(call: Call) -> None:
     if name != own and name in await parts.tokens.line(own):
         text = "That token has made the one that you use, which would end with it."
         raise WebError(409, "made_by", text, "Make the new token on the account's page.")
+    token = await parts.tokens.documents.read(name)
     await parts.tokens.documents.remove(name)
+    call.record("token", None, f"removed: {token and token.name}")
     # What it has made has ended by now. Gateways of 0.3.0 need the documents removed.
     await parts.tokens.of(uid)
     await parts.shares.tidy(uid)
@@ -157,6 +161,7 @@ async def end_session(call: Call) -> None:
     sessions = call.parts.sessions
     names = list(await sessions.of(_owner(call).uid))
     await sessions.documents.remove(_among(names, call.segments["session_id"], "session"))
+    call.record("logout", None, "of another browser")
 
 
 def _among(names: list[str], id: str, what: str) -> str:

@@ -6,7 +6,6 @@ is reached by id, or by a percent-encoded path.
 
 from __future__ import annotations
 
-import mimetypes
 import stat
 from datetime import UTC, datetime, timedelta
 from typing import Literal
@@ -15,25 +14,16 @@ from msgspec import Struct
 
 from dfs.daemon import memory_budget
 from dfs.files.user_files import CHANGE
+from dfs.gateway.common.media_types import Kind as Kind
+from dfs.gateway.common.media_types import kind_of as kind_of
+from dfs.gateway.common.media_types import type_of as type_of
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import Attributes
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
 
-Kind = Literal["file", "folder", "link", "special"]
 May = Literal["read", "write", "remove", "share"]
 
-_KINDS: dict[int, Kind] = {stat.S_IFREG: "file", stat.S_IFDIR: "folder", stat.S_IFLNK: "link"}
-_TYPES = mimetypes.MimeTypes().types_map[True] | {  # Python's own table: the same on all machines
-    ".md": "text/markdown",
-    ".webp": "image/webp",
-    ".ogg": "audio/ogg",
-    ".flac": "audio/flac",
-    ".m4a": "audio/mp4",
-    ".m4v": "video/mp4",
-    ".mkv": "video/x-matroska",
-    ".ogv": "video/ogg",
-}
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -86,17 +76,6 @@ def etag_of(attributes: Attributes, now_ns: int = 0, *, promotions: int = 0) -> 
     if stat.S_ISDIR(attributes.mode):
         return f'"{attributes.inode:x}-{max(0, attributes.ctime_ns):x}-{now_ns:x}"'
     return f'"{attributes.inode:x}-{version_of(attributes, promotions):x}"'
-
-
-def kind_of(mode: int) -> Kind:
-    """Return the kind of a file with that mode."""
-    return _KINDS.get(stat.S_IFMT(mode), "special")
-
-
-def type_of(name: bytes) -> str:
-    """Return the media type that a name stands for."""
-    _, dot, ending = name.rpartition(b".")
-    return _TYPES.get(text_of(dot + ending).lower(), "application/octet-stream")
 
 
 def claimed_for(path: bytes) -> int:

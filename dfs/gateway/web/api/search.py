@@ -1,96 +1,68 @@
-"""Searches by name, kind and date. It walks the folders, the nearest first, and has no index."""
+"""The call that searches. `dfs.gateway.search.finding` does the work, and checks the rights."""
 
 from __future__ import annotations
 
-import errno
-import unicodedata
-from collections import deque
-from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from msgspec import Struct
 
-from dfs.daemon import memory_budget
-from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web import folders
-from dfs.gateway.web.api.files import described
-from dfs.gateway.web.api.schemas import File, kind_of, text_of, type_of
+from dfs.gateway.search.finding import KINDS, Searcher, Wanted
+from dfs.gateway.web.api.files import all_described
+from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.share_rights import reached
 
 FOUND, FOUND_MAX = 200, 1000
-FOLDERS_MAX = 50_000
-TIME_S = 10.0
-KINDS = ("file", "folder", "link", "image", "video", "audio", "text", "pdf")
 
 
-class Found(Struct):
-    """What was found. Unless it is `complete` there may be more: search in a smaller folder."""
+class Found(Struct, omit_defaults=True):
+    """What was found. Unless it is `complete` there may be more: search in a smaller folder.
+
+    `snippets` has a piece of text for the ids of hits in contents. Without `in_contents` no search
+    process has answered, and only names were searched.
+    """
 
     files: list[File]
     complete: bool
-
-
-@dataclass(frozen=True)
-class _Wanted:
-    words: list[str]
-    kind: str
-    since_ns: int | None
-
-    def fits(self, node: Node) -> bool:
-        name, kind = _folded(text_of(node.name)), kind_of(node.attributes.mode)
-        kinds = ("", kind, *(type_of(node.name).split("/") if kind == "file" else ()))
-        is_new = self.since_ns is None or node.attributes.mtime_ns >= self.since_ns
-        return is_new and self.kind in kinds and all(word in name for word in self.words)
+    snippets: dict[str, str] = {}
+    in_contents: bool = False
 
 
 async def search(call: Call) -> Found:
-    wanted, limit = _wanted(call.request.query), call.number("limit", FOUND, FOUND_MAX)
-    pending = deque(await _tops(call))
-    seen, found = {top.inode for top in pending}, Found([], False)
-    with call.parts.env.clock.move_on_after(TIME_S):
-        while pending:
-            async for node in _entries(call, pending.popleft()):
-                if wanted.fits(node):
-                    if len(found.files) >= limit:
-                        return found
-                    found.files.append(await described(call, node))
-                if node.is_folder and node.inode not in seen and len(seen) < FOLDERS_MAX:
-                    seen.add(node.inode)
-                    memory_budget.take(node.weight)
-                    pending.append(node)
-        found.complete = len(seen) < FOLDERS_MAX
-    return found
+    parts, wanted = call.parts, await _wanted(call)
+    found = await Searcher(
+        parts.client, parts.ancestries, call.finder, wanted, *await _tops(call)
+    ).find()
+    files = await all_described(call, [node for node, _ in found.files.values()])
+    snippets = {str(inode): text for inode, (_, text) in found.files.items() if text}
+    return Found(files, found.complete, snippets, found.in_contents)
 
 
-async def _entries(call: Call, folder: Node) -> AsyncIterator[Node]:
-    """Yield what is in a folder; nothing if it may not be listed, or is gone."""
-    with ignoring(errno.ENOENT, errno.EACCES, errno.ENOTDIR):
-        async for node in folders.entries(call, folder):
-            yield node
-
-
-async def _tops(call: Call) -> list[Node]:
-    """Return the folder that is named; else the principal's home and received shares."""
+async def _tops(call: Call) -> tuple[list[Node], list[Node]]:
+    """Return the folder that is named; else the principal's home, and what is shared."""
     principal, finder = call.principal, call.finder
     if call.request.query.get("under"):
-        return [await call.node(call.request.query["under"])]
+        return [await call.node(call.request.query["under"])], []
     if principal.top:
-        return [await finder.by_id(principal.top)]
-    received = await call.parts.shares.received(principal.account)
-    tops = [await reached(finder.by_path(bytes_of(principal.account.home)))]
-    tops += [await reached(finder.by_id(share.inode)) for share in received]
-    return list({top.inode: top for top in tops if top is not None}.values())
+        return [await finder.by_id(principal.top)], []
+    home = await reached(finder.by_path(bytes_of(principal.account.home)))
+    return [home] if home else [], await call.parts.shared_with(principal)
 
 
-def _wanted(query: dict[str, str]) -> _Wanted:
+async def _wanted(call: Call) -> Wanted:
+    query, uid = call.request.query, None
     if query.get("kind", "") not in ("", *KINDS):
         raise invalid("There is no such kind.", f"Use one of {', '.join(KINDS)}.")
+    if query.get("owner"):
+        account = await call.parts.accounts.by_name(query["owner"])
+        uid = account.uid if account else -1
     since_ns = _time_ns(query["since"]) if query.get("since") else None
-    return _Wanted(_folded(query.get("q", "")).split(), query.get("kind", ""), since_ns)
+    words = bytes_of(query.get("q", "")).decode(errors="replace")
+    return Wanted(
+        words, call.number("limit", FOUND, FOUND_MAX), query.get("kind", ""), since_ns, uid
+    )
 
 
 def _time_ns(text: str) -> int:
@@ -98,16 +70,9 @@ def _time_ns(text: str) -> int:
         time = datetime.fromisoformat(text)
     except ValueError:
         raise invalid("`since` is no time.", "Write 2026-03-01 or 2026-03-01T12:00:00Z.") from None
-    return int(time.replace(tzinfo=time.tzinfo or UTC).timestamp()) * 10**9
+    seconds = int(time.replace(tzinfo=time.tzinfo or UTC).timestamp())
+    return max(-(2**63), min(seconds * 10**9, 2**63 - 1))
 
 
-def _folded(text: str) -> str:
-    """Return the text without case and accents."""
-    if text.isascii():
-        return text.lower()
-    letters = unicodedata.normalize("NFKD", text.casefold())
-    return "".join(letter for letter in letters if not unicodedata.combining(letter))
-
-
-_QUERY = {"q": str, "under": str, "kind": str, "since": str, "limit": int}
+_QUERY = {"q": str, "under": str, "kind": str, "since": str, "owner": str, "limit": int}
 ROUTES = (Route("GET", f"{API}/search", search, "Search below a folder", Found, query=_QUERY),)

@@ -12,11 +12,11 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from dfs.client import origin
 from dfs.client.paging import Pages
 from dfs.daemon import memory_budget
 from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
-from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.history import InTrash, right_to_history
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import earlier_files as kept
@@ -178,7 +178,7 @@ async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
             await client.cluster_call(PurgeLost(folder.inode, some, caller), may_last=True)
         ).names
     for one in names if count else ():
-        call.record("purge", Node((*folder.ancestry, Step(one.name, folder.attributes)), ()))
+        origin.note("purge", folder.inode, one.name)
     return count
 
 

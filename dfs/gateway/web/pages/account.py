@@ -24,7 +24,7 @@ from dfs.gateway.web.api import credentials, people
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.pages import Form, form_of, page_for, redirect
+from dfs.gateway.web.pages import Form, form_of, page_for, provider_login, redirect
 from dfs.gateway.web.pages.login import new_password
 from dfs.gateway.web.sync.scope import require_level
 from dfs.http.connection import Response
@@ -37,6 +37,7 @@ _DAYS = ("7", "30", "90", "365")
 _DONE = {
     "password": "Your password is changed. Your other browsers are logged out.",
     "factor": "Your second factor is off.",
+    "provider": "Your account is linked. You can log in there from now on.",
     "session": "That device is logged out.",
     "token": "The token is removed.",
     "device": "The device is logged in. You can go back to its terminal.",
@@ -54,7 +55,10 @@ async def show(call: Call) -> Response:
 
 
 async def _page(call: Call, status: int = 200, **values: object) -> Response:
-    tokens = (await credentials.list_tokens(call)).tokens
+    tokens, providers = (
+        (await credentials.list_tokens(call)).tokens,
+        call.parts.identities.providers,
+    )
     return page_for(
         call,
         "account.html",
@@ -65,6 +69,8 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         devices=[token for token in tokens if token.is_device],
         tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
         days=_DAYS,
+        providers=(await providers.documents.all()).values(),
+        linked=[one.provider for one in await providers.of(call.principal.account.uid)],
         has_mail=await call.parts.notices.outbox.server(),
         url=call.parts.url or authentication.origin_of(call.request),
         **values,
@@ -105,6 +111,7 @@ async def change_password(call: Call, form: Form) -> Response:
     uid = (await _proven(call, form)).uid
     await parts.accounts.set(uid, password=await parts.passwords.hash(password), invitation="")
     await parts.sessions.end_all(uid, but=call.principal.session)
+    call.record("password")
     return redirect("/account?done=password")
 
 
@@ -131,11 +138,13 @@ async def confirm_factor(call: Call, form: Form) -> Response:
     if not codes:
         return page_for(call, "factor.html", 403, problem="That code is wrong. Type the next one.")
     await call.parts.sessions.end_all(account.uid, but=call.principal.session)
+    call.record("second-factor", None, "on")
     return page_for(call, "recovery.html", codes=codes)
 
 
 async def remove_factor(call: Call, form: Form) -> Response:
     await call.parts.factors.remove((await _proven(call, form)).uid)
+    call.record("second-factor", None, "off")
     return redirect("/account?done=factor")
 
 
@@ -192,7 +201,13 @@ async def choose_mail(call: Call, form: Form) -> Response:
     return redirect("/account")
 
 
+async def link_provider(call: Call, form: Form) -> Response:
+    await _proven(call, form)
+    return await provider_login.begin_linking(call)
+
+
 _ACTIONS: dict[str, Action] = {
+    "providers/{provider}": link_provider,
     "mail": choose_mail,
     "password": change_password,
     "factor": offer_factor,

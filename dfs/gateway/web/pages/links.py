@@ -176,6 +176,7 @@ async def _unlock(call: Call, share: Share) -> Response:
         page.headers |= error.headers
         return page
     if not is_right:
+        call.record("login-failed", None, f"link {share.id}")
         problem = "The password is wrong. Try again."
         return page_for(call, "link_password.html", 403, action=url, problem=problem)
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)

@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import logging
 import re
+from typing import NamedTuple
 from urllib.parse import quote
 
+from dfs.client import origin
 from dfs.gateway.accounts import passwords
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.invitations import LASTS_NS
+from dfs.gateway.accounts.sessions import name_of
+from dfs.gateway.people.providers import Provider
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError
@@ -27,14 +31,22 @@ _BROWSERS = {"Edg": "Edge", "Firefox": "Firefox", "Chrome": "Chrome", "Safari": 
 _SYSTEMS = ("Android", "iPhone", "iPad", "Windows", "Mac", "Linux")
 
 
-def _next(call: Call) -> str:
+def next_of(call: Call) -> str:
     """The page to which the login leads. It is always one of ours."""
     wanted = call.request.query.get("next", "")
     return wanted if _OWN_PATH.fullmatch(wanted) else "/"
 
 
 def _query(call: Call) -> str:
-    return "" if _next(call) == "/" else f"?next={quote(_next(call), safe='')}"
+    return _query_for(next_of(call))
+
+
+def _query_for(path: str) -> str:
+    return "" if path == "/" else f"?next={quote(path, safe='')}"
+
+
+async def _providers(call: Call) -> list[Provider]:
+    return list((await call.parts.identities.providers.documents.all()).values())
 
 
 def _page(call: Call, template: str, error: WebError | None = None, **values: object) -> Response:
@@ -49,9 +61,11 @@ async def show(call: Call) -> Response:
     is_in = call.known is not None and call.known.session
     is_insecure = "insecure" in call.request.query
     if is_in or (is_insecure and await _half_in(call)):
-        return redirect(_next(call))
+        return redirect(next_of(call))
     problem = NEEDS_HTTPS if is_insecure else ""
-    return page_for(call, "login.html", problem=problem, query=_query(call))
+    return page_for(
+        call, "login.html", problem=problem, query=_query(call), providers=await _providers(call)
+    )
 
 
 async def log_in(call: Call) -> Response:
@@ -62,25 +76,39 @@ async def log_in(call: Call) -> Response:
         )
         if account is None:
             log.info("%s: a login from %s has failed", call.parts.env.name, address)
+            known = await call.parts.accounts.by_name(form["name"].strip().lower())
+            call.record("login-failed", None, known.name if known else "an unknown name")
             raise WebError(403, "wrong", "The name or the password is wrong.", "Try again.")
     except WebError as error:
-        return _page(call, "login.html", error, name=form["name"])
-    return await _begin(call, account, is_half=bool(account.factor))
+        return _page(call, "login.html", error, name=form["name"], providers=await _providers(call))
+    return await begin_session(call, account, Begin(next_of(call), bool(account.factor)))
 
 
-async def _begin(call: Call, account: Account, *, is_half: bool) -> Response:
+class Begin(NamedTuple):
+    """How a session begins, and the page that follows. See `LoginSession`."""
+
+    next: str
+    is_half: bool
+    is_proven: bool = False
+
+
+async def begin_session(call: Call, account: Account, how: Begin) -> Response:
+    """Give the browser a new session in place of its present one."""
     await _end(call)
-    request = call.request
+    request, is_half = call.request, how.is_half
     request.who, device = str(account.uid), _device(request.headers.get("user-agent", ""))
     cookie = await call.parts.sessions.begin(account.uid, device, request.address, is_half=is_half)
     if not is_half:
+        origin.identify(account.uid)
+        call.record("login", None, device)
         await call.parts.login_checks.remember(account, request.address)
-    to = f"/login/code{_query(call)}" if is_half else _next(call)
+    if how.is_proven:
+        await call.parts.sessions.prove(name_of(cookie))
+    to = f"/login/code{_query_for(how.next)}" if is_half else how.next
     if authentication.drops_cookies(request):  # the form says so, unless the cookie does come back
         to = f"/login?insecure&next={quote(to, safe='')}"
-    return redirect(
-        to, authentication.cookie_header(cookie, is_local=authentication.is_local_page(request))
-    )
+    is_local = authentication.is_local if request.method == "GET" else authentication.is_local_page
+    return redirect(to, authentication.cookie_header(cookie, is_local=is_local(request)))
 
 
 async def _end(call: Call) -> None:
@@ -113,15 +141,17 @@ async def take_code(call: Call) -> Response:
         return redirect(f"/login{_query(call)}")
     try:
         if not await call.parts.login_checks.by_code(account, form["code"], call.request.address):
+            call.record("login-failed", None, f"{account.name}, second factor")
             raise WebError(403, "wrong", "That code is wrong or used.", "Wait for the next one.")
     except WebError as error:
         return _page(call, "code.html", error)
-    return await _begin(call, account, is_half=False)
+    return await begin_session(call, account, Begin(next_of(call), False))
 
 
 async def log_out(call: Call) -> Response:
     authentication.require_own_page(call.request, call.parts.url)
     await _end(call)
+    call.record("logout")
     is_local = authentication.is_local_page(call.request)
     return redirect("/login", authentication.cookie_header("", is_local=is_local))
 
@@ -152,7 +182,9 @@ async def accept_invitation(call: Call) -> Response:
     if not await parts.invitations.accept(account.uid, secret, stored):
         return page_for(call, "invite.html", 404)
     await parts.sessions.end_all(account.uid)
-    return await _begin(call, account, is_half=bool(account.factor))
+    origin.identify(account.uid)
+    call.record("password", None, "chosen by an invitation")
+    return await begin_session(call, account, Begin(next_of(call), bool(account.factor)))
 
 
 async def ask_who_forgot(call: Call) -> Response:

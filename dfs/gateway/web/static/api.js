@@ -5,11 +5,13 @@
 /** @typedef {{kept_id: string, file_name: string, path: string, kind: string, size: number, when: string,
  *   by: string, how: string, modified_at: string}} Kept */
 
-export const API = "/api/v1";
+/** The path below which the gateway runs; "" for none. */
+export const BASE = new URL(import.meta.url).pathname.split("/").slice(0, -3).join("/");
+export const API = `${BASE}/api/v1`;
 const PAGE = 5000;
 
-/** Who is logged in, and how many batches of uploads leaving the page would end. */
-export const session = { me: /** @type {any} */ (null), uploads: 0 };
+/** Who is logged in, and how many batches of uploads and editors leaving the page would end. */
+export const session = { me: /** @type {any} */ (null), uploads: 0, editors: 0 };
 
 /** What a status means if the answer is not the gateway's. @type {Record<number, string>} */
 const DEFAULT_MESSAGES = {
@@ -19,12 +21,13 @@ const DEFAULT_MESSAGES = {
 
 /** A refused request. Status 0 stands for a lost network. */
 export class Refusal extends Error {
-  /** @param {number} status @param {{code?: string, message?: string, help?: string}|null} [body] */
+  /** @param {number} status @param {{code?: string, message?: string, help?: string, file_id?: string}|null} [body] */
   constructor(status, body) {
     const plain = DEFAULT_MESSAGES[status] ?? `The server answered with status ${status}.`;
     super(body?.message ? `${body.message} ${body.help ?? ""}` : plain);
     this.status = status;
     this.code = body?.code;
+    this.fileId = body?.file_id; // of the file that has replaced the one that was named
     this.isPassing = [0, 401, 408, 429, 502, 503, 504].includes(status);
   }
 }
@@ -36,7 +39,7 @@ export async function call(method, path, body, signal) {
   const response = await fetch(API + path, { method, headers, body: JSON.stringify(body), signal }).catch(lost);
   const text = await response.text().catch(lost);
   signal?.throwIfAborted();
-  if (response.status === 401 && !session.uploads) location.assign("/login");
+  if (response.status === 401 && !session.uploads && !session.editors) location.assign(`${BASE}/login${location.hash}`);
   if (!response.ok) throw new Refusal(response.status, parsed(text));
   return parsed(text);
 }

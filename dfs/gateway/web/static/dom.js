@@ -154,5 +154,5 @@ export const timeText = (time) => (time ? TIMES.format(new Date(time)) : "");
 /** @type {(count: number, noun?: string) => string} */
 export const counted = (count, noun = "item") => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 
-/** Let the browser save what is at an address. @param {string} href */
-export const save = (href) => h("a", { href, download: true }).click();
+/** Let the browser save what is at an address. @param {string} href @param {string|true} download the name */
+export const save = (href, download = true) => h("a", { href, download }).click();

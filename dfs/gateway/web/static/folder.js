@@ -1,17 +1,22 @@
 // The views of files: a folder and the results of a search, with their actions.
 
-import { API, call, children, folderName, get, query, session, trail } from "./api.js";
-import { askName, byId, h, save, showingErrors } from "./dom.js";
+import { API, Refusal, call, children, folderName, get, query, session, trail } from "./api.js";
+import { showComments } from "./comments.js";
+import { askName, byId, h, save, showingErrors, sizeText } from "./dom.js";
+import { showEditor } from "./editor.js";
 import { showVersions } from "./history.js";
-import { copy, move, remove, zip } from "./jobs.js";
+import { copy, move, moveTo, remove, zip } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
 import { follow, presentCursor } from "./news.js";
-import { showShare } from "./share.js";
-import { saveFile, showFile } from "./viewer.js";
+import { hasThumbnail, thumbnail } from "./pictures.js";
+import { markOf, showShare, watchShares } from "./share.js";
+import { isEditable, saveFile, showFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
 const RELOADED_ROWS = 5000; // a larger folder learns of the user's own changes from the news
+const COUNTED_NAMES = 2000; // of a folder whose size is shown without being asked for
+const FOUND = 50;
 
 /** The folder that is shown, if any. */
 export const here = { folder: /** @type {Entry|null} */ (null) };
@@ -24,6 +29,7 @@ const keyOf = (name, id) => (name.includes("\ufffd") ? `${name}/${id}` : name);
 const rowOf = (file) => ({
   key: keyOf(file.file_name, file.file_id), name: file.file_name, kind: file.kind, type: file.type,
   size: file.size, when: file.modified_at, detail: file.owner, item: file,
+  picture: hasThumbnail(file) ? thumbnail(file) : undefined, mark: markOf(file),
 });
 
 /** @param {Entry} file */
@@ -44,10 +50,13 @@ function fileActions(files) {
   return [
     may("read") && { label: "Download", run: () => download(files) },
     isOne && may("share") && { label: "Share", run: () => showShare(file) },
+    isOne && isEditable(file) && { label: "Edit", run: () => showEditor(file) },
+    isOne && may("read") && { label: "Comments", run: () => showComments(file) },
     isOne && may("remove") && { label: "Rename", key: "F2", run: () => rename(file) },
     may("remove") && { label: "Move", run: () => move(files) },
     may("read") && { label: "Copy", run: () => copy(files) },
     isOne && file.kind === "file" && { label: "Versions", run: () => showVersions(file) },
+    isOne && here.folder && list.rows.get(rowOf(file).key)?.sizeText?.startsWith(">") && { label: "Count size", run: () => count(list.rows.get(rowOf(file).key), 1e7) },
     may("remove") && { label: "Delete", key: "Delete", run: () => remove(files) },
     isOne && !here.folder && file.parent_folder_id && { label: "Show folder", run: () => (location.hash = `#/folder/${file.parent_folder_id}`) },
   ].filter(Boolean);
@@ -59,7 +68,56 @@ function folderActions(folder) {
     { label: "Upload files", primary: true, run: () => byId("pick-files").click() },
     { label: "Upload folder", run: () => byId("pick-folder").click() },
     { label: "New folder", run: () => makeFolder(folder) },
+    { label: "New text", run: () => makeText(folder) },
   ];
+}
+
+/** @param {Entry} folder */
+function makeText(folder) {
+  askName("New text", "Create", "Notes.md", async (name) => {
+    const response = await fetch(`${API}/files/${folder.file_id}/children/${encodeURIComponent(name)}`, { method: "PUT" });
+    const answer = await response.json().catch(() => null);
+    if (!response.ok) throw new Refusal(response.status, answer);
+    setTimeout(() => showEditor(answer));
+  });
+}
+
+/** Show a folder's size in its row. @param {any} row @param {number} limit @param {AbortSignal} [signal] */
+async function count(row, limit, signal) {
+  const { bytes, complete } = await get(`/files/${row.item.file_id}/size?limit=${limit}`, signal);
+  Object.assign(row, { size: bytes, sizeText: `${complete ? "" : "> "}${sizeText(bytes)}` });
+  list.redraw([row]);
+}
+
+/** Return what counts the visible folders, one after the other. @param {AbortSignal} signal */
+function counter(signal) {
+  let [visible, isBusy] = [/** @type {import("./list.js").Row[]} */ ([]), false];
+  const next = () => visible.find((row) => row.kind === "folder" && row.sizeText === undefined && row.item.may.includes("read"));
+  return async (/** @type {import("./list.js").Row[]} */ rows) => {
+    visible = rows;
+    if (isBusy) return;
+    isBusy = true;
+    for (let row; !signal.aborted && (row = next()); ) {
+      row.sizeText = "";
+      await count(row, COUNTED_NAMES, signal).catch(() => {});
+    }
+    isBusy = false;
+  };
+}
+
+/** A folder that has mostly pictures is a grid, unless the user has chosen. @param {string} id */
+function chooseTiles(id) {
+  const chosen = localStorage.getItem(`tiles ${id}`);
+  const pictures = [...list.rows.values()].filter((row) => row.picture).length;
+  list.showTiles(chosen ? chosen === "true" : pictures >= Math.max(6, 0.6 * list.rows.size));
+}
+
+/** Show a file in its folder, or by itself if only a share reaches it. @param {string} id @param {AbortSignal} signal */
+export async function showOne(id, signal) {
+  const file = await get(`/files/${id}`, signal).catch((error) => (error.fileId ? get(`/files/${error.fileId}`, signal) : Promise.reject(error)));
+  const folder = file.kind === "folder" ? file.file_id : file.parent_folder_id;
+  if (file.kind === "file") addEventListener("hashchange", () => setTimeout(() => showFile(file, [])), { once: true });
+  location.replace(folder ? `#/folder/${folder}` : "#/shared");
 }
 
 /** @param {Entry} folder */
@@ -98,8 +156,10 @@ export async function showFolder(id, signal) {
     columns: ["Name", "Owner", "Modified", "Size"], open,
     empty: folder.may.includes("write") ? "This folder is empty. Drop files here to upload them." : "This folder is empty.",
     actions: (files) => (files.length ? fileActions(files) : folderActions(folder)),
-    reload: () => list.rows.size < RELOADED_ROWS && load(),
+    reload: () => list.rows.size < RELOADED_ROWS && load(), hidesClutter: true, drawn: counter(signal),
+    dropInto: folder.may.includes("write") ? moveTo : undefined, onTiles: (areOn) => localStorage.setItem(`tiles ${id}`, `${areOn}`),
   });
+  watchShares(signal, () => list.redraw([...list.rows.values()].map((row) => Object.assign(row, { mark: markOf(row.item) }))));
   await load(true);
   await follow(id, cursor, signal, (changes) => apply(id, changes, load), load);
 }
@@ -115,7 +175,12 @@ function loader(id, signal) {
       for await (const page of children(id, signal)) {
         if (mine !== latest) return;
         rows.push(...page.map(rowOf));
-        if (showsEarly && rows.length >= 2 * list.rows.size) (list.put(rows), list.arrange());
+        if (showsEarly && rows.length >= 2 * list.rows.size) {
+          const isFirst = !list.rows.size;
+          list.put(rows);
+          if (isFirst) chooseTiles(id);
+          list.arrange();
+        }
       }
       list.set(rows);
     } finally {
@@ -147,15 +212,20 @@ const AGES = { 0: "Any time", 1: "Last day", 7: "Last week", 31: "Last month", 3
 export async function showSearch(under, q, signal) {
   const reload = async () => {
     const since = +age.value && new Date(Date.now() - age.value * 864e5).toISOString();
-    const { files, complete } = await get(`/search?${query({ q, under, kind: kind.value, since })}`, signal);
-    const rows = files.map((/** @type {Entry} */ file) => ({ ...rowOf(file), key: file.path, detail: file.path.replace(/\/[^/]*$/, "") }));
-    list.set(rows, complete ? "" : "There may be more. Search in a smaller folder.");
+    const { files, complete, snippets = {}, in_contents } = await get(`/search?${query({ q, under, kind: kind.value, since, limit })}`, signal);
+    const rows = files.map((/** @type {Entry} */ file, /** @type {number} */ rank) =>
+      ({ ...rowOf(file), key: file.path, detail: file.path.replace(/\/[^/]*$/, ""), snippet: snippets[file.file_id], rank }));
+    more.hidden = complete || files.length < limit || limit >= 1000;
+    list.set(rows, complete ? (in_contents ? "" : "Only names were searched.") : "There may be more.");
   };
+  let limit = FOUND;
+  const more = h("button", { hidden: true, onclick: () => ((limit = Math.min(4 * limit, 1000)), reload()) }, "Show more");
   const [kind, age] = Object.entries({ Kind: KINDS, Modified: AGES }).map(([name, options]) =>
     h("select", { "aria-label": name, onchange: showingErrors(reload) }, Object.entries(options).map(([value, text]) => h("option", { value }, text))));
   const above = under ? [{ text: folderName(await get(`/files/${under}`, signal)), href: `#/folder/${under}` }] : [];
   showCrumbs([...above, { text: `Search for “${q}”` }]);
-  byId("narrow").append(kind, age);
-  list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found.", open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
+  byId("narrow").append(more, kind, age);
+  byId("search").q.value = q;
+  list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found.", sort: "rank", rowPx: 62, open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
   await reload();
 }

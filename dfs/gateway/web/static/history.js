@@ -1,7 +1,7 @@
 // What the file system has kept: the trash, and the earlier versions of a file.
 
-import { API, folderName, get } from "./api.js";
-import { button, closer, dialog, footer, h, sizeText, timeText } from "./dom.js";
+import { API, call, folderName, get } from "./api.js";
+import { Note, ask, button, closer, counted, dialog, footer, h, sizeText, timeText } from "./dom.js";
 import { restore, restoreVersion } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
 import { saveFile } from "./viewer.js";
@@ -21,7 +21,7 @@ export async function showTrash(under, signal) {
   list.begin({
     columns: ["Name", "Was in", "Deleted", "Size"], empty: "The trash is empty.", sort: "when", reload,
     open: (kept) => list.reveal(kept.kept_id),
-    actions: (kept) => (kept.length ? actions(kept) : []),
+    actions: (kept) => (kept.length ? actions(kept) : list.rows.size ? [{ label: "Empty the trash", run: () => empty(under) }] : []),
   });
   await reload();
 }
@@ -32,7 +32,41 @@ const rowOf = (kept) => ({ key: kept.kept_id, name: kept.file_name, kind: kept.k
 /** @param {Kept[]} kept */
 function actions(kept) {
   const restoring = { label: "Restore", primary: true, run: () => restore(kept) };
-  return kept.length === 1 && kept[0].kind === "file" ? [restoring, { label: "Download", run: () => saveFile(address(kept[0])) }] : [restoring];
+  const downloading = kept.length === 1 && kept[0].kind === "file" ? [{ label: "Download", run: () => saveFile(address(kept[0])) }] : [];
+  return [restoring, ...downloading, { label: "Delete for good", key: "Delete", run: () => purge(kept) }];
+}
+
+/** @type {(what: string) => Promise<boolean>} */
+const isMeant = async (what) =>
+  (await ask("Delete for good?", `${what} cannot be restored from the trash afterwards. Snapshots keep what they have.`, { cancel: "Cancel", delete: "Delete for good" })) === "delete";
+
+/** @param {Kept[]} kept */
+async function purge(kept) {
+  if (!(await isMeant(kept.length === 1 ? `“${kept[0].file_name}”` : counted(kept.length)))) return;
+  const note = new Note();
+  try {
+    for (const [done, one] of kept.entries()) {
+      note.show(h("span", {}, "Deleting…"), h("progress", { "aria-label": "Progress", value: done / kept.length }));
+      await call("DELETE", `/kept/${encodeURIComponent(one.kept_id)}`);
+    }
+  } finally {
+    note.close();
+    await list.view.reload?.();
+  }
+}
+
+/** @param {string|undefined} under */
+async function empty(under) {
+  if (!(await isMeant("Everything here"))) return;
+  const note = new Note().show(h("span", {}, "Emptying the trash…"), h("progress", { "aria-label": "Progress" }));
+  let last = { purged: 1, refused: 0, complete: false };
+  try {
+    while (!last.complete && last.purged) last = await call("DELETE", under ? `/trash?under=${under}` : "/trash");
+  } finally {
+    note.close();
+    await list.view.reload?.();
+  }
+  if (last.refused) new Note().end(h("span", {}, `${counted(last.refused)} stay. Only their folders' owners can delete them for good.`));
 }
 
 /** @param {import("./api.js").Entry} file */

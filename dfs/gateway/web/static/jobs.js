@@ -146,8 +146,11 @@ export const copy = (files) => pickFolder("Copy", files, (to) => {
   return run({ do: "copy", files: ids(files), to, on_conflict }, { undoing: deletingNew });
 });
 
+/** @type {(files: Entry[], to: string) => Promise<void>} */
+export const moveTo = (files, to) => run({ do: "move", files: ids(files), to, folder: folderOf(files) }, { undoing: (results) => movingBack(results, to) });
+
 /** @param {Entry[]} files */
-export const move = (files) => pickFolder("Move", files, (to) => run({ do: "move", files: ids(files), to, folder: folderOf(files) }, { undoing: (results) => movingBack(results, to) }));
+export const move = (files) => pickFolder("Move", files, (to) => moveTo(files, to));
 
 /** A file that "Keep both" has numbered gets its old name again. @param {any[]} results @param {string} folder has them now */
 function movingBack(results, folder) {
@@ -201,7 +204,8 @@ async function pickFolder(verb, files, use) {
   };
   const goShared = async () => {
     [wanted, confirm.disabled] = ["", true];
-    const received = /** @type {Entry[]} */ ((await get("/shares")).received.map((/** @type {any} */ share) => share.file));
+    const shares = await get("/shares");
+    const received = /** @type {Entry[]} */ ([...(shares.teams ?? []), ...shares.received.map((/** @type {any} */ share) => share.file)]);
     if (!wanted) show([], [...new Map(received.filter((file) => file.kind === "folder").map((file) => [file.file_id, file])).values()]);
   };
   const places = h("div", { class: "line" }, session.me.home_folder_id && button("My files", () => go(session.me.home_folder_id)), button("Shared", goShared));

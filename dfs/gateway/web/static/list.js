@@ -1,22 +1,45 @@
 // The one list: its rows, their order, the filter, the selection and the line of actions.
-// Only the visible rows are in the document.
+// Only the visible rows are in the document. As a grid, the rows are tiles, several on a line.
 
 import { button, byId, counted, fill, h, printable, sizeText, showingErrors, timeParts } from "./dom.js";
+import { showMenu } from "./menu.js";
 import { comparing, orderOf, sortedByWorker } from "./order.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
- *   item: any, order?: string, folded?: string}} Row */
+ *   item: any, order?: string, folded?: string, picture?: string, mark?: string, snippet?: string, sizeText?: string, rank?: number}} Row */
 /** @typedef {{label: string, run: () => any, key?: string, primary?: boolean}} Action */
 /** @typedef {{columns: string[], empty: string, sort?: string, open: (item: any) => any,
- *   actions: (items: any[]) => Action[], reload?: () => any}} View */
+ *   actions: (items: any[]) => Action[], reload?: () => any, rowPx?: number, hidesClutter?: boolean,
+ *   dropInto?: (items: any[], folderId: string) => any, drawn?: (rows: Row[]) => void, onTiles?: (areOn: boolean) => void}} View
+ *   `dropInto` moves what was dragged. `drawn` learns which rows are visible. With `onTiles` the view can be a grid. */
 
 const ROW_PX = 44; // as in files.css
+const TILE_PX = 180; // at least, but a phone has three on a line
 const SPARE_ROWS = 8;
+const PICTURE_AFTER_MS = 100; // rows that are scrolled past ask for no thumbnail
+const CLUTTER = /^(\.DS_Store|\._.*|\.localized|Thumbs\.db|desktop\.ini|~\$.*|\.~lock\..*#)$/s;
+const DRAGGED = "application/x-dfs-rows";
 const SORTED_HERE = 5000; // more rows that are out of order go to a worker
 const FIELDS = ["order", "detail", "when", "size"];
 
 /** @type {(name: string) => string} */
 const folded = (name) => name.normalize().toLowerCase();
+
+/** @type {(row: Row) => string} */
+const sizeOf = (row) => row.sizeText ?? (row.kind === "file" ? sizeText(row.size) : "");
+
+/** Return a thumbnail, which covers the icon once it is there. @param {string} src */
+function pictureOf(src) {
+  const picture = h("img", { alt: "", draggable: "false", onload: () => picture.classList.add("loaded") });
+  setTimeout(() => picture.isConnected && (picture.src = src), PICTURE_AFTER_MS);
+  return picture;
+}
+
+/** Return a snippet in which the words of the search stand out. @param {string} text */
+function marked(text) {
+  const words = byId("search").q.value.match(/[\p{L}\p{N}]{2,}/gu) ?? [];
+  return words.length ? text.split(new RegExp(`(${words.join("|")})`, "iu")).map((part, at) => (at % 2 ? h("mark", {}, part) : part)) : [text];
+}
 
 class List {
   /** @type {View} */ view = { columns: [], empty: "", open() {}, actions: () => [] };
@@ -37,6 +60,10 @@ class List {
   #isLoading = true;
   #remark = "";
   #labels = "";
+  #hasTiles = false;
+  #showsClutter = false;
+  #across = 1; // rows on a line
+  #linePx = ROW_PX;
 
   constructor() {
     this.#grid.append(this.#head, this.#body);
@@ -44,7 +71,45 @@ class List {
     this.#grid.addEventListener("keydown", showingErrors((/** @type {KeyboardEvent} */ event) => this.#key(event)));
     this.#body.addEventListener("pointerleave", () => this.#isHeld && this.arrange());
     byId("filter").addEventListener("input", () => this.#rearrange(false));
-    new ResizeObserver(() => this.#draw()).observe(this.#grid);
+    new ResizeObserver(() => this.#changed(0)).observe(this.#grid);
+    this.#grid.addEventListener("contextmenu", (/** @type {MouseEvent} */ event) => this.#menu(event));
+    byId("tiles").addEventListener("click", () => (this.showTiles(!this.#hasTiles), this.view.onTiles?.(this.#hasTiles)));
+    byId("clutter").addEventListener("click", () => ((this.#showsClutter = !this.#showsClutter), this.arrange(false)));
+  }
+
+  /** @param {boolean} areOn */
+  showTiles(areOn) {
+    if (areOn === this.#hasTiles) return;
+    const first = this.#firstVisible();
+    byId("tiles").ariaPressed = this.#hasTiles = this.#grid.classList.toggle("tiles", areOn);
+    this.#changed(0);
+    this.#grid.scrollTop = this.#topOf(first);
+  }
+
+  /** Show what has changed in these rows, which stay in their places. @param {Row[]} rows */
+  redraw(rows) {
+    for (const row of rows) this.#drawn.get(row)?.querySelector(".mark")?.replaceChildren(row.mark ?? "");
+    for (const row of rows) this.#drawn.get(row)?.querySelector(".size")?.replaceChildren(sizeOf(row));
+  }
+
+  /** Let an element take rows that are dragged onto it. @param {HTMLElement} element @param {string} folderId */
+  takeDrops(element, folderId) {
+    const isWanted = (/** @type {DragEvent} */ event) => event.dataTransfer?.types.includes(DRAGGED) && !this.#items().some((item) => item.file_id === folderId);
+    element.addEventListener("dragover", (event) => isWanted(event) && (event.preventDefault(), element.classList.add("target")));
+    element.addEventListener("dragleave", () => element.classList.remove("target"));
+    element.addEventListener("drop", showingErrors((/** @type {DragEvent} */ event) => {
+      element.classList.remove("target");
+      return isWanted(event) && (event.preventDefault(), this.view.dropInto?.(this.#items(), folderId));
+    }));
+  }
+
+  #firstVisible() {
+    return Math.floor(this.#grid.scrollTop / this.#linePx) * this.#across;
+  }
+
+  /** @param {number} index */
+  #topOf(index) {
+    return Math.floor(index / this.#across) * this.#linePx;
   }
 
   /** Begin another view, without rows. @param {View} view */
@@ -54,7 +119,10 @@ class List {
     this.chosen.clear();
     this.#isLoading = true;
     this.#remark = byId("filter").value = "";
-    this.#sort = { field: view.sort ?? "order", sign: view.sort ? -1 : 1, foldersFirst: !view.sort };
+    this.#sort = { field: view.sort ?? "order", sign: view.sort === "when" ? -1 : 1, foldersFirst: !view.sort };
+    byId("tiles").hidden = !view.onTiles;
+    this.showTiles(false);
+    this.#grid.classList.toggle("tall", Boolean(view.rowPx));
     this.#drawHead();
     this.#rearrange();
   }
@@ -76,12 +144,12 @@ class List {
   /** Filter and sort the rows. A list that is scrolled keeps its first visible row. */
   arrange(sorts = true) {
     if (sorts || this.#isHeld) this.#reorder();
-    const first = Math.floor(this.#grid.scrollTop / ROW_PX);
+    const first = this.#firstVisible();
     const [top, current] = [this.shown[first]?.key, this.shown[this.#at]?.key];
     this.shown = this.#filtered(this.#ordered);
     this.#isHeld = false;
     if (this.#at) this.#at = this.#index(current, Math.max(0, Math.min(this.#at, this.shown.length - 1)));
-    this.#changed(first ? (this.#index(top, first) - first) * ROW_PX : 0);
+    this.#changed(first ? this.#topOf(this.#index(top, first)) - this.#topOf(first) : 0);
   }
 
   /** Show what others changed. Under the pointer all rows keep their places, and new ones come last. */
@@ -114,6 +182,10 @@ class List {
   /** @param {Row[]} rows */
   #filtered(rows) {
     const text = folded(byId("filter").value);
+    const tidy = this.view.hidesClutter ? rows.filter((row) => !CLUTTER.test(row.name)) : rows;
+    byId("clutter").hidden = tidy.length === rows.length;
+    byId("clutter").textContent = `${this.#showsClutter ? "Hide" : "Show"} ${counted(rows.length - tidy.length, "system file")}`;
+    if (!this.#showsClutter) rows = tidy;
     return text ? rows.filter((row) => (row.folded ??= folded(row.name)).includes(text)) : rows;
   }
 
@@ -142,12 +214,15 @@ class List {
   #changed(scrollPx) {
     if (this.chosen.size) this.chosen = new Set(this.#present().filter((key) => this.chosen.has(key)));
     const top = this.#grid.scrollTop;
-    this.#body.style.height = `${this.shown.length * ROW_PX}px`;
+    this.#across = this.#hasTiles ? Math.max(3, Math.floor(this.#body.clientWidth / TILE_PX)) : 1;
+    this.#linePx = this.#hasTiles ? Math.max(1, Math.floor(this.#body.clientWidth / this.#across)) : this.view.rowPx ?? ROW_PX;
+    this.#body.style.setProperty("--line-px", `${this.#linePx}px`);
+    this.#body.style.height = `${Math.ceil(this.shown.length / this.#across) * this.#linePx}px`;
     if (scrollPx) this.#grid.scrollTop = top + scrollPx;
     this.#grid.setAttribute("aria-rowcount", this.shown.length + 1);
     this.#grid.setAttribute("aria-busy", this.#isLoading);
     byId("empty").hidden = this.#isLoading || this.#isSorting || this.shown.length > 0;
-    byId("empty").textContent = this.rows.size ? "No name fits the filter." : this.view.empty;
+    byId("empty").textContent = byId("filter").value ? "No name fits the filter." : this.view.empty;
     this.#selected();
   }
 
@@ -164,8 +239,23 @@ class List {
     this.#draw();
   }
 
+  #items() {
+    return [...this.chosen].map((key) => this.rows.get(key)?.item).filter(Boolean);
+  }
+
   #actions() {
-    return this.view.actions([...this.chosen].map((key) => this.rows.get(key)?.item).filter(Boolean));
+    return this.view.actions(this.#items());
+  }
+
+  /** A row that is not selected becomes the selection. From the keyboard, the menu is at the current row.
+   * @param {any} event */
+  #menu(event) {
+    event.preventDefault();
+    const [row, element] = [...this.#drawn].find(([each, one]) => (event.target === this.#grid && event.button !== 2 ? each === this.shown[this.#at] : one.contains(event.target))) ?? [];
+    if (!row) this.#chooseAll(false);
+    else if (!this.chosen.has(row.key)) this.#choose(this.shown.indexOf(row), {});
+    const box = event.button === 2 ? null : element?.getBoundingClientRect();
+    showMenu(box ? box.left + 60 : event.clientX, box ? box.bottom : event.clientY, this.#actions(), this.#grid);
   }
 
   /** The buttons stay while their labels do, so that news do not take the focus away. */
@@ -196,26 +286,29 @@ class List {
 
   #markSort() {
     this.#head.querySelector("[aria-sort]")?.removeAttribute("aria-sort");
-    this.#head.querySelector(`.${this.#sort.field}`).setAttribute("aria-sort", this.#sort.sign > 0 ? "ascending" : "descending");
+    this.#head.querySelector(`.${this.#sort.field}`)?.setAttribute("aria-sort", this.#sort.sign > 0 ? "ascending" : "descending");
   }
 
   /** Rows that stay visible keep their elements, so that no click is lost. */
   #draw() {
-    const first = Math.max(0, Math.floor(this.#grid.scrollTop / ROW_PX) - SPARE_ROWS);
-    const rows = this.shown.slice(first, first + Math.ceil(this.#grid.clientHeight / ROW_PX) + 2 * SPARE_ROWS);
+    const [spare, visible] = [this.#hasTiles ? this.#across : SPARE_ROWS, this.#firstVisible()];
+    const first = Math.max(0, visible - spare);
+    const rows = this.shown.slice(first, visible + Math.ceil(this.#grid.clientHeight / this.#linePx) * this.#across + spare);
     const drawn = new Map(rows.map((row) => [row, this.#drawn.get(row) ?? this.#element(row)]));
-    for (const [row, element] of this.#drawn) if (!drawn.has(row)) element.remove();
+    for (const [row, element] of this.#drawn) if (!drawn.has(row)) (element.remove(), element.querySelector("img")?.removeAttribute("src"));
     this.#drawn = drawn;
     this.#grid.removeAttribute("aria-activedescendant");
     [...drawn].forEach(([row, element], offset) => {
       if (this.#body.children[offset] !== element) this.#body.insertBefore(element, this.#body.children[offset] ?? null);
       this.#place(element, row, first + offset);
     });
+    this.view.drawn?.(rows);
   }
 
   /** @param {any} element @param {Row} row @param {number} index */
   #place(element, row, index) {
-    element.style.top = `${index * ROW_PX}px`;
+    element.style.top = `${this.#topOf(index)}px`;
+    element.style.left = `${(index % this.#across) * this.#linePx}px`;
     element.id = `row-${index}`;
     element.setAttribute("aria-rowindex", index + 2);
     element.setAttribute("aria-selected", this.chosen.has(row.key));
@@ -229,10 +322,18 @@ class List {
   #element(row) {
     const cell = (/** @type {string} */ name, /** @type {any[]} */ ...parts) => h("div", { role: "gridcell", class: name }, ...parts);
     const icon = row.kind === "folder" ? h("i", { class: "icon folder", role: "img", "aria-label": "Folder" }) : h("i", { class: `icon ${row.type?.split("/")[0] ?? ""}` });
-    return h("div", { role: "row", class: "row", onclick: (/** @type {any} */ event) => this.#click(event, row) },
+    const ondragstart = (/** @type {DragEvent} */ event) => {
+      if (!this.chosen.has(row.key)) this.#choose(this.shown.indexOf(row), {});
+      event.dataTransfer?.setData(DRAGGED, "");
+    };
+    const how = { onclick: (/** @type {any} */ event) => this.#click(event, row), draggable: this.view.dropInto && "true", ondragstart };
+    const element = h("div", { role: "row", class: "row", ...how },
       cell("box", h("label", {}, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` }))),
-      cell("order", icon, h("button", { class: "name", tabindex: -1, title: row.name }, row.name)),
-      cell("detail", row.detail), cell("when", ...timeParts(row.when)), cell("size", row.kind === "file" && sizeText(row.size)));
+      cell("order", h("span", { class: "face" }, icon, row.picture && pictureOf(row.picture)), h("button", { class: "name", tabindex: -1, title: row.name }, row.name),
+        h("span", { class: "mark" }, row.mark), row.snippet && h("span", { class: "snippet" }, ...marked(row.snippet))),
+      cell("detail", row.detail), cell("when", ...timeParts(row.when)), cell("size", sizeOf(row)));
+    if (this.view.dropInto && row.kind === "folder") this.takeDrops(element, row.item.file_id);
+    return element;
   }
 
   /** @param {any} event @param {Row} row */
@@ -241,7 +342,7 @@ class List {
     if (target.matches("label") || !this.rows.has(row.key)) return; // a label passes the click to its box
     const toggles = target.matches("input") || event.ctrlKey || event.metaKey;
     this.#grid.focus();
-    const opens = !toggles && !shiftKey && (target.matches(".name") ? event.detail < 2 : event.detail === 2);
+    const opens = !toggles && !shiftKey && (target.closest(this.#hasTiles ? ".order" : ".name") ? event.detail < 2 : event.detail === 2);
     if (!opens) return this.#choose(this.shown.indexOf(row), { toggles, spans: shiftKey });
     this.#at = this.shown.indexOf(row);
     return this.view.open(row.item);
@@ -255,8 +356,8 @@ class List {
     const keys = range.map((row) => row.key).filter((key) => this.rows.has(key));
     if (toggles) for (const key of keys) (!spans && this.chosen.delete(key)) || this.chosen.add(key);
     else if (!onlyMoves) this.chosen = new Set(keys);
-    const top = this.#at * ROW_PX;
-    this.#grid.scrollTop = Math.min(top, Math.max(this.#grid.scrollTop, top + 2 * ROW_PX - this.#grid.clientHeight));
+    const top = this.#topOf(this.#at);
+    this.#grid.scrollTop = Math.min(top, Math.max(this.#grid.scrollTop, top + ROW_PX + this.#linePx - this.#grid.clientHeight));
     this.#selected();
   }
 
@@ -276,9 +377,10 @@ class List {
 
   /** @param {string} key @param {boolean} control @param {boolean} spans @returns {(() => any)|undefined} */
   #meaning(key, control, spans) {
-    const page = Math.floor(this.#grid.clientHeight / ROW_PX) - 1;
+    const page = Math.max(1, Math.floor(this.#grid.clientHeight / this.#linePx) - 1) * this.#across;
     const down = this.chosen.size || this.#at || control ? 1 : 0; // the first press selects the first row
-    const step = { ArrowDown: down, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[key];
+    const sideways = this.#hasTiles ? { ArrowRight: down, ArrowLeft: -1 } : {};
+    const step = { ...sideways, ArrowDown: down * this.#across, ArrowUp: -this.#across, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[key];
     if (step !== undefined) return () => this.#choose(this.#at + step, { spans, onlyMoves: control });
     if (key === " ") return () => this.#choose(this.#at, { toggles: true });
     if (key === "Enter") return () => this.shown[this.#at] && this.view.open(this.shown[this.#at].item);
@@ -293,6 +395,7 @@ export const list = new List();
 export function showCrumbs(steps) {
   const last = steps[steps.length - 1].text;
   fill(byId("crumbs"), steps.slice(0, -1).map(({ text, href }) => h("a", { href }, text)), h("h1", { "aria-current": "page" }, last));
+  for (const link of byId("crumbs").querySelectorAll("a[href^='#/folder/']")) list.takeDrops(link, link.hash.split("/")[2]);
   byId("crumbs").scrollLeft = byId("crumbs").scrollWidth;
   document.title = `${printable(last)} – dfs`;
 }

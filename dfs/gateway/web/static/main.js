@@ -2,9 +2,10 @@
 
 import { get, homeId, session } from "./api.js";
 import { byId, fill, sizeText, showingErrors } from "./dom.js";
-import { here, open, showFolder, showSearch } from "./folder.js";
+import { here, open, showFolder, showOne, showSearch } from "./folder.js";
 import { showTrash } from "./history.js";
 import { list, showCrumbs } from "./list.js";
+import { watchNotices } from "./notices.js";
 import { showShares } from "./share.js";
 import { dropped, picked, upload } from "./upload.js";
 
@@ -15,7 +16,7 @@ let under;
 /** @type {(target: EventTarget, name: string, act: (event: any) => any) => void} */
 const on = (target, name, act) => target.addEventListener(name, showingErrors(act));
 
-/** Addresses: #/, #/folder/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID and #/shared. */
+/** Addresses: #/, #/folder/ID, #/file/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID and #/shared. */
 async function route() {
   visit.abort();
   const { signal } = (visit = new AbortController());
@@ -36,6 +37,7 @@ async function route() {
 /** @param {string} place @param {string} text @param {AbortSignal} signal */
 async function show(place, text, signal) {
   if (place === "shared") return showShares(signal, open);
+  if (place === "file" && under) return showOne(under, signal);
   if (place === "trash") return showTrash(under, signal);
   if (place === "search") return showSearch(under, decodeURIComponent(text ?? ""), signal);
   return showFolder(under ?? (await homeId()), signal);
@@ -48,14 +50,14 @@ function clear(place) {
   links[2].href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
   for (const box of document.querySelectorAll("dialog")) if (box.matches(".viewer")) box.close();
   fill(byId("narrow"));
-  byId("search").q.placeholder = ["shared", "trash"].includes(place) ? "Search your files" : "Search below this folder";
+  byId("search").q.placeholder = !under || under === session.me.home_folder_id ? "Search your files" : "Search below this folder";
   if (place !== "search") byId("search").reset();
   list.begin({ columns: ["Name", "Owner", "Modified", "Size"], empty: "", open() {}, actions: () => [] });
 }
 
 /** @param {KeyboardEvent & {target: Element}} event */
 function shortcut(event) {
-  if (event.target.closest("dialog, select, input:not([type=checkbox])")) return;
+  if (event.target.closest("dialog, .menu, select, input:not([type=checkbox])")) return;
   if (event.key === "/") (event.preventDefault(), byId("filter").focus());
   if (event.key === "Backspace") /** @type {any} */ (byId("crumbs").querySelector("a:last-of-type"))?.click();
   if (event.key === "z" && (event.ctrlKey || event.metaKey)) [...byId("notes").querySelectorAll(".undo")].at(-1)?.click();
@@ -88,10 +90,12 @@ async function start() {
   const me = (session.me = await get("/me"));
   byId("account").textContent = me.name;
   byId("account").ariaLabel = `Account of ${me.name}`;
+  byId("admin").hidden = me.role !== "admin";
+  watchNotices(byId("bell"));
   if (me.space.total) byId("space").textContent = `${sizeText(me.space.free)} free`;
   on(byId("search"), "submit", (event) => {
     event.preventDefault();
-    location.hash = `#/search/${under ?? "all"}/${encodeURIComponent(event.target.q.value)}`;
+    location.hash = `#/search/${(under !== session.me.home_folder_id && under) || "all"}/${encodeURIComponent(event.target.q.value)}`;
   });
   on(byId("filter"), "keydown", (event) => ["Enter", "ArrowDown"].includes(event.key) && byId("list").focus());
   on(document, "keydown", shortcut);

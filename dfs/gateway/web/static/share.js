@@ -1,16 +1,38 @@
 // Sharing: the dialog of one file, and the view of all shares.
 
 import { API, call, get, query, session } from "./api.js";
-import { button, byId, closer, dialog, fill, footer, h, save, showingErrors, timeText } from "./dom.js";
+import { button, byId, closer, counted, dialog, fill, footer, h, save, showingErrors, sizeText, timeText } from "./dom.js";
 import { list, showCrumbs } from "./list.js";
 import { upload } from "./upload.js";
 import { saveFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{share_id: string, file: Entry, maker: string, user: string|null, group: string|null, is_link: boolean,
- *   url: string|null, has_password: boolean, permission: string, expires_at: string|null, message: string}} Share */
+ *   url: string|null, has_password: boolean, permission: string, expires_at: string|null, message: string,
+ *   uploads?: {files: number, bytes: number, max_files: number, max_bytes: number}}} Share */
 
 const GROUP = "group:";
+const MARKS_MS = 30000; // for which the marks of shared files are taken to be right
+const GB = 1e9;
+
+const marks = { byId: /** @type {Map<string, string>} */ (new Map()), readAt: -Infinity, show: () => {} };
+
+/** Return the word with which the list marks a shared file. @type {(file: Entry) => string|undefined} */
+export const markOf = (file) => marks.byId.get(file.file_id);
+
+async function readMarks() {
+  marks.readAt = performance.now();
+  const { given, by_others = [], teams = [] } = await get("/shares");
+  const shares = [...given, ...by_others].sort((a, b) => a.is_link - b.is_link);
+  marks.byId = new Map([...teams.map((/** @type {Entry} */ team) => [team.file_id, "Team"]), ...shares.map((share) => [share.file.file_id, share.is_link ? "Link" : "Shared"])]);
+  marks.show();
+}
+
+/** Have `show` called when the marks have been read. @param {AbortSignal} signal @param {() => void} show */
+export function watchShares(signal, show) {
+  marks.show = () => signal.aborted || show();
+  if (performance.now() > marks.readAt + MARKS_MS) readMarks().catch(() => {});
+}
 
 /** @type {(share: Share) => string} */
 const receiver = (share) => (share.is_link ? `Anyone with the link${share.has_password ? " and its password" : ""}` : share.user ?? `Group ${share.group}`);
@@ -33,35 +55,71 @@ function whoField() {
   return [input, options];
 }
 
-/** Return a new link, which the server returns only once. Behind a proxy the page knows the address better. @param {string} url */
-function newLink(url) {
-  const input = h("input", { readonly: true, value: (session.me.public_url ?? location.origin) + url.slice(url.lastIndexOf("/s/")), "aria-label": "Link", onfocus: () => input.select() });
+/** Return a link with its button. Behind a proxy the page knows the address better. @param {string} url */
+function linkField(url) {
+  const value = (session.me.public_url ?? location.origin) + url.slice(url.lastIndexOf("/s/"));
+  const input = h("input", { readonly: true, value, "aria-label": "Link", onfocus: () => input.select() });
   const copy = button("Copy link", async () => {
     input.select();
     await navigator.clipboard?.writeText(input.value);
     if (navigator.clipboard) copy.textContent = "Copied";
   });
-  return [h("div", { class: "line" }, input, copy), h("small", { class: "quiet" }, "Copy the link now. It is not shown again. A link allows no changes.")];
+  return h("div", { class: "line" }, input, copy);
+}
+
+/** @type {(file: Entry, chosen?: string) => HTMLSelectElement} */
+const permissionField = (file, chosen = "view") => h("select", {},
+  ["View", "Comment", file.may.includes("write") && "Edit"].map((text) => text && h("option", { value: text.toLowerCase(), selected: text.toLowerCase() === chosen }, text)));
+
+/** @type {(input: HTMLInputElement) => string|null} */
+const endOfDay = (input) => (input.value ? new Date(`${input.value}T23:59:59`).toISOString() : null);
+
+/** @type {(share: Share) => string} */
+function terms({ permission, expires_at, uploads }) {
+  const arrived = uploads ? `, has taken ${counted(uploads.files, "file")} and ${sizeText(uploads.bytes)} of ${sizeText(uploads.max_bytes)}` : "";
+  return `may ${permission}${expires_at ? ` until ${timeText(expires_at)}` : ""}${arrived}`;
+}
+
+/** Only what the user has touched is sent. @param {Share} share @param {() => Promise<void>} done */
+function change(share, done) {
+  const permission = permissionField(share.file, share.permission);
+  const lastDay = h("input", { type: "date", value: share.expires_at && new Date(share.expires_at).toLocaleDateString("sv") });
+  const [password, dropping] = [h("input", { type: "password", autocomplete: "new-password" }), h("input", { type: "checkbox" })];
+  const [files, size] = [share.uploads?.max_files, (share.uploads?.max_bytes ?? 0) / GB].map((value, at) => h("input", { type: "number", value, min: at ? 0.001 : 1, step: at ? "any" : 1, required: true }));
+  const onsubmit = async (/** @type {Event} */ event) => {
+    event.preventDefault();
+    await call("PATCH", `/shares/${share.share_id}`, {
+      permission: share.is_link ? undefined : permission.value,
+      expires_at: lastDay.value === lastDay.defaultValue ? undefined : endOfDay(lastDay),
+      password: dropping.checked ? null : password.value || undefined,
+      ...(share.uploads && { max_files: +files.value, max_bytes: Math.round(size.value * GB) }),
+    });
+    box.close();
+    await done();
+  };
+  const box = dialog(receiver(share), h("form", { onsubmit }, !share.is_link && field("Permission", permission), field("Last day (optional)", lastDay),
+    share.is_link && field("New password (optional)", password), share.has_password && h("label", {}, dropping, " Remove the password"),
+    share.uploads && h("div", { class: "line fields" }, field("Files at most", files), field("GB at most", size)),
+    footer(closer(), h("button", { class: "primary" }, "Save"))));
 }
 
 /** @param {Entry} file */
 export async function showShare(file) {
-  const [who, suggestions] = whoField();
-  const permission = h("select", {}, h("option", { value: "view" }, "View"), file.may.includes("write") && h("option", { value: "edit" }, "Edit"));
+  const [[who, suggestions], permission] = [whoField(), permissionField(file)];
   const [lastDay, password] = [h("input", { type: "date" }), h("input", { type: "password", autocomplete: "new-password" })];
-  const message = h("input", { autocomplete: "off" });
-  const [link, given] = [h("div"), h("ul", { class: "entries", "aria-label": "Shared with" })];
+  const [message, given] = [h("input", { autocomplete: "off" }), h("ul", { class: "entries", "aria-label": "Shared with" })];
   const stop = async (/** @type {Share} */ share, /** @type {Element} */ line) => {
     await end(share, share.file.file_id === file.file_id ? undefined : file.file_id);
-    if (share.is_link) fill(link);
     line.remove(); // a file that was saved meanwhile has another id, so the shares are not read again
     who.focus();
   };
   const line = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => {
-    const until = share.expires_at ? ` until ${timeText(share.expires_at)}` : "";
     const by = isMine ? "" : `, shared by ${share.maker}${share.file.file_id === file.file_id ? "" : ` with the folder “${share.file.file_name}”`}`;
-    return h("li", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, `may ${share.permission}${until}${by}`)),
-      button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.parentElement)));
+    return h("li", { "data-id": share.share_id },
+      h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), by, share.message && ` · ${share.message}`)),
+        isMine && button("Change", () => change(share, async () => (await refresh(), who.focus()))),
+        button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.closest("li")))),
+      share.url && linkField(share.url));
   };
   const refresh = async () => {
     const shares = await get(`/shares?file_id=${file.file_id}`);
@@ -69,10 +127,9 @@ export async function showShare(file) {
   };
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
-    const expires_at = lastDay.value ? new Date(`${lastDay.value}T23:59:59`).toISOString() : undefined;
-    const { shares } = await call("POST", `/files/${file.file_id}/share`, { permission: permission.value, ...to, expires_at, message: message.value });
-    if (shares[0]?.url) fill(link, newLink(shares[0].url)).querySelector("input")?.focus();
+    const { shares } = await call("POST", `/files/${file.file_id}/share`, { permission: permission.value, ...to, expires_at: endOfDay(lastDay), message: message.value });
     await refresh();
+    given.querySelector(`[data-id="${shares[0].share_id}"] input`)?.focus();
   };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -80,13 +137,17 @@ export async function showShare(file) {
     await give(name.startsWith(GROUP) ? { groups: [name.slice(GROUP.length)] } : { users: [name] });
     who.value = "";
   };
-  const makeLink = (/** @type {Event} */ event) => (event.preventDefault(), give({ permission: "view", link: password.value ? { password: password.value } : true }));
+  const makeLink = (/** @type {any} */ event) =>
+    (event.preventDefault(), give({ permission: event.submitter?.value || "view", link: password.value ? { password: password.value } : true }));
+  const takesUploads = file.kind === "folder" && file.may.includes("write");
   const box = dialog(`Share “${file.file_name}”`,
     h("div", { class: "line fields" }, field("Permission", permission), field("Last day (optional)", lastDay)),
     h("div", { class: "line fields" }, field("Message (optional)", message)),
     h("form", { class: "line fields", onsubmit }, field("Person or group", who), suggestions, h("button", { class: "primary" }, "Share")),
-    h("form", { class: "line fields", onsubmit: makeLink }, field("Link password (optional)", password), h("button", {}, "Create link")),
-    link, given, footer(closer("Close")));
+    h("form", { class: "line fields links", onsubmit: makeLink }, field("Link password (optional)", password), h("button", {}, "Create link"),
+      takesUploads && h("button", { value: "upload", title: "Others can send files into this folder, and see nothing of it" }, "Request files")),
+    given, footer(closer("Close")));
+  box.addEventListener("close", () => readMarks().catch(() => {}));
   who.focus();
   await refresh();
 }
@@ -109,8 +170,10 @@ export async function showShares(signal, open) {
     detail: `${isMine ? `To: ${receiver(share)}${share.maker === session.me.name ? "" : `, by ${share.maker}`}` : `From: ${share.maker}`} (${share.permission})${share.message ? `: ${share.message}` : ""}`, item: { ...share, isMine },
   });
   const reload = async () => {
-    const { given, received, by_others = [] } = await get("/shares", signal);
-    list.set([...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...[...given, ...by_others].map((/** @type {Share} */ share) => rowOf(share, true))]);
+    const { given, received, by_others = [], teams = [] } = await get("/shares", signal);
+    const teamRow = (/** @type {Entry} */ file) => ({ ...rowOf(/** @type {any} */ ({ share_id: file.file_id, file }), false), detail: "Team folder" });
+    marks.readAt = -Infinity;
+    list.set([...teams.map(teamRow), ...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...[...given, ...by_others].map((/** @type {Share} */ share) => rowOf(share, true))]);
   };
   const endAll = async (/** @type {Share[]} */ shares) => {
     for (const share of shares) await end(share);
@@ -120,6 +183,8 @@ export async function showShares(signal, open) {
   const actions = (shares) => [
     shares.length === 1 && { label: "Download", run: () => (shares[0].file.kind === "file" ? saveFile : save)(`${API}/files/${shares[0].file.file_id}/download`) },
     shares.length === 1 && !shares[0].isMine && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
+    shares.length === 1 && shares[0].isMine && shares[0].maker === session.me.name && { label: "Change", run: () => change(shares[0], reload) },
+    shares.length === 1 && shares[0].isMine && shares[0].file.may.includes("share") && { label: "Share", run: () => showShare(shares[0].file) },
     shares.length && shares.every((share) => share.isMine) && { label: "Stop sharing", run: () => endAll(shares) },
   ].filter(Boolean);
   showCrumbs([{ text: "Shared" }]);

@@ -1,6 +1,6 @@
 // Uploads: what was dropped or picked, its folders, its pieces, and going on after a break.
 
-import { API, Refusal, call, childrenFrom, get, parsed, query, session, sleep, subfolders } from "./api.js";
+import { API, BASE, Refusal, call, childrenFrom, get, parsed, query, session, sleep, subfolders } from "./api.js";
 import { Note, askConflict, button, counted, failures, h, printable, sizeText } from "./dom.js";
 import { list } from "./list.js";
 
@@ -108,7 +108,7 @@ class Batch {
   #trouble = 0; // the status that is waited out, plus one
   #text = h("span", { "aria-live": "off" });
   #bar = h("progress", { "aria-label": "Upload progress", value: 0 });
-  #login = h("a", { href: "/login", target: "_blank", hidden: true }, "Log in again");
+  #login = h("a", { href: `${BASE}/login`, target: "_blank", hidden: true }, "Log in again");
   #pause = button("Pause", () => this.#become(this.#state === "paused" ? "running" : "paused"));
   #note = new Note().show(this.#text, this.#login, this.#pause, button("Cancel", () => this.#become("cancelled")), this.#bar);
 

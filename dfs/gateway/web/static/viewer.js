@@ -1,11 +1,19 @@
-// Shows one file over the list: a picture, a PDF, sound, video, Markdown or text.
+// Shows one file over the list: a picture, a PDF, sound, video, an office file, Markdown or text.
 
 import { API, Refusal, get } from "./api.js";
+import { showComments } from "./comments.js";
 import { button, closer, dialog, fill, h, printable, save, sizeText } from "./dom.js";
+import { showEditor } from "./editor.js";
+import { hasThumbnail, thumbnail } from "./pictures.js";
+import { onSwipe } from "./swipe.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
 const TEXT_BYTES = 512 << 10;
+const EDITED_BYTES = 1 << 20;
+const ORIGINAL_BYTES = 300e3; // a larger picture is shown by a preview
+const DOCUMENTS = /\.(doc[xm]|xls[xm]|ppt[xm]|ppsx|od[tspg]|eml)$/i;
+const TEXTS = /^[^.]*$|\.(txt|md|markdown|rst|org|tex|csv|tsv|log|json|ya?ml|toml|ini|conf|cfg|xml|html?|css|js|ts|py|sh|c|h|cpp|rs|go|java|sql)$/i;
 const PLAIN_PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp|svg\+xml)$/;
 const TAGS = new Set("p h1 h2 h3 h4 h5 h6 ul ol li blockquote pre code em strong s del a hr br table thead tbody tr th td".split(" "));
 
@@ -19,6 +27,16 @@ addEventListener("popstate", () => {
   else if (left === location.href && !viewerEntry()) history.back(); // the viewer was closed before, so this step has changed nothing
   left = viewerEntry();
 });
+
+/** @type {(file: Entry) => boolean} */
+export const isEditable = (file) =>
+  file.kind === "file" && file.may.includes("write") && file.size <= EDITED_BYTES && (file.type.startsWith("text/") || TEXTS.test(file.file_name));
+
+/** Return the address by which a picture is shown. An animation needs its original. @param {Entry} file */
+function pictureSource(file) {
+  const isOriginal = PLAIN_PICTURES.test(file.type) && (file.size <= ORIGINAL_BYTES || file.type === "image/gif" || !hasThumbnail(file));
+  return isOriginal ? `${API}/files/${file.file_id}/download?inline` : thumbnail(file, Math.max(innerWidth, innerHeight) * devicePixelRatio > 1280 ? 2048 : 1280);
+}
 
 /** Download a file. The browser would not show why the server refuses it. @param {string} href */
 export async function saveFile(href) {
@@ -36,14 +54,19 @@ export function showFile(file, neighbours) {
     file = next;
     box.ariaLabel = box.children[0].textContent = printable(next.file_name);
     link.href = `${API}/files/${next.file_id}/download`;
+    edit.hidden = !isEditable(next);
     fill(stage);
     const content = await contentOf(next).catch((error) => h("p", { class: "error" }, error.message));
     if (file === next) fill(stage, content);
+    const following = hasMore && neighbours[(at + 1) % neighbours.length];
+    if (following && hasThumbnail(following)) content.addEventListener("load", () => h("img", { src: pictureSource(following) }));
   };
+  const edit = button("Edit", () => (box.close(), showEditor(file)));
   const hasMore = at >= 0 && neighbours.length > 1;
   const step = (/** @type {number} */ by) => hasMore && show(neighbours[(at = (at + by + neighbours.length) % neighbours.length)]);
   const arrows = hasMore ? [button("‹", () => step(-1), { "aria-label": "Previous" }), button("›", () => step(1), { "aria-label": "Next" })] : [];
-  const box = dialog(file.file_name, h("div", { class: "line" }, arrows, link, closer("Close")), stage);
+  const box = dialog(file.file_name, h("div", { class: "line" }, arrows, edit, button("Comments", () => showComments(file)), link, closer("Close")), stage);
+  onSwipe(stage, step);
   box.classList.add("viewer");
   if (!viewerEntry()) history.pushState({ viewer: true }, "");
   left = viewerEntry();
@@ -60,10 +83,14 @@ async function contentOf(file) {
   const onerror = (/** @type {any} */ event) => event.target.replaceWith(noPreview(file));
   if (file.kind !== "file") return noPreview(file);
   if (family === "image" || /\.hei[cf]$/i.test(file.file_name)) {
-    return h("img", { alt: file.file_name, onerror, src: PLAIN_PICTURES.test(file.type) ? src : `${API}${path}/thumbnail?size=2048` });
+    return h("img", { alt: file.file_name, onerror, src: pictureSource(file) });
   }
   if (family === "audio" || family === "video") return h(family, { src, controls: true, onerror });
   if (file.type === "application/pdf") return h("iframe", { src, title: file.file_name });
+  if (DOCUMENTS.test(file.file_name)) {
+    const { nodes } = await get(`${path}/document`);
+    return h("article", { class: "document" }, h("p", { class: "quiet" }, "This is the text, without layout and pictures."), nodes.map(built));
+  }
   const tree = file.type === "text/markdown" && (await get(`${path}/markdown`).catch(() => null));
   return tree ? h("article", {}, tree.nodes.map(built)) : textOf(file, src);
 }

@@ -11,7 +11,7 @@ import hashlib
 import stat
 from collections.abc import AsyncIterator
 
-from dfs.client import OpenFile
+from dfs.client import OpenFile, origin
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading
@@ -60,6 +60,7 @@ async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, by
         raise os_failure(errno.ESTALE)
     node.caller_for(READ)
     client, found = scope.root.client, node.attributes
+    origin.note_read(found.inode)
     cached = client.known_contents(found.inode, found.data_version)
     row = client.shared.leases.held.record(found.inode)
     if cached is not None and row and not row.xattr_names_bytes:  # so S3 has not encrypted it

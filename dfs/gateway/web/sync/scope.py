@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from dfs.client import OpenFile
+from dfs.client import OpenFile, origin
 from dfs.errors import Code, Failure, os_failure
 from dfs.files import encrypted
 from dfs.files.user_files import stamp_of
@@ -134,6 +134,7 @@ class Scope:
         """A context with the open file. Raises ESTALE at its end if that was written to."""
         files = self.call.files(node.caller_for(READ))
         file = await files.open(node.inode)
+        origin.note_read(node.inode)
         try:
             if await encrypted.record_if_encrypted(files, node.attributes, file):
                 raise encrypted.EncryptedError

@@ -1,0 +1,58 @@
+"""Sends a gateway's events to the leader, before their request is answered.
+
+Strangers can cause refusals without end, and would fill the queue. So only `REFUSALS_PER_S` of them
+are sent, and the next one says how many were left out.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from dfs.client import Client
+from dfs.client.origin import Origin
+from dfs.errors import Failure
+from dfs.messages.audit import EVENTS_MAX, Event, RecordEvents
+
+log = logging.getLogger(__name__)
+
+REFUSALS_PER_S = 20
+REFUSALS = ("refused", "login-failed")
+
+
+class EventSender:
+    """The events of one gateway, which records name as `via`."""
+
+    def __init__(self, client: Client, via: str) -> None:
+        self._client, self._env, self._via = client, client.shared.env, via
+        self._second = self._refusals = self._left_out = 0
+
+    def origin_of(self, address: str) -> Origin | None:
+        """Return the origin for a request; None while the trail is off."""
+        audits = self._client.shared.sessions.audits
+        return Origin(address, audits > 1) if audits else None
+
+    async def send(self, origin: Origin) -> None:
+        """Send what a request has noted. If that fails, the log has it."""
+        events = list[Event]()
+        for action, inode, name, detail in origin.events:
+            if action in REFUSALS and not self._admits_refusal():
+                continue
+            if action in REFUSALS and self._left_out:
+                detail, self._left_out = f"{detail}; {self._left_out} more are not recorded", 0
+            events.append(Event(origin.uid, action, origin.address, inode, name, detail))
+        for start in range(0, len(events), EVENTS_MAX):
+            some = tuple(events[start : start + EVENTS_MAX])
+            try:
+                await self._client.cluster_call(
+                    RecordEvents(self._env.random.token(8), self._via, some)
+                )
+            except Failure as failure:
+                text = "%s: the audit trail may lack %r: %s"
+                log.warning(text, self._env.name, some, failure.message)
+
+    def _admits_refusal(self) -> bool:
+        if (second := int(self._env.clock.monotonic())) != self._second:
+            self._second, self._refusals = second, 0
+        self._refusals += 1
+        self._left_out += self._refusals > REFUSALS_PER_S
+        return self._refusals <= REFUSALS_PER_S

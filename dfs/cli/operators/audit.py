@@ -1,0 +1,193 @@
+"""`dfs audit`: turns the audit trail on and off, asks it questions, and verifies it."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import posixpath
+import stat
+from contextlib import aclosing
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+from msgspec.structs import asdict, replace
+
+from dfs.audit import reading
+from dfs.audit.records import ACTIONS, Record, path_text
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.files.restore import time_ns
+from dfs.cli.operators.accounts import registry_of
+from dfs.cli.paths import in_cluster
+from dfs.cli.target import CommandSession, in_session
+from dfs.errors import os_failure, printable
+from dfs.gateway.accounts.accounts import Names
+from dfs.gateway.common.ancestors import AncestryFinder
+from dfs.messages.audit import AuditSettings, AuditStatus
+
+HEARD_S = 1.5  # until clients have heard of a change, with their heartbeats
+_json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+
+
+class _Group(click.Group):
+    """Without a subcommand, records are shown."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_meant = bool(args) and (not args[0].startswith("-") or args[0] == "--help")
+        return super().parse_args(ctx, args if is_meant else ["show", *args])
+
+
+@click.group("audit", cls=_Group)
+def command() -> None:
+    """Who did what to which path, when and from where: dfs audit --user NAME --since 2d."""
+
+
+async def _status(session: CommandSession) -> AuditStatus:
+    if session.caller.uid not in (0, (await session.tree.find(b"/")).uid):
+        raise click.UsageError("Only root and the owner of / use the audit trail: use sudo.")
+    return await reading.status_of(session.client)
+
+
+async def _uid_of(session: CommandSession, name: str) -> int:
+    if name.isascii() and name.isdecimal():
+        return int(name)
+    accounts = registry_of(session).accounts
+    known = await accounts.by_name(name) or (accounts.machine and await accounts.machine.user(name))
+    if not known:
+        raise click.UsageError(f"Nobody is called {name!r}: for a deleted account give its uid.")
+    return known.uid
+
+
+@command.command("show")
+@in_session
+@click.option("--user", metavar="NAME", help="Only what this person has done; also a uid.")
+@click.option("--path", help="Only at or below this path.")
+@click.option(
+    "--action",
+    "actions",
+    multiple=True,
+    type=click.Choice(ACTIONS),
+    metavar="ACTION",
+    help="Only these, such as delete.",
+)
+@click.option("--since", "since_ns", metavar="TIME", callback=time_ns, help="2d, 14:30, a date.")
+@click.option("--until", "until_ns", metavar="TIME", callback=time_ns, help="The same.")
+@click.option("--follow", is_flag=True, help="Go on with new records, until Ctrl-C.")
+@click.option("--json", "as_json", is_flag=True, help="A line of JSON for each record.")
+@click.option("--csv", "as_csv", is_flag=True, help="For a spreadsheet.")
+async def show_command(session: CommandSession, /, **given: Any) -> None:
+    """Print records, the oldest first."""
+    if not (await _status(session)).settings.is_on:
+        output.remark("the audit trail is off: `dfs audit on` begins it")
+    path = (
+        posixpath.normpath(await in_cluster(session, given["path"], "any"))
+        if given["path"]
+        else b""
+    )
+    uid = None if given["user"] is None else await _uid_of(session, given["user"])
+    times = given["since_ns"] or 0, given["until_ns"] or 2**63
+    question = reading.Question(uid, path_text(path), given["actions"], *times)
+    names = Names(registry_of(session).accounts)
+    output.lines([reading.CSV_HEAD] * given["as_csv"])
+    async for page in reading.oldest_first(session.client, question, follows=given["follow"]):
+        show = reading.as_csv if given["as_csv"] else _as_json if given["as_json"] else _as_text
+        output.lines([show(one, await names.of(one.uid)) for one in page])
+
+
+def _as_json(one: Record, user: str) -> str:
+    time = datetime.fromtimestamp(one.time_ns / 1e9, UTC).isoformat()
+    return json.dumps({"time": time, "user": user} | asdict(one))
+
+
+def _as_text(one: Record, user: str) -> str:
+    parts = one.path, one.to and f"-> {one.to}", one.detail and f"({one.detail})"
+    what, where = " ".join(filter(None, parts)), one.address or one.via
+    return printable(f"{output.timestamp(one.time_ns)}  {user:10} {one.action:8} {what}  [{where}]")
+
+
+@command.command("on")
+@in_session
+@click.argument("directories", metavar="[DIR]...", nargs=-1)
+@click.option("--reads/--no-reads", default=None, help="Also downloads through gateways.")
+@click.option("--keep", type=click.IntRange(1, 36_500), metavar="DAYS", help="At first 365.")
+async def on_command(
+    session: CommandSession, directories: tuple[str, ...], reads: bool | None, keep: int | None
+) -> None:
+    """Record changes: everywhere, or in these directories besides those that are audited."""
+    old, folders = (await _status(session)).settings, list[int]()
+    for text in directories:
+        found = await session.tree.find(await in_cluster(session, text))
+        if not stat.S_ISDIR(found.mode):
+            raise os_failure(errno.ENOTDIR, text)
+        folders.append(found.inode)
+    if folders and old.is_on and not old.folders:
+        output.remark("everything is audited already: `dfs audit off` first, to narrow that down")
+        folders = []
+    is_only_option = old.is_on and not directories and (reads, keep) != (None, None)
+    kept = old.folders if old.is_on and (folders or is_only_option) else ()
+    reads = old.reads if reads is None else reads
+    new = AuditSettings(True, tuple(dict.fromkeys((*kept, *folders))), reads, keep or old.keep_days)
+    status = await session.client.cluster_call(new, may_last=True)
+    await session.env.clock.sleep(HEARD_S)
+    await _print(session, status, as_json=False)
+
+
+@command.command("off")
+@in_session
+async def off_command(session: CommandSession) -> None:
+    """Record nothing more. The records stay for their time."""
+    settings = (await _status(session)).settings
+    await session.client.cluster_call(replace(settings, is_on=False, folders=()))
+
+
+@command.command("status")
+@in_session
+@_json_option
+async def status_command(session: CommandSession, as_json: bool) -> None:
+    """Show what is recorded, and for how long."""
+    await _print(session, await _status(session), as_json=as_json)
+
+
+async def _print(session: CommandSession, status: AuditStatus, *, as_json: bool) -> None:
+    settings, finder, paths = status.settings, AncestryFinder(session.client), list[str]()
+    for inode in settings.folders:
+        async with aclosing(finder.to(inode)) as ancestries:
+            if steps := await anext(ancestries, ()):
+                paths.append(os.fsdecode(b"/" + b"/".join(step.name for step in steps[1:])))
+    where = (
+        printable(", ".join(paths)) or "removed directories" if settings.folders else "all files"
+    )
+    what = "changes and reads" if settings.reads else "changes"
+    lines = [
+        f"the audit trail records {what} of {where}" if settings.is_on else "the audit trail is off"
+    ]
+    count = output.counted(status.last - status.expired, "record")
+    lines += [f"it has {count}, and keeps them for {settings.keep_days} days"] * bool(status.trail)
+    lines += [f"records cannot be moved into files: {status.problem}"] * bool(status.problem)
+    figures = {"records": status.last - status.expired, "waiting": status.last - status.moved}
+    output.result(
+        asdict(settings) | figures | {"folders": paths, "problem": status.problem}, lines, as_json
+    )
+
+
+@command.command("verify")
+@in_session
+@click.option("--hash", "known", help="One that it has printed before: it must still be there.")
+@_json_option
+async def verify_command(session: CommandSession, known: str | None, as_json: bool) -> int:
+    """Find gaps and edits, and print the last hash. Exit code 1 for a problem.
+
+    Root can rewrite the whole chain. Keep the hash elsewhere, and give it to --hash next time.
+    """
+    await _status(session)
+    verdict = await reading.verify(session.client)
+    if known is not None and known.strip().lower() not in verdict.digests:
+        verdict.problems.append("no file has that hash: the trail was rewritten, or it has expired")
+    files = output.counted(len(verdict.digests), "file")
+    summary = f"{output.counted(verdict.records, 'record')} in {files}"
+    lines = [*verdict.problems, f"{summary}; the last hash is {verdict.last or 'none yet'}"]
+    value = {"records": verdict.records, "problems": verdict.problems, "hash": verdict.last}
+    output.result(value, lines, as_json)
+    return Exit.FAILURE if verdict.problems else Exit.OK

@@ -1,0 +1,68 @@
+"""For whom a gateway works just now, while the audit trail is on.
+
+A gateway acts as root or as a share's maker, too. So the `Origin` of the running task is added to
+its operations. It also collects the request's events, which `dfs.audit.events` sends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from dfs.messages.audit import NOBODY
+from dfs.rpc.codec import Message
+
+M = TypeVar("M", bound=Message)
+NOTED_MAX = 10_000  # events of one request
+
+
+@dataclass(slots=True)
+class Origin:
+    """A person and an address. `events` have action, inode, name and detail."""
+
+    address: str
+    notes_reads: bool
+    uid: int = NOBODY
+    events: dict[tuple[str, int, bytes, str], None] = field(default_factory=dict)
+
+
+_current: ContextVar[Origin | None] = ContextVar("origin", default=None)
+
+
+@contextmanager
+def working_for(origin: Origin | None) -> Iterator[None]:
+    """A context in which that is the origin of this task, and of those that it starts."""
+    token = _current.set(origin)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def identify(uid: int) -> None:
+    """Note who the person is."""
+    if (origin := _current.get()) is not None:
+        origin.uid = uid
+
+
+def note(action: str, inode: int = 0, name: bytes = b"", detail: str = "") -> None:
+    """Have the trail record something that is no change of a file."""
+    if (origin := _current.get()) is not None and len(origin.events) < NOTED_MAX:
+        origin.events[action, inode, name, detail] = None
+
+
+def note_read(inode: int, detail: str = "") -> None:
+    if (origin := _current.get()) is not None and origin.notes_reads:
+        note("read", inode, b"", detail)
+
+
+def stamped(message: M) -> M:
+    """Return a message whose `caller` has the origin."""
+    if (origin := _current.get()) is None or (caller := getattr(message, "caller", None)) is None:
+        return message
+    return replace(message, caller=replace(caller, origin=(origin.uid, origin.address)))

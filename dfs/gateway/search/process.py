@@ -1,0 +1,69 @@
+"""The search process: a client of the cluster, an indexer, and a server for questions."""
+
+from __future__ import annotations
+
+import logging
+import os
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+
+from dfs import config
+from dfs.client import open_client
+from dfs.client.masters.direct_queries import endpoint_of
+from dfs.errors import Code, Failure
+from dfs.gateway.search.engine import Engine
+from dfs.gateway.search.service import Service
+from dfs.metrics.monitor import Monitor
+from dfs.rpc import serve
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """The options of `dfs search run`. Others connect to `advertise`, or else to `listen`."""
+
+    engine: Engine
+    listen: str
+    advertise: str = ""
+    metrics_listen: str = ""
+
+
+async def run(
+    env: Env,
+    settings: config.Client,
+    wanted: Wanted,
+    stop: trio.Event,
+    *,
+    task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Run until `stop` is set. `task_status` gets the address. Raises Failure."""
+    description = f"search, pid {os.getpid()}"
+    async with (
+        open_client(env, settings, description, sync=False) as client,
+        trio.open_nursery() as nursery,
+    ):
+        service = Service(client, wanted.engine)
+        try:
+            await service.indexer.open()
+        except Failure as failure:
+            if failure.code in (Code.CONFIG, Code.DISK):  # others may pass, and are reported
+                raise
+        monitor = Monitor(env, wanted.metrics_listen, settings.metrics, (service,), lambda: ())
+        await nursery.start(monitor.run)
+        try:
+            listening = partial(
+                serve, endpoint_of(env, settings), wanted.listen, service.handlers()
+            )
+            address: str = await nursery.start(listening)
+        except OSError as error:
+            raise Failure(Code.CONFIG, f"{error.strerror}: give another --listen") from None
+        nursery.start_soon(service.indexer.run)
+        nursery.start_soon(service.report, wanted.advertise or address)
+        log.info("%s: serving on %s, with %s", env.name, address, wanted.engine.name)
+        task_status.started(address)
+        await stop.wait()
+        nursery.cancel_scope.cancel()

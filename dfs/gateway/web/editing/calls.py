@@ -1,0 +1,239 @@
+"""The calls with which a page joins a log, sends its typing, and follows that of others.
+
+Every call needs the right to replace the file that has the name now. So viewers never get the log,
+which has deleted text. A change names the `version` on which it was made, and is transformed over
+those that have come since. Sending it again does no harm.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from dfs.client import origin
+from dfs.daemon import memory_budget
+from dfs.errors import ignoring, os_failure
+from dfs.files.content import Version
+from dfs.files.user_files import Files, stamp_of
+from dfs.gateway.common.mirror import must_be_source
+from dfs.gateway.common.rights import Finder, Node
+from dfs.gateway.web.api.files import FILE
+from dfs.gateway.web.call import API, Call, Route
+from dfs.gateway.web.editing import operations
+from dfs.gateway.web.editing.log import (
+    FOLLOWED_MAX,
+    LETTERS_MAX,
+    TEXT_MAX_BYTES,
+    Entry,
+    Head,
+    Log,
+    State,
+    Style,
+    permissions_of,
+)
+from dfs.gateway.web.editing.operations import Step
+from dfs.gateway.web.errors import RETRY, WebError, invalid
+from dfs.gateway.web.name_locks import key_of
+from dfs.gateway.web.parts import Parts
+from dfs.messages.common import Attributes
+
+LOOK_S, WAIT_S = 0.1, 20
+PRESENT_NS = 20 * 10**9  # how often a page is noted as open
+ENTRIES_MAX, HISTORY_LETTERS_MAX = 20_000, 4 << 20  # of one log; the saver ends it at half of that
+BEHIND_MAX, STEPS_MAX, ATTEMPTS = 2000, 1000, 5
+
+
+class Joined(Struct):
+    """The text of the log `edit_id`, at `version`."""
+
+    edit_id: str
+    version: int
+    text: str
+
+
+class Typed(Struct, forbid_unknown_fields=True):
+    """A change of the text at `version`. A page has a random id, and counts its changes from 1."""
+
+    version: int
+    page: Annotated[str, Meta(min_length=1, max_length=64)]
+    serial: Annotated[int, Meta(ge=1, lt=2**53)]
+    steps: Annotated[list[Step], Meta(max_length=STEPS_MAX)]
+
+
+class Changed(Struct):
+    """A change, and the page that has made it; "" for one from elsewhere."""
+
+    steps: list[Step]
+    page: str
+
+
+class News(Struct):
+    """The changes up to `version`. `problem` says why saving waits, or why the log has ended."""
+
+    version: int
+    changes: list[Changed]
+    is_saved: bool
+    has_ended: bool
+    problem: str
+    people: list[str]
+    file_id: str
+
+
+async def writable(parts: Parts, finder: Finder, folder: int, name: bytes) -> Node:
+    """Return the file that has a name now. Raises ENOENT, and EACCES unless it may be replaced."""
+    for _ in range(ATTEMPTS):  # it may be saved meanwhile
+        found = await parts.client.lookup(folder, name)
+        parts.ancestries.remember(found.inode, folder, name)
+        with ignoring(errno.ENOENT):
+            node = await finder.by_id(found.inode)
+            if (node.ancestry[-2].attributes.inode, node.name) == (folder, name):
+                if Node(node.ancestry[:-1], node.rights).replacer(node.attributes) is None:
+                    raise os_failure(errno.EACCES)
+                return node
+    raise os_failure(errno.ENOENT)
+
+
+async def read_text(files: Files, inode: int) -> tuple[Attributes, tuple[str, Style] | None]:
+    """Return one version of a file, and its text if it can be edited."""
+    version = await Version.of(
+        files, await files.open(inode), lambda file: (0, min(file.size_bytes, TEXT_MAX_BYTES))
+    )
+    try:
+        is_short = (size_bytes := version.attributes.size_bytes) <= TEXT_MAX_BYTES
+        return version.attributes, Style.read(
+            bytes(await version.read(0, size_bytes))
+        ) if is_short else None
+    finally:
+        await version.close()
+
+
+async def join(call: Call) -> Joined:
+    must_be_source(call.parts.client)
+    node, logs = await call.node(), call.parts.edits
+    if not stat.S_ISREG(node.attributes.mode):
+        raise WebError(409, "not_file", "That is no regular file.", "Name a file.")
+    folder, name = node.ancestry[-2].attributes.inode, node.name
+    for _ in range(ATTEMPTS):
+        node = await writable(call.parts, call.finder, folder, name)
+        await call.parts.locks.require_free(node.ancestry[:-1], name)
+        log = await logs.find(key := key_of(folder, name))
+        if log is None:
+            await _begin(call, key, node)
+        elif log.state.has_ended:
+            await logs.remove(log)
+        elif (
+            log.head.name == name
+            and log.state.is_about(node.attributes)
+            and await _note_present(call, log)
+        ):
+            origin.note_read(node.inode)
+            memory_budget.take(8 * len(log.state.text))
+            return Joined(f"{key}.{log.head.id}", log.state.number, log.state.text)
+        else:
+            await call.parts.env.clock.sleep(5 * LOOK_S)
+    raise WebError(
+        503, "busy", "The file has just changed.", "Try again in a moment.", headers=RETRY
+    )
+
+
+async def _begin(call: Call, key: str, node: Node) -> None:
+    parts, caller = call.parts, Node(node.ancestry[:-1], node.rights).replacer(node.attributes)
+    if len(await parts.edits.heads.names()) >= FOLLOWED_MAX:
+        raise WebError(
+            429, "too_many", "Too many texts are being edited.", "Try again later.", headers=RETRY
+        )
+    assert caller is not None
+    file, found = await read_text(call.files(caller), node.inode)
+    if found is None:
+        text = f"Only text of up to {TEXT_MAX_BYTES >> 20} MiB can be edited here."
+        raise WebError(415, "no_text", text, "Download it instead.")
+    id, place = parts.env.random.token(16).hex(), (node.ancestry[-2].attributes.inode, node.name)
+    head = Head(id, call.began_ns, *place, stamp_of(file), permissions_of(file), found[1], found[0])
+    await parts.edits.heads.add(key, head)
+
+
+async def _note_present(call: Call, log: Log) -> bool:
+    """Returns False if the log has ended."""
+    uid, now_ns = call.principal.account.uid, call.parts.env.clock.wall_ns()
+
+    def present(state: State) -> Entry | None:
+        is_due = state.seen_ns.get(uid, 0) + PRESENT_NS < now_ns
+        return Entry("present", now_ns, uid) if is_due else None
+
+    await log.append(present)
+    return not log.state.has_ended
+
+
+async def _log(call: Call) -> tuple[Log, Node]:
+    must_be_source(call.parts.client)
+    key, _, id = call.segments["edit_id"].partition(".")
+    log = await call.parts.edits.find(key)
+    if log is None or log.head.id != id:
+        raise _ended()
+    node = call.noted(await writable(call.parts, call.finder, log.head.folder, log.head.name))
+    if not (await log.catch_up()).is_about(node.attributes):
+        raise _ended()
+    return log, node
+
+
+def _ended() -> WebError:
+    return WebError(410, "ended", "This editing has ended.", "Open the file again.")
+
+
+async def follow(call: Call) -> News:
+    (log, _), clock, after = await _log(call), call.parts.env.clock, call.number("after", 0, 2**62)
+    until_s = clock.monotonic() + call.number("wait", 0, WAIT_S)
+    await _note_present(call, log)
+    while (
+        (await log.catch_up()).number <= after
+        and not log.state.has_ended
+        and clock.monotonic() < until_s
+    ):
+        await clock.sleep(LOOK_S)
+    _, node = await _log(call)  # the rights may have changed meanwhile
+    since_ns = clock.wall_ns() - 2 * PRESENT_NS - WAIT_S * 10**9
+    uids = [uid for uid, time_ns in log.state.seen_ns.items() if time_ns > since_ns]
+    people, state = sorted([await call.parts.accounts.shown(uid) for uid in uids]), log.state
+    changes = [Changed(list(one.steps), one.page) for one in state.changes if one.number > after]
+    about = not state.unsaved, state.has_ended, state.problem, people, str(node.inode)
+    return News(state.number, changes, *about)
+
+
+async def type_in(call: Call) -> None:
+    typed, (log, node) = await call.json(Typed), await _log(call)
+    await call.parts.locks.require_free(node.ancestry[:-1], node.name)
+    if any(isinstance(step, str) and ("\r" in step or "\0" in step) for step in typed.steps):
+        raise invalid("The text has a carriage return or a NUL.", "End lines with a line feed.")
+
+    def entry(state: State) -> Entry | None:
+        if state.serials.get(typed.page, 0) >= typed.serial:
+            return None
+        steps, since = typed.steps, [one for one in state.changes if one.number > typed.version]
+        is_full = state.number >= ENTRIES_MAX or state.letters >= HISTORY_LETTERS_MAX
+        if is_full or len(since) > BEHIND_MAX or not 0 <= typed.version <= state.number:
+            raise _ended()
+        for change in since:
+            steps = operations.transformed(steps, change.steps)[0]
+        try:
+            length = len(operations.applied(state.text, steps))
+        except ValueError:
+            raise invalid("The change does not fit the text.", "Open the file again.") from None
+        if length > max(LETTERS_MAX, len(state.text)):
+            raise WebError(413, "too_large", "The text would be too long.", "Download it instead.")
+        about = call.principal.account.uid, tuple(steps), typed.page, typed.serial
+        return Entry("typed", call.parts.env.clock.wall_ns(), *about)
+
+    await log.append(entry)
+    if log.state.serials.get(typed.page, 0) < typed.serial:
+        raise _ended()
+
+
+_EDIT, _FOLLOWING = API + "/edits/{edit_id}", {"after": int, "wait": int}
+ROUTES = (
+    Route("POST", f"{FILE}/edit", join, "Edit a text together with others", Joined),
+    Route("GET", _EDIT, follow, "The changes after a version", News, query=_FOLLOWING),
+    Route("POST", _EDIT, type_in, "Change the text", body=Typed, status=204),
+)

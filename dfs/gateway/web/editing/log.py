@@ -1,0 +1,274 @@
+"""The log of one edited file, and the state that follows from it on every gateway.
+
+`edits/FOLDER-DIGEST` is its `Head`. That is made exclusively, so all gateways begin with the same
+text. `edit-logs/ID/N` is the `Entry` N, from 1 on. That is made exclusively, too: of two gateways
+that append, one has to read the other's entry first.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from functools import reduce
+from typing import Literal, NamedTuple
+
+import msgspec
+import trio
+
+from dfs.client import Client
+from dfs.errors import os_failure
+from dfs.files.documents import ATTEMPTS, Documents
+from dfs.files.user_files import HIDDEN, Files, Stamp
+from dfs.gateway.web.editing.operations import Operation, Step, applied, transformed
+from dfs.gateway.workers.plain_text import encoding_of
+from dfs.messages.common import ROOT, Attributes
+from dfs.runtime import Env
+
+TEXT_MAX_BYTES = 1 << 20
+LETTERS_MAX = 1 << 20  # that typing may lead to
+WATCHED_NS = 60 * 10**9
+FOLLOWED_MAX = 100
+LOGS = "edit-logs"
+
+Permissions = tuple[int, int, int, bytes]
+
+
+def permissions_of(file: Attributes) -> Permissions:
+    return file.uid, file.gid, file.mode, file.acl
+
+
+class Style(NamedTuple):
+    """How a file spells its text, which a log has without a mark and with plain line ends."""
+
+    encoding: str
+    has_mark: bool
+    line_end: str
+
+    @classmethod
+    def read(cls, data: bytes) -> tuple[str, Style] | None:
+        """None for what is no text, or would not be saved as it is."""
+        encoding = encoding_of(data) if len(data) <= TEXT_MAX_BYTES else None
+        try:
+            text = data.decode(encoding) if encoding else None
+        except UnicodeDecodeError:
+            return None
+        if text is None or encoding is None:
+            return None
+        line_end = "\r\n" if 2 * text.count("\r\n") > text.count("\n") else "\n"
+        return plain(text.removeprefix("\ufeff")), cls(
+            encoding, text.startswith("\ufeff"), line_end
+        )
+
+    def written(self, text: str) -> bytes:
+        """A letter that the encoding lacks makes it UTF-8."""
+        text = "\ufeff" * self.has_mark + text.replace("\n", self.line_end)
+        try:
+            return text.encode(self.encoding)
+        except UnicodeEncodeError:
+            return text.encode()
+
+
+def plain(text: str) -> str:
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+class Head(msgspec.Struct, frozen=True):
+    """The file when the log began."""
+
+    id: str
+    time_ns: int
+    folder: int
+    name: bytes
+    stamp: Stamp
+    permissions: Permissions
+    style: Style
+    text: str
+
+
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One step of a log.
+
+    typed      `uid` has made the change `steps`, the `serial`-th of that `page`
+    present    `uid` has the page open
+    saving     the file `stamp` has the text after the entry `upto`, and is about to get the name
+    saved      it has got the name
+    merged     the file was changed from elsewhere, by `steps`, and is `stamp` now
+    appended   somebody has appended `text` to the replaced file `stamp`, up to `upto` bytes
+    problem    `text` says why saving has to wait
+    ended      nothing follows; `text` says why, if not all was saved
+    """
+
+    kind: Literal["typed", "present", "saving", "saved", "merged", "appended", "problem", "ended"]
+    time_ns: int
+    uid: int = 0
+    steps: tuple[Step, ...] = ()
+    page: str = ""
+    serial: int = 0
+    stamp: Stamp = (0, 0)
+    upto: int = 0
+    text: str = ""
+    permissions: Permissions | None = None
+    style: Style | None = None
+    replaces: tuple[int, int] = (0, 0)  # of `saving`: inode and size of the file before
+
+
+class Change(NamedTuple):
+    """What an entry has done to the text."""
+
+    number: int
+    steps: Operation
+    page: str = ""
+
+
+class State:
+    """What a log says up to its entry `number`. Pure.
+
+    The file `stamp` has the text `base`, and `unsaved` leads from there to `text`.
+    """
+
+    def __init__(self, head: Head) -> None:
+        self.number, self.letters, self.text = 0, 0, head.text
+        self.stamp, self.base, self.style = head.stamp, head.text, head.style
+        self.permissions = head.permissions
+        self.changes, self.unsaved = list[Change](), list[Change]()
+        self.attempts: dict[int, Entry] = {}  # savings of which any may have happened, by inode
+        self.replaced: dict[
+            int, tuple[int, int]
+        ] = {}  # by inode: size, and until when it is watched
+        self.serials: dict[str, int] = {}
+        self.seen_ns: dict[int, int] = {}  # by uid, the latest last
+        self.typed_ns = self.unsaved_ns = self.present_ns = head.time_ns
+        self.savers_number, self.problem, self.has_ended = 0, "", False
+
+    def follow(self, entry: Entry) -> None:
+        self.number += 1
+        if entry.kind in ("typed", "present"):
+            self.seen_ns.pop(entry.uid, None)
+            self.seen_ns[entry.uid] = self.present_ns = entry.time_ns
+        else:
+            self.savers_number = self.number
+        match entry.kind:
+            case "typed":
+                self.serials[entry.page] = entry.serial
+                self._change(entry.steps, entry)
+            case "appended":
+                self.replaced[entry.stamp[0]] = entry.upto, 2**63
+                self._change((len(self.text), entry.text), entry)
+            case "saving":
+                self.attempts[entry.stamp[0]] = entry
+            case "saved":
+                self._saved(self.attempts[entry.stamp[0]], entry.time_ns)
+            case "merged":
+                self._merge(entry)
+            case "problem" | "ended":
+                self.problem, self.has_ended = entry.text, entry.kind == "ended"
+        self.permissions = entry.permissions or self.permissions
+
+    def _change(self, steps: Operation, entry: Entry) -> None:
+        self.unsaved_ns = self.unsaved_ns if self.unsaved else entry.time_ns
+        self.typed_ns = entry.time_ns
+        self.unsaved.append(self._apply(steps, entry.page))
+
+    def _apply(self, steps: Operation, page: str = "") -> Change:
+        self.text = applied(self.text, steps)
+        self.letters += sum(len(step) if isinstance(step, str) else 1 for step in steps)
+        self.changes.append(Change(self.number, steps, page))
+        return self.changes[-1]
+
+    def _saved(self, saving: Entry, time_ns: int) -> None:
+        self.base = self.text_after(saving.upto)
+        self.unsaved = [one for one in self.unsaved if one.number > saving.upto]
+        # A program may have had the first file open for long. Others have only just been opened.
+        until_ns = time_ns + WATCHED_NS if self.replaced else 2**63
+        self.replaced = {inode: one for inode, one in self.replaced.items() if one[1] > time_ns}
+        self.replaced[saving.replaces[0]] = saving.replaces[1], until_ns
+        self.stamp, self.attempts, self.problem, self.unsaved_ns = saving.stamp, {}, "", time_ns
+
+    def _merge(self, entry: Entry) -> None:
+        theirs: Operation = entry.steps
+        self.base = applied(self.base, theirs)
+        for at, change in enumerate(self.unsaved):
+            ours, theirs = transformed(change.steps, theirs)
+            self.unsaved[at] = change._replace(steps=ours)
+        self._apply(theirs)
+        self.stamp, self.attempts, self.style = entry.stamp, {}, entry.style or self.style
+
+    def text_after(self, number: int) -> str:
+        """Return the base with the unsaved changes up to that entry."""
+        return reduce(
+            applied, (one.steps for one in self.unsaved if one.number <= number), self.base
+        )
+
+    def is_about(self, file: Attributes) -> bool:
+        """Whether all who may write to that file may know this text."""
+        is_ours = file.inode == self.stamp[0] or file.inode in self.attempts
+        return is_ours or permissions_of(file) == self.permissions
+
+
+class Log:
+    """One gateway's view of a log. `key` names its head."""
+
+    def __init__(self, env: Env, client: Client, key: str, head: Head) -> None:
+        self.key, self.head, self.state = key, head, State(head)
+        self._entries = Documents(env, client, Entry, f"{LOGS}/{head.id}", kept_bytes=1 << 16)
+        self._reading = trio.Lock()
+
+    async def catch_up(self) -> State:
+        async with self._reading:
+            while not self.state.has_ended and (entry := await self._next()):
+                self.state.follow(entry)
+        return self.state
+
+    async def _next(self) -> Entry | None:
+        return await self._entries.read(str(self.state.number + 1))
+
+    async def append(self, make: Callable[[State], Entry | None]) -> bool:
+        """Append what `make` returns for the latest state. Returns False if that is nothing."""
+        for _ in range(ATTEMPTS):
+            state = await self.catch_up()
+            if state.has_ended or (entry := make(state)) is None:
+                return False
+            if await self._entries.add(str(state.number + 1), entry):
+                await self.catch_up()
+                return True
+        raise os_failure(errno.EBUSY)
+
+
+class Logs:
+    """The logs that one gateway follows."""
+
+    def __init__(self, env: Env, client: Client) -> None:
+        self._env, self._client = env, client
+        self._files = Files(env, client, ROOT, lasts=True)
+        self.heads = Documents(env, client, Head, "edits")
+        self._followed: dict[str, Log] = {}
+
+    async def find(self, key: str) -> Log | None:
+        """Return the log of a name, caught up; None if it has none."""
+        head, known = await self.heads.read(key), self._followed.pop(key, None)
+        if head is None:
+            return None
+        is_known = known is not None and known.head.id == head.id
+        log = self._followed[key] = (
+            known if known and is_known else Log(self._env, self._client, key, head)
+        )
+        while len(self._followed) > FOLLOWED_MAX:
+            del self._followed[next(iter(self._followed))]
+        await log.catch_up()
+        return log
+
+    async def remove(self, log: Log) -> None:
+        """Remove the head of a log that has ended. `sweep` removes its entries."""
+        await self.heads.remove_if(log.key, lambda head: head.id == log.head.id)
+
+    async def sweep(self) -> None:
+        """Remove the entries of logs that have been without a head for a while."""
+        files, before_ns = self._files, self._client.now_ns() - WATCHED_NS
+        top = await files.descend(self._client.root_inode, (HIDDEN, LOGS.encode()))
+        if top is not None:
+            old = [one async for one in files.listed(top) if one.attributes.mtime_ns < before_ns]
+            heads = {key: head.id.encode() async for key, head in self.heads.each()} if old else {}
+            for one in old:
+                if one.name not in heads.values():
+                    await files.empty(one.attributes.inode)
+                    await files.remove_directory(top, one.name)

@@ -1,0 +1,303 @@
+"""Saves edited texts, and merges what is changed from elsewhere. One gateway does that for a log.
+
+A save is logged before its rename, which replaces only the version that the log knows. So a gateway
+that takes over recognises the file, and merges nothing twice. Each entry of a saver counts only if
+no other saver has added one since it looked.
+
+A program that has the file open appends to the replaced one. So replaced files are kept open and
+watched. Typing that cannot be saved becomes a conflict copy.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NoReturn
+
+import trio
+from msgspec.structs import replace
+
+from dfs.client import OpenFile, origin
+from dfs.errors import Code, Failure, ignoring, os_failure
+from dfs.files.replacing import FinalName
+from dfs.files.user_files import CHANGE, Files, stamp_of
+from dfs.gateway.accounts.notices import Notice
+from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.common.election import Turn
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import errors
+from dfs.gateway.web.conditions import SaveOptions
+from dfs.gateway.web.editing.calls import ENTRIES_MAX, HISTORY_LETTERS_MAX, read_text, writable
+from dfs.gateway.web.editing.log import TEXT_MAX_BYTES, Entry, Log, State, permissions_of, plain
+from dfs.gateway.web.editing.operations import difference
+from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.parts import Parts
+from dfs.gateway.web.saving import Destination
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.operations import Keep
+
+log = logging.getLogger(__name__)
+
+LOOK_S, TERM_S, SWEEP_S = 0.3, 6.0, 120.0
+REST_NS, UNSAVED_MAX_NS = 10**9, 3 * 10**9
+MISSING_S = 3.0  # for so long the name may lead to nothing, as while an editor saves
+LEFT_NS = 60 * 10**9  # without a sign of a page, after which all have left
+
+
+@dataclass
+class _Task:
+    """What the saver of a log holds."""
+
+    log: Log
+    turn: Turn
+    watched: dict[int, OpenFile] = field(default_factory=dict)
+    missing_s: float | None = None
+
+
+class Saver:
+    """One gateway's part in saving."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts, self._env, self._client = parts, parts.env, parts.client
+        self._root = Files(parts.env, parts.client, ROOT, lasts=True)
+        self._tasks: dict[str, _Task] = {}
+
+    async def run(self) -> NoReturn:
+        """Save until cancelled."""
+        clock, swept_s = self._env.clock, self._env.clock.monotonic()
+        while True:
+            try:
+                keys = await self._parts.edits.heads.names()
+                async with trio.open_nursery() as nursery:
+                    for key in dict.fromkeys((*keys, *self._tasks)):
+                        nursery.start_soon(self._look, key)
+                if clock.monotonic() > swept_s + SWEEP_S:
+                    swept_s = clock.monotonic()
+                    await self._parts.edits.sweep()
+            except Failure as failure:
+                log.debug("%s: edited texts wait: %s", self._env.name, failure.message)
+            await clock.sleep(LOOK_S if self._tasks else 1.0)
+
+    async def _look(self, key: str) -> None:
+        try:
+            found, task = await self._parts.edits.find(key), self._tasks.get(key)
+            if task is not None and (found is None or task.log.head.id != found.head.id):
+                await self._unwatch(self._tasks.pop(key), ())
+            if found is not None:
+                turn = Turn.of(self._env, self._client, f"edit-{found.head.id}", TERM_S)
+                task = self._tasks.setdefault(key, _Task(found, turn))
+                task.log = found
+                if found.state.has_ended:
+                    await task.turn.end()
+                    await self._parts.edits.remove(found)
+                elif await task.turn.take():
+                    await self._step(task)
+        except Failure as failure:
+            log.info("%s: an edited text is saved later: %s", self._env.name, failure.message)
+
+    async def _append(self, task: _Task, seen: int, entry: Entry) -> bool:
+        """Append, unless a saver has done so since its entry `seen`."""
+        return await task.log.append(lambda state: entry if state.savers_number == seen else None)
+
+    async def _step(self, task: _Task) -> None:
+        head, state, now_ns = task.log.head, await task.log.catch_up(), self._env.clock.wall_ns()
+        seen, file = state.savers_number, None
+        with ignoring(errno.ENOENT, errno.ENOTDIR):
+            file = await self._client.lookup(head.folder, head.name)
+        now_s = self._env.clock.monotonic()
+        task.missing_s = None if file else task.missing_s or now_s
+        if file is None:
+            if now_s > (task.missing_s or now_s) + MISSING_S:
+                await self._end(task, "The file was moved or deleted.")
+        elif file.inode in state.attempts:
+            stamp = state.attempts[file.inode].stamp
+            await self._append(
+                task, seen, Entry("saved", now_ns, stamp=stamp, permissions=permissions_of(file))
+            )
+        elif stamp_of(file) != state.stamp:
+            await self._merge(task, seen, file)
+        elif not await self._take_appended(task, seen):
+            await self._save_or_end(task, file, now_ns)
+
+    async def _save_or_end(self, task: _Task, file: Attributes, now_ns: int) -> None:
+        state = task.log.state
+        has_left = now_ns > max(state.present_ns, state.typed_ns) + LEFT_NS
+        if not state.unsaved:
+            if (
+                has_left
+                or 2 * state.number > ENTRIES_MAX
+                or 2 * state.letters > HISTORY_LETTERS_MAX
+            ):
+                number = state.number
+                await task.log.append(
+                    lambda now: Entry("ended", now_ns) if now.number == number else None
+                )
+            return
+        is_due = now_ns >= min(state.typed_ns + REST_NS, state.unsaved_ns + UNSAVED_MAX_NS)
+        problem = await self._try_saving(task, file) if is_due else ""
+        if problem and has_left:
+            await self._end(task, problem)
+        elif problem not in ("", state.problem):
+            await self._append(task, state.savers_number, Entry("problem", now_ns, text=problem))
+
+    # -- changes from elsewhere
+
+    async def _merge(self, task: _Task, seen: int, file: Attributes) -> None:
+        state, found = task.log.state, None
+        with ignoring(errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL):
+            if state.is_about(file):
+                file, found = await read_text(self._root, file.inode)
+        if found is None:
+            await self._end(task, "The file was replaced by another one.")
+            return
+        # A save may have happened. The other program has begun with the text that is more alike.
+        text, style = found
+        for attempt in list(state.attempts.values()) if file.inode != state.stamp[0] else ():
+            if _distance(state.text_after(attempt.upto), text) < _distance(state.base, text):
+                await self._append(
+                    task, seen, Entry("saved", self._env.clock.wall_ns(), stamp=attempt.stamp)
+                )
+                return
+        steps = tuple(difference(state.base, text))
+        merged = Entry(
+            "merged", self._env.clock.wall_ns(), steps=steps, stamp=stamp_of(file), style=style
+        )
+        await self._append(task, seen, replace(merged, permissions=permissions_of(file)))
+
+    async def _take_appended(self, task: _Task, seen: int) -> bool:
+        """Returns whether a replaced file has grown."""
+        state = task.log.state
+        await self._unwatch(task, (state.stamp[0], *state.replaced))
+        for inode, (size_bytes, _) in list(state.replaced.items()):
+            with ignoring(errno.ENOENT):
+                more = min(
+                    (await self._client.attributes(inode)).size_bytes - size_bytes, TEXT_MAX_BYTES
+                )
+                if more > 0:
+                    data = bytes(await (await self._watch(task, inode)).read(size_bytes, more))
+                    text, now_ns = (
+                        plain(data.decode(state.style.encoding, "replace")),
+                        self._env.clock.wall_ns(),
+                    )
+                    grown = Entry(
+                        "appended", now_ns, stamp=(inode, 0), upto=size_bytes + len(data), text=text
+                    )
+                    await self._append(task, seen, grown)
+                    return True
+        return False
+
+    async def _watch(self, task: _Task, inode: int) -> OpenFile:
+        if inode not in task.watched:
+            task.watched[inode] = await self._root.open(inode)
+        return task.watched[inode]
+
+    async def _unwatch(self, task: _Task, but: tuple[int, ...]) -> None:
+        for inode in [one for one in task.watched if one not in but]:
+            await self._root.discard(0, b"", task.watched.pop(inode))
+
+    # -- saving
+
+    async def _editors(self, state: State) -> list[Principal]:
+        accounts = [await self._parts.accounts.active(uid) for uid in reversed(list(state.seen_ns))]
+        return [Principal(account) for account in accounts if account is not None]
+
+    async def _try_saving(self, task: _Task, file: Attributes) -> str:
+        """Save with the rights of whoever was there last and has them. Returns why that fails."""
+        head, problem = task.log.head, "Nobody who has typed may change the file any more."
+        for editor in await self._editors(task.log.state):
+            try:
+                node = await writable(
+                    self._parts, self._parts.finder(editor), head.folder, head.name
+                )
+                with origin.working_for(origin.Origin("the editor", False, editor.account.uid)):
+                    if stamp_of(node.attributes) == stamp_of(file):
+                        await self._save(task, node)
+                return ""
+            except WebError as error:
+                return error.message
+            except Failure as failure:
+                if failure.code is not Code.ERRNO:
+                    raise
+                if failure.errno == errno.ESTALE:  # the next look merges the change
+                    return ""
+                if failure.errno not in (errno.EACCES, errno.ENOENT):
+                    return errors.of_failure(failure).message
+        return problem
+
+    def _destination(
+        self, folder: Node, options: SaveOptions, keep: Keep = Keep.ALONE
+    ) -> Destination:
+        files = Files(self._env, self._client, folder.caller_for(CHANGE), keep=keep)
+        return Destination(folder, files, options, self._parts.uploads.leftovers)
+
+    async def _save(self, task: _Task, node: Node) -> None:
+        state, old, folder = task.log.state, node.attributes, Node(node.ancestry[:-1], node.rights)
+        if state.stamp != stamp_of(old):
+            return
+        seen, upto, data = state.savers_number, state.number, state.style.written(state.text)
+        await self._parts.locks.require_free(folder.ancestry, node.name)
+        # The text from before the editing stays a version. Those in between are thinned out.
+        to = self._destination(
+            folder, SaveOptions(node.name), Keep.BY_AGE if state.replaced else Keep.ALONE
+        )
+
+        async def place() -> FinalName:
+            now = await self._client.lookup(folder.inode, node.name)
+            if stamp_of(now) != stamp_of(old):
+                raise os_failure(errno.ESTALE)
+            return FinalName(node.name, now, True, to.replacer(now))
+
+        await self._watch(task, old.inode)
+        async with await to.begin_replacing(old, to.leftovers.temporary_name) as new:
+            await new.file.write(0, data)
+            written = await new.finish()
+            saving = Entry("saving", self._env.clock.wall_ns(), stamp=stamp_of(written), upto=upto)
+            if not await self._append(
+                task, seen, replace(saving, replaces=(old.inode, old.size_bytes))
+            ):
+                raise os_failure(errno.ESTALE)
+            await new.publish(place)
+            await to.files.commit()
+        step = node.ancestry[-1]._replace(attributes=written)
+        await self._parts.share_rights.follow(node, Node((*folder.ancestry, step), node.rights))
+
+    async def _end(self, task: _Task, why: str) -> None:
+        """End a log whose file cannot be saved. What is not saved goes into a copy first."""
+        state = task.log.state
+        number, has_typing = state.changes[-1].number if state.changes else 0, bool(state.unsaved)
+        if has_typing and (name := await self._save_copy(task)):
+            why = f"{why} The text is in “{name}”."
+        ended = Entry("ended", self._env.clock.wall_ns(), text=why)
+        await task.log.append(
+            lambda now: None if now.changes and now.changes[-1].number != number else ended
+        )
+
+    async def _save_copy(self, task: _Task) -> str:
+        """Save in the home of the last person who can, or else of the file's owner."""
+        state, (stem, ending) = task.log.state, os.path.splitext(task.log.head.name)
+        name, data = stem[:200] + b" (conflict copy)" + ending[:16], state.style.written(state.text)
+        owner = await self._parts.accounts.active(state.permissions[0])
+        for person in (*await self._editors(state), *([Principal(owner)] if owner else ())):
+            with suppress(WebError), ignoring(Code.ERRNO):
+                home = await self._parts.finder(person).by_path(os.fsencode(person.account.home))
+                to = self._destination(home, SaveOptions(name, "keep_both"))
+                async with await to.begin_replacing(
+                    None, to.leftovers.temporary_name, mode=0o600
+                ) as new:
+                    await new.file.write(0, data)
+                    await new.finish()
+                    shown = (await new.publish(to.place)).name.decode(errors="replace")
+                    await to.files.commit()
+                notice = Notice("conflict", "", new.attributes.inode, shown)
+                await self._parts.notices.send([person.account.uid], notice)
+                return shown
+        return ""
+
+
+def _distance(old: str, new: str) -> int:
+    return sum(
+        len(step) if isinstance(step, str) else max(0, -step) for step in difference(old, new)
+    )

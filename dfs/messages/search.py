@@ -1,0 +1,83 @@
+"""Search, from level 8 on. Wire ids 680 to 689.
+
+A search process reports to the leader, where gateways and commands find its address.
+"""
+
+from __future__ import annotations
+
+from dfs.messages.common import Credentials
+from dfs.rpc.codec import Message
+
+REPORT_S, SILENT_S = 1.0, 10.0
+
+
+class SearchReport(Message, tag=680):
+    """From a search process to the leader. Answers Done.
+
+    `is_whole`: it has been through all folders. `waiting` files are known and not yet indexed.
+    """
+
+    address: str
+    engine: str
+    is_whole: bool = False
+    documents: int = 0
+    waiting: int = 0
+    problem: str = ""
+
+
+class GetSearch(Message, tag=681):
+    """Answers `SearchStatus`."""
+
+
+class SearchStatus(Message, tag=682):
+    """The processes that report, the most useful first. `is_missed`: one did, and none does."""
+
+    reports: tuple[SearchReport, ...] = ()
+    is_missed: bool = False
+
+
+class ExpectSearch(Message, tag=683):
+    """To the leader, and a command of the log: whether a search process should run."""
+
+    is_expected: bool
+
+
+class Reach(Message, tag=684):
+    """A folder or file from which a person reaches down, with the permissions of `caller`."""
+
+    top: int
+    caller: Credentials
+
+
+class Search(Message, tag=685):
+    """To a search process. Answers `Hits`: candidates, which the asker has to check.
+
+    `kind`, `since_ns` and `uid` narrow it down. `in_text`: look in contents instead of names.
+    """
+
+    words: str
+    reaches: tuple[Reach, ...]
+    in_text: bool = False
+    kind: str = ""
+    since_ns: int | None = None
+    uid: int | None = None
+    offset: int = 0
+    limit: int = 100
+
+
+class Hit(Message, tag=686):
+    """A file as it was indexed, with one of its names, and its text around the first word."""
+
+    inode: int
+    folder: int
+    name: bytes
+    data_version: int
+    ctime_ns: int
+    snippet: str = ""
+
+
+class Hits(Message, tag=687):
+    """The newest first. `is_whole` is as in `SearchReport`."""
+
+    hits: tuple[Hit, ...]
+    is_whole: bool = True

@@ -1,0 +1,25 @@
+"""Whether a search process is expected: then `settings` has "search", the byte of its format, 1."""
+
+from __future__ import annotations
+
+from dfs.messages.common import Done
+from dfs.messages.search import ExpectSearch
+from dfs.namespace.records import FORMAT
+from dfs.upgrade.levels import OFFICE
+from master.state.transaction import Transaction
+from master.tables import SETTINGS, Tables
+
+EXPECTED = b"search"
+
+
+def is_expected(tables: Tables) -> bool:
+    return tables.get(SETTINGS, EXPECTED) is not None
+
+
+def expect_search(transaction: Transaction, command: ExpectSearch) -> Done:
+    """See `ExpectSearch`."""
+    if command.is_expected and transaction.level >= OFFICE:
+        transaction.tables.put(SETTINGS, EXPECTED, bytes([FORMAT]))
+    else:
+        transaction.tables.delete(SETTINGS, EXPECTED)
+    return Done()
