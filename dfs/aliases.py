@@ -33,12 +33,12 @@ dfs.cli.files manner=copy_options
 dfs.cli.files>dfs.library access cluster_side holes sides
 dfs.cli.operators asking=chunkserver_queries checks=fsck_client leases=lease_tables
     locks=lock_tables screen=status_screen
-dfs.cli.operators>dfs.admin chunkservers health
-dfs.cli>dfs.admin chunkservers health
+dfs.cli.operators>dfs.admin chunkservers health overview quota_trees
+dfs.cli>dfs.admin chunkservers health overview
 dfs.cli>dfs.cli.files cat cp du find get local_side ls mkdir mv put rm standard=streams stat
     transfer walk
 dfs.cli>dfs.cli.operators asking=chunkserver_queries checks=fsck_client disk drain fsck info node
-    overview screen=status_screen scrub status
+    screen=status_screen scrub status
 dfs.cli>dfs.client tree
 dfs.cli>dfs.client.masters masters=direct_queries one_master=direct_queries
 dfs.cli>dfs.library access cluster_side sides

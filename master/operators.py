@@ -344,6 +344,7 @@ class Maintenance:
             queue=tuple(
                 q for q in self._resync.queue.status() if q.waiting or q.running or q.backoff
             ),
+            client_bytes=throttle.client_bytes,
         )
 
     def _why_stuck(self, fleet: Fleet) -> str:

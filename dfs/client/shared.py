@@ -65,7 +65,7 @@ class Shared:
     ) -> None:
         limits, rpc, meter = config.limits, config.rpc, ClientMeter()
         self.env, self.limits, self.rpc, self.meter = env, limits, rpc, meter
-        self.nursery = nursery
+        self.config, self.nursery = config, nursery
         self.hard = False  # written data is kept while servers are unavailable, for however long
         self.sync = True  # changes are committed before they are answered
         self.leases = Leases(

@@ -582,3 +582,4 @@ class RepairStatus(Message, tag=184):
     unreadable: int = 0  # chunks of which no complete replica is known
     stuck: str = ""  # why waiting work cannot be done now (no free space, ...), or ""
     queue: tuple[QueuedWork, ...] = ()  # the kinds that have any work, the most urgent first
+    client_bytes: int = 0  # that chunkservers have read and written for clients, under this leader

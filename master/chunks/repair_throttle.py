@@ -25,7 +25,7 @@ class RepairThrottle:
         self._client_rates: dict[int, float] = {}
         self._copied: deque[tuple[float, int]] = deque()
         self._began = now
-        self.copied_bytes = 0
+        self.copied_bytes = self.client_bytes = 0
 
     def heard(self, server: int, now: float, client_bytes: int) -> None:
         """Take the counter from a heartbeat.
@@ -36,6 +36,7 @@ class RepairThrottle:
         self._counters[server] = (now, client_bytes)
         if before is None or now <= before[0] or client_bytes < before[1]:
             return
+        self.client_bytes += client_bytes - before[1]
         rate = (client_bytes - before[1]) / (now - before[0])
         old = self._client_rates.get(server, rate)
         self._client_rates[server] = old + _SMOOTHING * (rate - old)

@@ -7,7 +7,6 @@ import json
 import os
 import posixpath
 import stat
-from contextlib import aclosing
 from datetime import UTC, datetime
 from typing import Any
 
@@ -151,11 +150,8 @@ async def status_command(session: CommandSession, as_json: bool) -> None:
 
 
 async def _print(session: CommandSession, status: AuditStatus, *, as_json: bool) -> None:
-    settings, finder, paths = status.settings, AncestryFinder(session.client), list[str]()
-    for inode in settings.folders:
-        async with aclosing(finder.to(inode)) as ancestries:
-            if steps := await anext(ancestries, ()):
-                paths.append(os.fsdecode(b"/" + b"/".join(step.name for step in steps[1:])))
+    settings, finder = status.settings, AncestryFinder(session.client)
+    paths = list(filter(None, [os.fsdecode(await finder.path_of(one)) for one in settings.folders]))
     where = (
         printable(", ".join(paths)) or "removed directories" if settings.folders else "all files"
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
+from dfs.admin.overview import ask, look
 from dfs.cli import output
-from dfs.cli.operators.overview import ask, look
 from dfs.cli.target import CommandSession, in_session
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ResetTime

@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from dfs.admin.chunkservers import disk_as_dict, disk_table, find, find_disk
+from dfs.admin.overview import ask, change, look
 from dfs.cli import output
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
-from dfs.cli.operators.overview import ask, change, look
 from dfs.cli.target import CommandSession, in_session
 from dfs.messages.cluster import AcceptDisk, ServerMode, SetServerMode
 

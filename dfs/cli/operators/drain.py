@@ -16,9 +16,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dfs.admin.overview import Overview, change, look
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators.overview import Overview, change, look
 from dfs.cli.output import counted, duration
 from dfs.cli.target import CommandSession
 from dfs.errors import Code, Failure, printable

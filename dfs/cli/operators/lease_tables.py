@@ -7,45 +7,27 @@ size are not safe.
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 
+from dfs.admin.sessions import all_sessions as all_sessions
+from dfs.admin.sessions import drop as drop
+from dfs.admin.sessions import sessions as sessions
 from dfs.cli import output
-from dfs.cli.operators.overview import ask, change
 from dfs.cli.output import counted, duration
-from dfs.cli.target import CommandSession
-from dfs.client.paging import Pages
 from dfs.errors import Code, Failure, printable
 from dfs.messages.sessions import (
-    DropSession,
-    GetSessions,
     LeasedInode,
     LeaseOverview,
     SessionState,
     SessionStatus,
 )
-from dfs.messages.sessions import Sessions as Page
 
 SHOWN_FROM_S = 1.0  # shortest wait for a client that is shown
 
 # -- sessions
-
-
-async def sessions(session: CommandSession) -> list[SessionStatus]:
-    """Return all sessions, by number."""
-    return await all_sessions(partial(ask, session))
-
-
-async def all_sessions(call: Callable[[GetSessions], Awaitable[Page]]) -> list[SessionStatus]:
-    """Like `sessions`, with any way to ask the leader."""
-
-    def following(_: GetSessions, page: Page) -> GetSessions | None:
-        return None if page.ends or not page.sessions else GetSessions(page.sessions[-1].session)
-
-    return [one async for page in Pages(call, GetSessions(0), following) for one in page.sessions]
 
 
 def find(found: Sequence[SessionStatus], number: int) -> SessionStatus:
@@ -55,16 +37,6 @@ def find(found: Sequence[SessionStatus], number: int) -> SessionStatus:
             return each
     text = f"there is no session {number:#x}, or it has ended; `dfs session list` shows all"
     raise Failure(Code.CONFIG, text)
-
-
-async def drop(session: CommandSession, number: int) -> None:
-    """End the session, and return when it is gone.
-
-    After a change of leader the request is repeated.
-    """
-    while any(each.session == number for each in await sessions(session)):
-        await change(session, DropSession(number))
-        await session.env.clock.sleep(session.settings.limits.watch_interval_s)
 
 
 def what_is_lost(status: SessionStatus) -> str:

@@ -8,15 +8,14 @@ from collections.abc import Callable
 import click
 
 from dfs.admin.chunkservers import Chunkserver, as_dict, count_machines, find, server_table, unit_of
+from dfs.admin.overview import Overview, change, look, must_be_removable
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
-from dfs.cli.operators.overview import Overview, change, look
 from dfs.cli.output import counted, duration
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.config import units
-from dfs.errors import Code, Failure
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 
@@ -145,20 +144,6 @@ async def _known(
     if check is not None:
         check(view, server)
     return server
-
-
-def must_be_removable(_view: Overview, server: Chunkserver) -> None:
-    """Raise Failure, usually CONFIG, if the leader would refuse to remove the server."""
-    if server.awaited:
-        text = f"the leader is new and waits for {server.name} to register; try again in a moment"
-        raise Failure(Code.UNAVAILABLE, text)
-    if server.alive:
-        text = f"{server.name} is alive: drain and stop it first (silent, it is dead in seconds)"
-        raise Failure(Code.CONFIG, text)
-    if server.replicas:
-        holds = f"still holds {counted(server.replicas, 'chunk')}"
-        text = f"{server.name} {holds}: `dfs node drain {server.id} --wait` has them copied"
-        raise Failure(Code.CONFIG, text)
 
 
 def _warn_of_too_few(view: Overview, leaving: Chunkserver) -> None:

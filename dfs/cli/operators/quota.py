@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
+from dfs.admin import quota_trees
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
-from dfs.cli.operators import quota_trees
 from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session

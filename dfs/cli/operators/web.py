@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import aclosing
 from functools import partial
 from typing import Any
 
@@ -101,8 +100,6 @@ async def list_command(session: CommandSession, registry: Registry, as_json: boo
 async def _as_dict(session: CommandSession, registry: Registry, share: Share) -> dict[str, Any]:
     accounts, finder = registry.accounts, AncestryFinder(session.client)
     rights = ShareRights(session.env, session.client, finder, accounts, registry.shares)
-    async with aclosing(finder.to(await rights.top_of(share))) as found:
-        ancestry = await anext(found, None)
     return {
         "share_id": share.id,
         "maker": await accounts.shown(share.maker),
@@ -112,7 +109,7 @@ async def _as_dict(session: CommandSession, registry: Registry, share: Share) ->
         "has_password": bool(share.password),
         "permission": share.permission,
         "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
-        "path": ancestry and os.fsdecode(b"/" + b"/".join(step.name for step in ancestry[1:])),
+        "path": os.fsdecode(await finder.path_of(await rights.top_of(share))) or None,
     }
 
 

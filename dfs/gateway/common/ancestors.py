@@ -59,6 +59,12 @@ class AncestryFinder:
                 if above := await self._to_directory(directory):
                     yield (*above, step)
 
+    async def path_of(self, inode: int) -> bytes:
+        """Return one path of an inode; b"" if it has none."""
+        async with aclosing(self.to(inode)) as ancestries:
+            steps = await anext(ancestries, ())
+        return b"/" + b"/".join(step.name for step in steps[1:]) if steps else b""
+
     async def _to_directory(self, inode: int) -> Ancestry:
         steps: list[Step] = []
         while inode != self._client.root_inode:

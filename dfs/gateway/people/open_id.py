@@ -49,7 +49,7 @@ class Discovery(msgspec.Struct):
     jwks_uri: str
     userinfo_endpoint: str = ""
     scopes_supported: list[str] = []
-    token_endpoint_auth_methods_supported: list[str] = ["client_secret_basic"]
+    token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
 
 
 class Attempt(NamedTuple):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 from email.utils import formatdate
 
-from dfs.audit.events import EventSender
 from dfs.client import Client, origin
 from dfs.errors import Failure
 from dfs.gateway.accounts.system_users import Machine
@@ -55,19 +54,18 @@ class Gateway:
     ) -> None:
         self._env, self._client, self._router = env, client, Router(ROUTES)
         self.parts = Parts(env, client, machine, url)
-        self._events = EventSender(client, "web gateway")
         self.meter = Meter(METRICS)
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
-        if (person := self._events.origin_of(request.address)) is None:
+        if (person := self.parts.events.origin_of(request.address)) is None:
             return await self._respond(request)
         with origin.working_for(person):
             response = await self._respond(request)
             has_tried = response.status == 401 and "authorization" in request.headers
             if (has_tried or response.status in (403, 423)) and not person.events:
                 origin.note("refused", detail=f"{response.status} {request.operation}")
-        await self._events.send(person)
+        await self.parts.events.send(person)
         return response
 
     async def _respond(self, request: Request) -> Response:

@@ -6,6 +6,7 @@ from collections.abc import Sequence, Sized
 from urllib.parse import urlsplit
 from weakref import WeakSet
 
+from dfs.audit.events import EventSender
 from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
@@ -64,6 +65,7 @@ class Parts:
         self.locks = NameLocks(env, client, self.accounts, self.ancestries)
         self.people = People(env, client, machine or Machine(env, rules=False))
         self.identities = Identities(env, client, self.people)
+        self.events = EventSender(client, "web gateway")
         self.edits = Logs(env, client)
         self.thumbnails = Thumbnails(env)
         self.markdown = Workers(env, "dfs.gateway.web.markdown")

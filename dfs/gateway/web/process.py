@@ -9,6 +9,7 @@ from dfs.client import Client
 from dfs.gateway.accounts.mail import MailSender
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.process import Listening, Service, serve
+from dfs.gateway.web.admin.charts import Samples
 from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.gateway import Gateway, Server
 from dfs.http.tls import Certificate
@@ -38,6 +39,7 @@ async def run(
             parts.locks.run,
             parts.identities.run,
             Saver(parts).run,
+            Samples(parts).run,
             MailSender(env, client, parts.accounts, parts.notices).run,
         )
         return Service(server, gateway.meter, chores)

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
+from dfs.gateway.web.admin import cluster, storage, trail
+from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
     comments,
     content,
@@ -67,6 +69,14 @@ ROUTES: tuple[Route, ...] = (
     *jobs.ROUTES,
     *trash.ROUTES,
     *dav.ROUTES,
+    # -- administrators
+    *(
+        route
+        for one in (cluster, managing, storage)
+        for page in one.PAGES
+        for route in page.routes()
+    ),
+    *trail.ROUTES,
     # -- the page of files
     *assets.ROUTES,
 )

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from dfs.admin.overview import Overview
 from dfs.cli.exits import Exit, exit_for
 from dfs.cli.operators.node import must_be_removable
-from dfs.cli.operators.overview import Overview
 from dfs.config import ENVIRONMENT_VARIABLE
 from dfs.errors import Failure
 from tests.cli.conftest import Dfs

@@ -13,6 +13,7 @@ import jinja2
 from dfs.gateway.web import authentication
 from dfs.gateway.web.assets import PAGE_POLICY, static_url
 from dfs.gateway.web.call import Call
+from dfs.gateway.web.download import UNPRINTABLE
 from dfs.gateway.web.errors import invalid
 from dfs.http.connection import Response
 
@@ -23,9 +24,11 @@ NEEDS_HTTPS = "Your browser keeps the login only with HTTPS. Open this page with
 @functools.cache
 def _templates() -> jinja2.Environment:
     loader = jinja2.PackageLoader("dfs.gateway.web.pages")
-    return jinja2.Environment(
+    templates = jinja2.Environment(
         loader=loader, autoescape=True, auto_reload=False, trim_blocks=True, lstrip_blocks=True
     )
+    templates.filters["printable"] = lambda text: UNPRINTABLE.sub("_", text)
+    return templates
 
 
 def render(template: str, status: int = 200, **values: object) -> Response:

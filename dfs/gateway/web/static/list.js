@@ -380,7 +380,9 @@ class List {
     const page = Math.max(1, Math.floor(this.#grid.clientHeight / this.#linePx) - 1) * this.#across;
     const down = this.chosen.size || this.#at || control ? 1 : 0; // the first press selects the first row
     const sideways = this.#hasTiles ? { ArrowRight: down, ArrowLeft: -1 } : {};
-    const step = { ...sideways, ArrowDown: down * this.#across, ArrowUp: -this.#across, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[key];
+    /** @type {Record<string, number|undefined>} */
+    const steps = { ...sideways, ArrowDown: down * this.#across, ArrowUp: -this.#across, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity };
+    const step = steps[key];
     if (step !== undefined) return () => this.#choose(this.#at + step, { spans, onlyMoves: control });
     if (key === " ") return () => this.#choose(this.#at, { toggles: true });
     if (key === "Enter") return () => this.shown[this.#at] && this.view.open(this.shown[this.#at].item);

@@ -18,13 +18,11 @@ from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus
 
 if TYPE_CHECKING:
-    from dfs.cli.target import CommandSession
+    from dfs.admin.operator import Operator
     from dfs.client import Client
 
 
-async def set_quota(
-    session: CommandSession, path: bytes, size: int | None, files: int | None
-) -> None:
+async def set_quota(session: Operator, path: bytes, size: int | None, files: int | None) -> None:
     """Set limits for the directory. None keeps the present value. Raises Failure."""
     inode = await _directory(session, path)
     old = await _quota_of(session, inode)
@@ -38,7 +36,7 @@ async def set_quota(
         await _set(session, inode, files_max, bytes_max, QuotaState.IN_FORCE)
 
 
-async def remove_quota(session: CommandSession, path: bytes) -> None:
+async def remove_quota(session: Operator, path: bytes) -> None:
     """Remove the directory's quota. Raises ENODATA if it has none."""
     inode = await _directory(session, path)
     if await _quota_of(session, inode) is None:
@@ -48,7 +46,7 @@ async def remove_quota(session: CommandSession, path: bytes) -> None:
         await _pass_on(session.client, inode)
 
 
-async def all_quotas(session: CommandSession) -> list[QuotaStatus]:
+async def all_quotas(session: Operator) -> list[QuotaStatus]:
     """Return the quotas of all directories, by path."""
     pages: Pages[GetQuotas, Quotas] = Pages(
         session.client.cluster_call,
@@ -59,21 +57,19 @@ async def all_quotas(session: CommandSession) -> list[QuotaStatus]:
     return sorted(found, key=lambda quota: quota.path)
 
 
-async def _quota_of(session: CommandSession, inode: int) -> QuotaStatus | None:
+async def _quota_of(session: Operator, inode: int) -> QuotaStatus | None:
     page: Quotas = await session.client.cluster_call(GetQuotas(inode - 1))
     return next((quota for quota in page.quotas if quota.inode == inode), None)
 
 
-async def _directory(session: CommandSession, path: bytes) -> int:
+async def _directory(session: Operator, path: bytes) -> int:
     found = await session.tree.find(path)
     if not stat.S_ISDIR(found.mode):
         raise os_failure(errno.ENOTDIR, quoted(path))
     return found.inode
 
 
-async def _set(
-    session: CommandSession, inode: int, files: int, size: int, state: QuotaState
-) -> None:
+async def _set(session: Operator, inode: int, files: int, size: int, state: QuotaState) -> None:
     await session.client.perform(SetQuota(inode, files, size, int(state), session.caller))
 
 

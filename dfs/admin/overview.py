@@ -11,7 +11,8 @@ from typing import Any
 
 from dfs.admin import chunkservers
 from dfs.admin.chunkservers import Chunkserver
-from dfs.cli.target import CommandSession
+from dfs.admin.formatting import counted
+from dfs.admin.operator import Operator
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.cluster import (
     ClusterStatus,
@@ -39,7 +40,7 @@ class Overview:
         return chunkservers.joined(self.status, self.repair)
 
 
-async def look(session: CommandSession) -> Overview:
+async def look(session: Operator) -> Overview:
     """Return the leader's view. Raises Failure when there is no leader for too long."""
     for _ in range(_ELECTIONS):
         repair = await _repair(session)
@@ -51,21 +52,19 @@ async def look(session: CommandSession) -> Overview:
     raise Failure(Code.UNAVAILABLE, "the leader changes too often to be asked; try again")
 
 
-async def _repair(session: CommandSession) -> RepairStatus | None:
+async def _repair(session: Operator) -> RepairStatus | None:
     with ignoring(Code.BAD_MESSAGE):
         repair: RepairStatus = await session.client.cluster_call(GetRepairStatus())
         return repair
     return None
 
 
-async def change(
-    session: CommandSession, message: SetServerMode | RemoveServer | DropSession
-) -> None:
+async def change(session: Operator, message: SetServerMode | RemoveServer | DropSession) -> None:
     """Request a change from the leader. Raises its Failure."""
     await ask(session, message)
 
 
-async def ask(session: CommandSession, message: Message) -> Any:
+async def ask(session: Operator, message: Message) -> Any:
     """Return the leader's answer.
 
     Raises its Failure, with a hint if it does not know the message.
@@ -77,3 +76,17 @@ async def ask(session: CommandSession, message: Message) -> Any:
             raise
         text = f"the leader cannot do that, it may be of an older version: {failure.message}"
         raise Failure(Code.BAD_MESSAGE, text) from failure
+
+
+def must_be_removable(_view: Overview, server: Chunkserver) -> None:
+    """Raise Failure, usually CONFIG, if the leader would refuse to remove the server."""
+    if server.awaited:
+        text = f"the leader is new and waits for {server.name} to register; try again in a moment"
+        raise Failure(Code.UNAVAILABLE, text)
+    if server.alive:
+        text = f"{server.name} is alive: drain and stop it first (silent, it is dead in seconds)"
+        raise Failure(Code.CONFIG, text)
+    if server.replicas:
+        holds = f"still holds {counted(server.replicas, 'chunk')}"
+        text = f"{server.name} {holds}: `dfs node drain {server.id} --wait` has them copied"
+        raise Failure(Code.CONFIG, text)

@@ -1,0 +1,132 @@
+"""The cluster's figures of the last week, and their charts.
+
+One gateway takes a `Sample` every five minutes, if there is an administrator. `samples/DAY` has
+those of a day, counted from 1970.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from itertools import pairwise
+from typing import NamedTuple, NoReturn
+
+from dfs.admin.formatting import duration, human_bytes
+from dfs.admin.overview import Overview, look
+from dfs.client import classes
+from dfs.errors import Failure
+from dfs.files.documents import Documents
+from dfs.gateway.common.election import Turn
+from dfs.gateway.web.admin.frame import Root
+from dfs.gateway.web.parts import Parts
+
+log = logging.getLogger(__name__)
+
+EVERY_S, DAY_S, DAYS = 300, 86_400, 7
+COUNTED_EVERY_S = 3600  # the leader walks through all chunks for the savings
+WIDTH, HEIGHT, POINTS = 300, 70, 150
+
+
+class Sample(NamedTuple):
+    """Bytes on the disks, and saved by packing. The others grow while one master leads."""
+
+    time_s: int
+    used: int
+    saved: int
+    served: int
+    repaired: int
+
+
+class Chart(NamedTuple):
+    """`points` are those of an SVG polyline in `WIDTH` by `HEIGHT`."""
+
+    title: str
+    now: str
+    about: str
+    points: str
+
+
+def sample_of(view: Overview, now_s: int, saved: int) -> Sample:
+    moved = (view.repair.client_bytes, view.repair.copied_bytes) if view.repair else (0, 0)
+    return Sample(now_s, sum(server.used_bytes for server in view.servers), saved, *moved)
+
+
+class Samples:
+    """Takes samples, and reads them."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts, self._env = parts, parts.env
+        self._days = Documents(parts.env, parts.client, tuple[Sample, ...], "samples")
+
+    async def all(self) -> list[Sample]:
+        return sorted([one async for _, day in self._days.each() for one in day])
+
+    async def run(self) -> NoReturn:
+        """Take samples until cancelled."""
+        turn = Turn.of(self._env, self._parts.client, "samples", 4 * EVERY_S)
+        while True:
+            await self._env.clock.sleep(EVERY_S)
+            try:
+                accounts = await self._parts.accounts.all()
+                if any(one.role == "admin" for one in accounts) and await turn.take():
+                    await self.take()
+            except Failure as failure:
+                log.info("%s: no sample for the charts: %s", self._env.name, failure.message)
+
+    async def take(self) -> None:
+        client, now_s = self._parts.client, self._env.clock.wall_ns() // 10**9
+        view, day = await look(Root(client)), now_s // DAY_S
+        last = (await self._days.read(str(day)) or (Sample(0, 0, 0, 0, 0),))[-1]
+        saved = last.saved
+        if last.time_s // COUNTED_EVERY_S != now_s // COUNTED_EVERY_S:
+            uses = (await classes.listed(client, counts=True)).uses
+            saved = max(
+                0, sum(view.status.copies * one.plain_bytes - one.stored_bytes for one in uses)
+            )
+        await self._days.put(str(day), lambda old: (*(old or ()), sample_of(view, now_s, saved)))
+        for name in await self._days.names():
+            if not day - DAYS <= int(name) <= day:
+                await self._days.remove(name)
+
+
+def charts_of(samples: Sequence[Sample]) -> list[Chart]:
+    """Return the charts of at least one sample. Pure."""
+
+    def rates(counter: Callable[[Sample], int]) -> list[tuple[int, float]]:
+        pairs = ((counter(a), counter(b), a.time_s, b.time_s) for a, b in pairwise(samples))
+        found = [
+            (end, (b - a if b >= a else b) / (end - start))
+            for a, b, start, end in pairs
+            if end > start
+        ]
+        return found or [(samples[0].time_s, 0)]
+
+    return [
+        _chart("Space used", [(one.time_s, one.used) for one in samples]),
+        _chart("Saved by packing", [(one.time_s, one.saved) for one in samples]),
+        _chart("Traffic of clients", rates(lambda one: one.served), "/s"),
+        _chart("Repair", rates(lambda one: one.repaired), "/s"),
+    ]
+
+
+def _chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") -> Chart:
+    start, span, most = (
+        values[0][0],
+        values[-1][0] - values[0][0],
+        max(value for _, value in values),
+    )
+    heights = dict[int, float]()  # the highest in each column, so that no peak is lost
+    for time_s, value in values:
+        column = (time_s - start) * POINTS // max(1, span)
+        heights[column] = max(value, heights.get(column, 0))
+    heights.setdefault(POINTS, values[-1][1])
+    points = (
+        f"{at * WIDTH / POINTS:.0f},{HEIGHT * (1 - 0.9 * value / (most or 1)):.1f}"
+        for at, value in heights.items()
+    )
+    about = (
+        f"at most {human_bytes(round(most))}{unit} in {duration(span)}"
+        if span
+        else "no history yet"
+    )
+    return Chart(title, human_bytes(round(values[-1][1])) + unit, about, " ".join(points))

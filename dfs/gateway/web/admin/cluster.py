@@ -1,0 +1,117 @@
+"""The pages about the cluster: its health, servers and disks, and clients."""
+
+from __future__ import annotations
+
+from dfs.admin import overview, sessions
+from dfs.admin.chunkservers import find, find_disk
+from dfs.admin.health import judge
+from dfs.client.masters.direct_queries import ask_all, leader_among
+from dfs.config import units
+from dfs.gateway.common.mirror import is_mirror
+from dfs.gateway.web.admin.charts import Samples, charts_of, sample_of
+from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.pages import Form
+from dfs.messages.cluster import AcceptDisk, RemoveServer, ServerMode, SetServerMode
+
+ASK_S = 3.0
+
+
+async def _health(call: Call) -> Values:
+    parts = call.parts
+    answers = await ask_all(parts.env, parts.client.shared.config, ASK_S)
+    leader, values = (
+        leader_among(answers),
+        dict[str, object](health=judge(answers), masters=answers),
+    )
+    if leader is None or leader.status is None:
+        return values
+    view, samples = overview.Overview(leader.status, leader.repair), await Samples(parts).all()
+    now = sample_of(view, call.began_ns // 10**9, samples[-1].saved if samples else 0)
+    letters = [one async for _, one in parts.notices.outbox.letters.each() if one.problem]
+    return values | {
+        "view": view,
+        "charts": charts_of([*(one for one in samples if one.time_s < now.time_s), now]),
+        "total_bytes": sum(server.total_bytes for server in view.servers),
+        "used_bytes": now.used,
+        "mail_problem": letters[0].problem if letters and not is_mirror(parts.client) else "",
+    }
+
+
+async def _servers(call: Call) -> Values:
+    return {"view": await overview.look(Root(call.parts.client)), "modes": ServerMode}
+
+
+async def _place(call: Call, form: Form) -> tuple[int, str]:
+    """Return the server of a form, and its disk or ""."""
+    server = find((await overview.look(Root(call.parts.client))).servers, number(form, "server"))
+    return server.id, find_disk(server, form["disk"]).path if form["disk"] else ""
+
+
+async def _set_mode(call: Call, form: Form, mode: ServerMode, seconds: float = 0) -> None:
+    server, disk = await _place(call, form)
+    await overview.change(Root(call.parts.client), SetServerMode(server, mode, disk, seconds))
+
+
+async def _drain(call: Call, form: Form) -> None:
+    await _set_mode(call, form, ServerMode.DRAINING)
+
+
+async def _maintain(call: Call, form: Form) -> None:
+    await _set_mode(call, form, ServerMode.MAINTENANCE, parsed(units.seconds, form["for"] or "1h"))
+
+
+async def _back(call: Call, form: Form) -> None:
+    await _set_mode(call, form, ServerMode.IN_SERVICE)
+
+
+async def _accept(call: Call, form: Form) -> None:
+    await overview.ask(Root(call.parts.client), AcceptDisk(*await _place(call, form)))
+
+
+async def _remove(call: Call, form: Form) -> None:
+    view = await overview.look(root := Root(call.parts.client))
+    overview.must_be_removable(view, server := find(view.servers, number(form, "server")))
+    await overview.change(root, RemoveServer(server.id))
+
+
+async def _clients(call: Call) -> Values:
+    found = await sessions.sessions(Root(call.parts.client))
+    return {"sessions": found, "own": call.parts.client.session}
+
+
+async def _drop(call: Call, form: Form) -> None:
+    await sessions.drop(Root(call.parts.client), number(form, "session"))
+
+
+_ACCEPT = (
+    "Use {disk} of chunkserver {server} as a new, empty disk? The new disk must be mounted there."
+)
+_DROP = "End the session of {client}? Its open files fail, and what it has not synced may be lost."
+PAGES = (
+    Page("", "overview", _health, {}),
+    Page(
+        "servers",
+        "servers",
+        _servers,
+        {
+            "drain": Action(
+                _drain, "Its chunks move elsewhere. It says “drained” when it is empty."
+            ),
+            "maintenance": Action(
+                _maintain, "The server may be down for that time, without repair."
+            ),
+            "back": Action(_back, "It is in service again."),
+            "accept": Action(_accept, "The new disk is accepted.", question=_ACCEPT),
+            "remove": Action(
+                _remove, "The server is removed.", question="Remove chunkserver {server}?"
+            ),
+        },
+    ),
+    Page(
+        "clients",
+        "clients",
+        _clients,
+        {"drop": Action(_drop, "The session has ended.", question=_DROP)},
+    ),
+)

@@ -1,0 +1,109 @@
+"""The pages about snapshots, storage classes and the second site."""
+
+from __future__ import annotations
+
+import os
+
+from dfs.admin import mirror_health, storage_classes
+from dfs.client import classes, snapshots
+from dfs.client.tree import naming
+from dfs.config import units
+from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
+from dfs.gateway.web.call import Call
+from dfs.gateway.web.pages import Form
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import ROOT
+from dfs.messages.mirror import Depth, GetMirror, MirrorStatus, PauseMirror, Role, Verify
+
+SHOWN = 200  # snapshots
+
+
+async def _snapshots(call: Call) -> Values:
+    found = await snapshots.listed(call.parts.client)
+    newest = sorted(found.snapshots, key=lambda one: -one.taken_ns)
+    shown = [(os.fsdecode(one.name), one) for one in newest[:SHOWN]]
+    return {"snapshots": shown, "count": len(newest), "schedules": found.schedules}
+
+
+async def _take(call: Call, form: Form) -> None:
+    await snapshots.create(call.parts.client, os.fsencode(form["name"].strip()))
+
+
+async def _remove(call: Call, form: Form) -> None:
+    found = await snapshots.listed(call.parts.client)
+    await snapshots.remove(call.parts.client, snapshots.named(found, os.fsencode(form["name"])))
+
+
+async def _schedule(call: Call, form: Form) -> None:
+    await snapshots.schedule(
+        call.parts.client, parsed(units.seconds, form["every"]), number(form, "keep")
+    )
+
+
+async def _classes(call: Call) -> Values:
+    known = await classes.available(call.parts.client, counts=True)
+    pairs = zip(known.classes, known.uses, strict=True)
+    return {
+        "classes": [(one, use, storage_classes.in_words(one, known.classes)) for one, use in pairs]
+    }
+
+
+async def _make_class(call: Call, form: Form) -> None:
+    new = StorageClass(0, form["name"].strip(), parsed(units.seconds, form["after"]))
+    await classes.define(call.parts.client, new, ROOT, creates=True)
+
+
+async def _give_class(call: Call, form: Form) -> None:
+    client, path = call.parts.client, os.fsencode(form["path"].strip())
+    one = storage_classes.named((await classes.available(client)).classes, form["class"])
+    with naming(path):
+        await classes.set_class(
+            client, (await Root(client).tree.find(path)).inode, one.number, ROOT
+        )
+    await client.commit()
+
+
+async def _mirror(call: Call) -> Values:
+    status: MirrorStatus = await call.parts.client.cluster_call(GetMirror())
+    findings = list(mirror_health.of_site(status))
+    return {
+        "status": status,
+        "link": mirror_health.link_of(status),
+        "problems": findings,
+        "roles": Role,
+    }
+
+
+async def _pause(call: Call, form: Form) -> None:
+    await call.parts.client.cluster_call(PauseMirror(form["do"] == "pause"), may_last=True)
+
+
+async def _verify(call: Call, _form: Form) -> None:
+    await call.parts.client.cluster_call(Verify(Depth.CHECKSUMS), may_last=True)
+
+
+_FEWER = "Keep {keep} snapshots of the schedule “every {every}”? Older ones of it are removed."
+_GIVE = (
+    "Give {path} the class {class}? New files in it follow that class, with its key or without one."
+)
+_OF_SNAPSHOTS = {
+    "take": Action(_take, "The snapshot is taken."),
+    "remove": Action(
+        _remove, "The snapshot is removed.", question="Remove the snapshot {name} for good?"
+    ),
+    "schedule": Action(_schedule, "The schedule is set.", question=_FEWER),
+}
+_OF_CLASSES = {
+    "make": Action(_make_class, "The class is made."),
+    "give": Action(_give_class, "New files there get the class.", question=_GIVE),
+}
+_OF_MIRROR = {
+    "pause": Action(_pause, "The mirror is paused."),
+    "resume": Action(_pause, "The mirror goes on."),
+    "verify": Action(_verify, "The verification has begun."),
+}
+PAGES = (
+    Page("snapshots", "snapshots", _snapshots, _OF_SNAPSHOTS),
+    Page("classes", "classes", _classes, _OF_CLASSES),
+    Page("mirror", "mirror", _mirror, _OF_MIRROR),
+)
