@@ -24,6 +24,9 @@ nav:
       - use/mount.md
       - use/browser.md
       - use/sharing.md
+      - use/together.md
+      - use/search.md
+      - use/webdav.md
       - use/drive.md
       - use/trash.md
       - use/snapshots.md
@@ -37,6 +40,9 @@ nav:
       - operate/configuration.md
       - operate/web.md
       - operate/accounts.md
+      - operate/open-id.md
+      - operate/admin.md
+      - operate/audit.md
       - operate/security.md
       - operate/encrypted-disks.md
       - operate/storage-classes.md

@@ -172,6 +172,20 @@ groups:
         annotations:
           summary: "The mirror lacks {{ $value }} chunks that its source cannot read"
 
+  - name: dfs-services
+    rules:
+      - alert: DfsAuditBehind
+        expr: max(dfs_audit_waiting_records) > 500000
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} records of the audit trail wait for a file"
+      - alert: DfsSearchMissing
+        expr: max(dfs_search_missing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No search process runs"
+
   - name: dfs-disks
     rules:
       - alert: DfsDiskFailed
