@@ -62,6 +62,7 @@ class Files:
         self._leaving_slots = trio.CapacityLimiter(config.limits.max_in_flight)
         self._evicted = History()  # has the unreported errors of all evicted files
         self.gives_up = False  # the client ends without writing out what is left
+        self.loss_level = logging.ERROR  # lower for a client whose unfinished work is done again
         self.shared = Shared(env, config, endpoint, nursery, description, self)
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
         self.use = FileUse(self.shared, self._files)
@@ -299,7 +300,8 @@ class Files:
             await self.access_times.report()
         if scope.cancelled_caught:
             text = "%s: not everything written could be flushed in time; lost: %s"
-            log.error(text, env.name, self.unwritten() or "nothing, as far as is known")
+            lost = self.unwritten() or "nothing, as far as is known"
+            log.log(self.loss_level, text, env.name, lost)
         self.log_unreported_errors()
         if not scope.cancelled_caught:
             await self.use.end()
@@ -326,4 +328,4 @@ class Files:
             errors = history.errors
             if errors.raised < errors.count:
                 text = errors.newest().message
-                log.error("%s: data was lost: %s", self.shared.env.name, text)
+                log.log(self.loss_level, "%s: data was lost: %s", self.shared.env.name, text)

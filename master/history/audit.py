@@ -122,6 +122,7 @@ class AuditService:
         )
         self._is_asked, end = False, self.status().last
         async with open_client(self._env, settings, f"audit trail, {self._env.name}") as client:
+            client.loss_level = logging.DEBUG  # the queue keeps the records until a file has them
             files = TrailFiles(client)
             while (status := self.status()).moved < end:
                 lines = audit.lines_after(self._tables, status.moved, FILE_RECORDS, FILE_BYTES)

@@ -173,6 +173,8 @@ class Recorder:
         if kind in _OF_NAME:
             action, detail = _OF_NAME[kind](operation)
             place = self.place(operation.parent, operation.name) if operation.name else None
+            if kind is ops.RemoveDirectory:
+                place = self._leaving(operation.parent, operation.name)
             if kind is ops.Create and self._has(operation.parent, operation.name):
                 return None
             return place and (action, place, None, detail)
@@ -184,10 +186,18 @@ class Recorder:
             old = self.place(operation.inode)
             return self._arrival("link", old, operation.parent, operation.name)
         if kind is ops.Rename:
-            old, new = self.place(operation.parent, operation.name), operation.new_name
+            old, new = self._leaving(operation.parent, operation.name), operation.new_name
             swaps = operation.flags & ops.RenameFlags.EXCHANGE
             return self._arrival("exchange" if swaps else "rename", old, operation.new_parent, new)
         return None
+
+    def _leaving(self, parent: int, name: bytes) -> Place | None:
+        """Like `place`. The name of an audited folder, and those above it, are audited, too."""
+        place = self.place(parent, name)
+        if place is None or place[1]:
+            return place
+        audited = filter(None, (self.place(one, b".") for one in self._folders))
+        return place[0], any(path.startswith(f"{place[0]}/") for path, _ in audited)
 
     def _arrival(self, action: str, old: Place | None, parent: int, name: bytes) -> What | None:
         new = self.place(parent, name)

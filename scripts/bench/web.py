@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""The web gateway beside `rclone serve webdav`, and beside the mount itself, in one run.
+"""The REST calls and WebDAV beside `rclone serve webdav` and the mount itself, in one run.
 
     web.py [--rclone PROGRAM] [--runs 3] [--mib 512] [--listed 10000] [--small 1000] [--work DIR]
 
-All three use one local cluster. rclone serves a directory of its mount, as file browsers with a
+All use one local cluster. rclone serves a directory of its mount, as file browsers with a
 storage of their own would. Small files go four at a time, as a browser sends them. The gateway and
 the mount's line sync each upload before they answer; rclone does not. The table has medians.
 """
@@ -144,21 +144,25 @@ def main() -> None:
 def compare(work: Path, chosen: argparse.Namespace) -> str:
     printed = local(work / "root", "up", "--web", "--mount", str(work / "mnt"))
     told = dict(re.findall(r"export (\w+)='?([^'\s]+)", printed))
-    gateway = Gateway(urlsplit(told["DFS_WEB_URL"]).netloc, told["DFS_WEB_TOKEN"])
+    address, token = urlsplit(told["DFS_WEB_URL"]).netloc, told["DFS_WEB_TOKEN"]
+    gateway = Gateway(address, token)
+    processes = json.loads(local(work / "root", "status", "--json"))["processes"]
+    pids = {one["role"]: one["pid"] for one in processes}
+    os.kill(pids["search"], signal.SIGTERM)  # it would index one way's files during the next way
     home = work / "mnt" / gateway.home.lstrip("/")
     (home / "many").mkdir()
     for number in range(chosen.listed):
         (home / "many" / f"file-{number}").touch()
     with rclone(chosen.rclone, home) as (peer, peer_pid):
-        ways: dict[str, Way] = {"dfs web": gateway, "rclone": peer, "the mount": Mount(home)}
+        ways: dict[str, Way] = {"REST": gateway, "WebDAV": WebDav(address, "/dav", token)}
+        ways |= {"rclone": peer, "the mount": Mount(home)}
         found: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         for run in range(chosen.runs):
             for number, (name, way) in enumerate(ways.items()):
                 for line, figure in measure(way, f"{run}-{number}", chosen):
                     found[line][name].append(figure)
-        processes = json.loads(local(work / "root", "status", "--json"))["processes"]
-        pids = {one["role"]: one["pid"] for one in processes}
-        for name, pid in zip(ways, (pids["web"], peer_pid, pids["mount"]), strict=True):
+        serving = pids["web"], pids["web"], peer_pid, pids["mount"]
+        for name, pid in zip(ways, serving, strict=True):
             found["memory at the end, MiB"][name].append(resident_mib(pid))
     rows = [[line, *(shown(statistics.median(of[w])) for w in ways)] for line, of in found.items()]
     return markdown([["", *ways], ["---", *("---:" for _ in ways)], *rows])

@@ -14,6 +14,7 @@ from tests.packaging import machines
 from tests.packaging.install import SAFE, install
 from tests.packaging.machines import Machine
 from tests.packaging.page import LARGE_MACHINES, blocks
+from tests.support import documents
 from tests.waiting import until
 
 PASSWORD = "a long password"
@@ -111,6 +112,13 @@ def the_web_gateway_makes_a_thumbnail(machine: Machine) -> None:
             assert (small.width < 1600, red > 200, green < 50) == (True, True, True)
 
 
+def the_search_service_reads_a_document(machine: Machine) -> None:
+    (machine.root / "root/offer.docx").write_bytes(documents.word("a walrus"))
+    machine.do("install -m 600 offer.docx /mnt/dfs/; systemctl start dfs-search")
+    machine.do("timeout 60 sh -c 'until dfs search walrus | grep offer.docx; do sleep 1; done'")
+    machine.do("systemctl stop dfs-search; dfs search forget")
+
+
 def the_mirror_service_serves_a_second_site(machine: Machine) -> None:
     machine.do("""
         (umask 077; dfs mirror key >/etc/dfs/link.key)
@@ -164,6 +172,7 @@ CHECKS = (
     a_master_says_how_to_move_its_directory,
     the_s3_gateway_starts,
     the_web_gateway_makes_a_thumbnail,
+    the_search_service_reads_a_document,
     the_mirror_service_serves_a_second_site,
     a_server_for_each_disk_takes_over,
 )

@@ -42,7 +42,7 @@ from tests.stored.cluster import (
 from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
-KNOWN = ("a64cc6b", "d035de81", "af3eaa97", "5ecd03a9", "7e270b2d")
+KNOWN = ("a64cc6b", "d035de81", "af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70")
 
 
 @pytest.fixture

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import stat
 import subprocess
 import sys
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Browser, Dialog, Locator, Page, expect
 
 from dfs.cli.target import CommandSession, Target
 from dfs.messages.operations import MakeNode
 from tests.local.driver import Local
+from tests.support.endpoints import free_port
+from tests.support.programs import serving
 
 PASSWORD = "a long enough password"
 PATIENCE_MS = 60_000
@@ -23,6 +28,19 @@ PRESSES_MAX = 40  # of one key, on the way to an element
 NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
 AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
+CHROMIUM = shutil.which("chromium")
+OURS = {"sec-fetch-site": "same-origin"}
+NEEDS = [
+    pytest.mark.mount,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not CHROMIUM, reason="chromium is not installed"),
+    pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),
+]
+
+
+def give(home: Path, *paths: Path) -> None:
+    for path in paths:
+        shutil.chown(path, home.stat().st_uid)
 
 
 @dataclass
@@ -33,15 +51,30 @@ class Office:
     url: str
     browser: Browser
 
-    def person(self, name: str) -> Path:
-        """Make an account. Returns its home on the mount."""
-        command = [sys.executable, "-m", "dfs.cli.main", "user", "create", name, "--password-stdin"]
-        config = f"--config={self.local.root}/client.toml"
+    def dfs(self, *words: object, text: str = "") -> str:
+        """Run a command, which must succeed, with that input. Returns its output."""
+        command = [sys.executable, "-m", "dfs.cli.main", *map(str, words)]
         done = subprocess.run(
-            [*command, config], input=PASSWORD, text=True, capture_output=True, check=False
+            command, input=text, env=self.environment, text=True, capture_output=True, check=False
         )
         assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return os.environ | {"DFS_CONFIG": f"{self.local.root}/client.toml"}
+
+    def person(self, name: str, *options: str) -> Path:
+        """Make an account. Returns its home on the mount."""
+        self.dfs("user", "create", name, "--password-stdin", *options, text=PASSWORD)
         return self.local.mount / "home" / name
+
+    @contextmanager
+    def second_gateway(self) -> Iterator[Office]:
+        port = free_port()
+        command = ["-m", "dfs.cli.main", "web", "run", f"--listen=127.0.0.1:{port}"]
+        with serving([sys.executable, *command], port, env=self.environment):
+            yield replace(self, url=f"http://127.0.0.1:{port}")
 
     def fill(self, folder: Path, names: Iterable[str]) -> None:
         """Make empty files through the client library, which is cheaper than the mount."""

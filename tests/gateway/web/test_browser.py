@@ -6,56 +6,24 @@ import filecmp
 import os
 import random
 import re
-import shutil
 import subprocess
 import time
 import wave
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from PIL import Image
-from playwright.sync_api import Route, expect, sync_playwright
+from playwright.sync_api import Route, expect
 
 from dfs.gateway.accounts.second_factor import code_at
-from tests.gateway.web.browser import AXE, PASSWORD, PATIENCE_MS, Office, Tab
-from tests.local.driver import Local
+from tests.gateway.web.browser import AXE, NEEDS, OURS, PASSWORD, Office, Tab, give
 from tests.support.images import HEIC
 
-CHROMIUM = shutil.which("chromium")
 HOSTILE = '<img src=x onerror=alert(1)> "it\'s" & שלום.html'
-OURS = {"sec-fetch-site": "same-origin"}
 SCRIPT = "<script>alert(document.cookie)</script>"
 
-pytestmark = [
-    pytest.mark.mount,
-    pytest.mark.timeout(300),
-    pytest.mark.skipif(not CHROMIUM, reason="chromium is not installed"),
-    pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),
-]
-
-
-@pytest.fixture(scope="module")
-def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
-    local = Local(tmp_path_factory.mktemp("browser"))
-    expect.set_options(timeout=PATIENCE_MS)
-    try:
-        printed = local.ok(
-            "up", "--masters", 1, "--chunkservers", 1, "--web", "--mount", local.mount
-        )
-        [url] = re.findall(r"export DFS_WEB_URL='?([^'\s]+)", printed)
-        with sync_playwright() as playwright:
-            yield Office(local, url, playwright.chromium.launch(executable_path=CHROMIUM))
-    finally:
-        local("down", "--force", "--purge", "--yes")
-
-
-@pytest.fixture(autouse=True)
-def closing(office: Office) -> Iterator[None]:
-    yield
-    for context in office.browser.contexts:
-        context.close()
+pytestmark = NEEDS
 
 
 @pytest.mark.long
@@ -92,11 +60,6 @@ def make_large(path: Path, mib: int) -> None:
 def are_equal(one: Path, other: Path) -> bool:
     """Many times faster than `filecmp`."""
     return subprocess.run(["cmp", one, other], check=False).returncode == 0
-
-
-def give(home: Path, *paths: Path) -> None:
-    for path in paths:
-        shutil.chown(path, home.stat().st_uid)
 
 
 @pytest.mark.long

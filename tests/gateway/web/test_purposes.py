@@ -34,6 +34,7 @@ NOTHING = {
     "session_id": "0" * 16,
 }
 CLOSED = [route for route in ROUTES if not route.is_open]
+OWN = ("/tokens?", "/trash?", "/notices/seen?")  # calls that change only what is the caller's
 
 
 async def fill(site: Site, ann: User, name: str) -> Ids:
@@ -144,7 +145,7 @@ def test_the_ids_of_others_are_answered_like_those_of_nothing(tmp_path: Path) ->
             for asked in all_requests(lent, own):
                 answer = await send(user, asked)
                 assert answer.status < 500, asked
-                is_own = "jobs/" in asked[1] or (user is bob and asked[1].endswith("/tokens?"))
+                is_own = "jobs/" in asked[1] or (user is bob and asked[1].endswith(OWN))
                 assert asked[0] == "GET" or is_own or answer.status >= 400, asked
                 assert user is reader or b"lent before" not in answer.data, asked
         assert await tree(site, b"/ann") == before

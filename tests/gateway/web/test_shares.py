@@ -103,7 +103,7 @@ def test_a_link_shows_its_folder_and_nothing_else(tmp_path: Path) -> None:
         assert await anybody.ask("GET", f"/s/{made['share_id']}") == nothing
         assert (await anybody.ask("GET", "me", authorization=f"Bearer {url[3:]}")).status == 401
         assert await logged(anybody, url) == f"link:{made['share_id']} GET /s/{{token}}"
-        assert (await ann.good("GET", "shares"))["given"][0]["url"] is None
+        assert (await ann.good("GET", "shares"))["given"][0]["url"] == made["url"]
 
         one, other = [await share(ann, file, link={"password": "open sesame"}) for _ in "12"]
         locked, other_url = (it["url"].removeprefix("http://localhost") for it in (one, other))

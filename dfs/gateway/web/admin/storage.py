@@ -67,7 +67,7 @@ async def _mirror(call: Call) -> Values:
     status: MirrorStatus = await call.parts.client.cluster_call(GetMirror())
     findings = list(mirror_health.of_site(status))
     return {
-        "status": status,
+        "mirror": status,
         "link": mirror_health.link_of(status),
         "problems": findings,
         "roles": Role,

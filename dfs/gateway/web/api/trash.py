@@ -126,6 +126,9 @@ async def trash(call: Call) -> Trash:
 
 
 async def empty(call: Call) -> Purged:
+    under = call.request.query.get("under")
+    if not call.principal.may_change or (under and _purger(await call.node(under)) is None):
+        raise os_failure(errno.EACCES)
     (found, complete), purged = await _deleted(call), 0
     for _, alike in groupby(found, lambda one: one[0].inode):
         folders, names = zip(*alike, strict=True)

@@ -1,0 +1,117 @@
+"""The pages for administrators: who gets in, what is asked again, and what is recorded."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from pathlib import Path
+from urllib.parse import urlencode
+
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
+from dfs.gateway.web.admin.frame import TABS
+from dfs.gateway.web.routes import ROUTES
+from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
+
+PASSWORD = "a long password"
+
+
+async def browser(site: Site, account: Account) -> User:
+    parts = site.gateways[0].parts
+    await parts.accounts.set(account.uid, password=await parts.passwords.hash(PASSWORD))
+    cookie = f"dfs-local={await parts.sessions.begin(account.uid, '', '')}"
+    return User(site.gateways[1], {"cookie": cookie, "sec-fetch-site": "same-origin"}, "10.1.2.3")
+
+
+async def post(user: User, page: str, do: str, **fields: object) -> Answer:
+    return await user.ask("POST", f"/admin/{page}", urlencode({"do": do} | fields).encode())
+
+
+def test_only_an_administrators_browser_gets_in(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, others = (
+            await browser(site, ANN),
+            {403: await browser(site, BOB), 303: await site.user(ANN)},
+        )
+        routes = [route for route in ROUTES if route.path.startswith("/admin")]
+        for route in routes:
+            for status, user in others.items():
+                path = route.path.replace("{name}", "bob")
+                assert (
+                    await user.ask(route.method, path, b"do=disable", sec_fetch_site="same-origin")
+                ).status == status
+        assert (
+            await ann.ask("POST", "/admin/people/bob", b"do=disable", sec_fetch_site="cross-site")
+        ).status == 403
+        await Samples(site.gateways[0].parts).take()
+        for tab in (*TABS, "people/bob"):
+            assert (await ann.ask("GET", f"/admin/{tab}".rstrip("/"))).status == 200, tab
+        assert b"Your data is safe" in (await ann.ask("GET", "/admin")).data
+        site.scene.kill(site.scene.servers[:1])
+        await site.scene.clock.sleep(10)
+        assert b"Your data is safe" not in (page := (await ann.ask("GET", "/admin")).data)
+        assert b"Chunkserver 1" in page, page
+
+    on_site(tmp_path, work)
+
+
+def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, accounts, sure = (
+            await browser(site, ANN),
+            site.gateways[0].parts.accounts,
+            {"sure": "yes"},
+        )
+        for more, status in (({}, 200), (sure, 200), ({"proof": "wrong"} | sure, 403)):
+            answer = await post(ann, "people/bob", "reset", **more)
+            assert (answer.status, b"Your password" in answer.data) == (status, True)
+        assert not (await accounts.find(BOB.uid)).invitation
+        assert (await post(ann, "audit", "on", days=30, proof=PASSWORD, **sure)).status == 303
+        await site.scene.clock.sleep(2)
+        invited = await post(
+            ann, "people", "invite", name="cem", role="user", groups="sales", quota="1GB"
+        )
+        assert re.search(rb"http://localhost/invite/\d+\.", invited.data)
+        assert (
+            await post(ann, "teams", "make", name="=Sales", members="cem, bob", group="sales")
+        ).status == 303
+        assert [
+            one["path"] for one in (await (await site.user(BOB)).good("GET", "shares"))["teams"]
+        ] == ["/teams/=Sales"]
+        for page, do, fields in (
+            ("teams", "make", {"name": "../bob"}),
+            ("people", "invite", {"name": "cem", "role": "user"}),
+            ("people/ann", "disable", {}),
+            ("snapshots", "schedule", {"every": "soon", "keep": 1} | sure),
+            ("servers", "drain", {"server": 99}),
+        ):
+            assert (await post(ann, page, do, **fields)).status == 400, do
+        assert (await post(ann, "snapshots", "take", name="monday")).status == 303
+        assert (
+            b"Remove the snapshot monday"
+            in (await post(ann, "snapshots", "remove", name="monday")).data
+        )
+        assert (await post(ann, "classes", "make", name="archive", after="7d")).status == 303
+        assert (await post(ann, "servers", "maintenance", server=1)).status == 303
+        await site.scene.clock.sleep(601)
+        assert b"Your password" in (await post(ann, "people/cem", "delete", **sure)).data
+        assert b"are complete and unchanged" in (await post(ann, "audit", "verify")).data
+
+        export = (await ann.ask("GET", "/admin/audit.csv?user=ann")).data.decode("utf-8-sig")
+        rows = [
+            (one["action"], one["path"], one["detail"], one["address"])
+            for one in csv.DictReader(io.StringIO(export))
+        ]
+        assert ("mkdir", "/teams/=Sales", "", "10.1.2.3") in rows
+        assert ("admin", "", "snapshots take name=monday", "10.1.2.3") in rows
+        assert ("admin", "", "people/ann disable: failed", "10.1.2.3") in rows
+        assert PASSWORD not in export
+
+    on_site(tmp_path, work)
+
+
+def test_a_new_leaders_counters_make_no_negative_rate() -> None:
+    samples = [Sample(0, 5, 0, 9000, 0), Sample(10, 7, 0, 19_240, 0), Sample(20, 6, 0, 5120, 0)]
+    traffic = charts_of(samples)[2]
+    assert (traffic.now, traffic.about) == ("512B/s", "at most 1.0K/s in 10 s")

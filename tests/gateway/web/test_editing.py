@@ -1,0 +1,242 @@
+"""Editing a text together: the transformation in both languages, and logs under failures."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+
+from dfs.client.tree import Tree
+from dfs.gateway.web.editing.operations import applied, difference, transformed
+from dfs.gateway.web.editing.saver import Saver
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Rename, Unlink
+from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
+from tests.house import ROOT as REPOSITORY
+
+TWIN = """
+const m = await import(process.argv[1]);
+const { readFileSync } = await import("node:fs");
+console.log(JSON.stringify(JSON.parse(readFileSync(0, "utf8")).map(([text, a, b, after]) => {
+  const [letters, now] = [text, after].map(m.lettersOf);
+  const both = m.composed(a, m.transformed(a, b)[1]);
+  const texts = [both, m.typed(letters, now, 2)].map((one) => m.applied(letters, one).join(""));
+  return [m.transformed(a, b), ...texts];
+})));
+"""
+
+
+def some_steps(chance: Random, length: int) -> list:
+    steps = []
+    while chance.random() < 0.8:
+        count = chance.randint(0, min(length, 4))
+        steps.append(step := chance.choice([count, -count, "".join(chance.choices("xy😀\n", k=2))]))
+        length -= 0 if isinstance(step, str) else count
+    return [step for step in steps if step]
+
+
+def cases() -> list[tuple[str, list, list, str]]:
+    chance, found = Random(1), []
+    for _ in range(2000):
+        text = "".join(chance.choices("ab😀\n", k=chance.randint(0, 12)))
+        a, b = some_steps(chance, len(text)), some_steps(chance, len(text))
+        found.append((text, a, b, applied(applied(text, a), transformed(a, b)[1])))
+    return found
+
+
+def test_two_changes_give_one_text_in_either_order() -> None:
+    for text, a, b, after in cases():
+        assert applied(applied(text, b), transformed(a, b)[0]) == after
+        assert after.count("x") == "".join(step for step in a + b if isinstance(step, str)).count(
+            "x"
+        )
+        assert applied(text, difference(text, after)) == after
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="node is not installed")
+def test_the_page_transforms_like_the_gateway(tmp_path: Path) -> None:
+    twin = shutil.copy(REPOSITORY / "dfs/gateway/web/static/operations.js", tmp_path / "twin.mjs")
+    command = ["node", "--input-type=module", "-e", TWIN, str(twin)]
+    done = subprocess.run(
+        command, input=json.dumps(cases()), stdout=subprocess.PIPE, text=True, check=True
+    )
+    for (_, a, b, after), theirs in zip(cases(), json.loads(done.stdout), strict=True):
+        assert theirs == [list(transformed(a, b)), after, after], (a, b)
+
+
+@dataclass
+class Page:
+    """Types as the editor does."""
+
+    user: User
+    name: str
+    at: str = ""
+    version: int = 0
+    text: str = ""
+    serial: int = 0
+    news: dict = field(default_factory=dict)
+
+    async def join(self, path: str) -> Page:
+        file = await self.user.good("GET", f"files?path={path}")
+        joined = await self.user.good("POST", f"files/{file['file_id']}/edit")
+        self.at, self.version, self.text = (
+            f"edits/{joined['edit_id']}",
+            joined["version"],
+            joined["text"],
+        )
+        return self
+
+    async def type(self, *steps: int | str, times: int = 1) -> None:
+        self.serial += 1
+        change = {"version": self.version, "page": self.name, "serial": self.serial, "steps": steps}
+        for _ in range(times):
+            await self.user.good("POST", self.at, change)
+        await self.follow()
+
+    async def follow(self) -> str:
+        self.news = await self.user.good("GET", f"{self.at}?after={self.version}")
+        for change in self.news["changes"]:
+            self.text = applied(self.text, change["steps"])
+        self.version = self.news["version"]
+        return self.text
+
+
+async def stored(site: Site, path: str) -> bytes:
+    return (await (await site.user(ANN)).ask("GET", f"content{path}")).data
+
+
+async def append(site: Site, path: str, data: bytes, open_for_s: float = 0) -> None:
+    found = await Tree(site.mount, ROOT).find(path.encode())
+    file = await site.mount.open_file(found.inode, ROOT, write=True)
+    await site.scene.clock.sleep(open_for_s)
+    await file.write((await site.mount.attributes(file.inode)).size_bytes, data)
+    await file.close()
+
+
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(one, marks=pytest.mark.long) for one in range(2, 41))]
+)
+def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) -> None:
+    chance, words = Random(seed), []
+
+    async def work(site: Site) -> None:
+        clock = site.scene.clock
+        await site.folder(ANN, "/team", 0o777)
+        await site.put(ANN, path := "/team/notes.txt", b"begin\n", 0o666)
+        pages = [
+            await Page(await site.user(one, at), one.name).join(path)
+            for at, one in enumerate((ANN, BOB))
+        ]
+
+        async def typing(page: Page) -> None:
+            for number in range(40):
+                ends = [0, *(at + 1 for at, letter in enumerate(page.text) if letter == "\n")]
+                words.append(word := f"{page.name}{number}")
+                await page.type(chance.choice(ends), f"{word}\n", times=chance.choice((1, 1, 2)))
+                await clock.sleep(chance.uniform(0, 1.6))
+
+        async def appending() -> None:
+            for number in range(15):
+                words.append(word := f"mount{number}")
+                await append(site, path, f"{word}\n".encode(), chance.choice((0, 0, 3)))
+                await clock.sleep(chance.uniform(0, 2))
+
+        async def saving(gateway: int) -> None:
+            for _ in range(3):  # it ends in the middle of a save, at any of its steps
+                saver = Saver(site.gateways[gateway].parts)
+                save = saver._save
+                with trio.CancelScope() as scope:
+
+                    async def dying(*arguments, save=save, scope=scope) -> None:
+                        if chance.random() < 0.4:
+                            scope.deadline = trio.current_time() + chance.uniform(0, 0.06)
+                        await save(*arguments)
+
+                    saver._save = dying
+                    await saver.run()
+            await Saver(site.gateways[gateway].parts).run()
+
+        async with trio.open_nursery() as savers:
+            for gateway in (0, 1):
+                savers.start_soon(saving, gateway)
+            async with trio.open_nursery() as nursery:
+                for task in (appending, *(partial(typing, page) for page in pages)):
+                    nursery.start_soon(task)
+            await clock.sleep(40)
+            texts = [await page.follow() for page in pages]
+            assert texts == [(await stored(site, path)).decode()] * 2
+            assert sorted(texts[0].split()) == sorted(["begin", *words])
+            await clock.sleep(70)
+            assert await site.gateways[0].parts.edits.heads.names() == []
+            savers.cancel_scope.cancel()
+
+    on_site(tmp_path, work, seed=seed)
+
+
+def with_saver(tmp_path: Path, work) -> None:
+    async def both(site: Site) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Saver(site.gateways[1].parts).run)
+            await work(site)
+            nursery.cancel_scope.cancel()
+
+    on_site(tmp_path, both)
+
+
+def test_a_file_keeps_its_encoding_and_line_ends(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        for encoding in ("cp1252", "utf-8-sig", "utf-16"):
+            await site.put(ANN, path := f"/ann/{encoding}", "Grüße\r\n".encode(encoding))
+            page = await Page(ann, "a").join(path)
+            await page.type(6, "5 €\n")
+            await site.scene.clock.sleep(5)
+            assert await stored(site, path) == "Grüße\r\n5 €\r\n".encode(encoding)
+        binary = await site.put(ANN, "/ann/binary", b"\x7fELF\0\0\0\1")
+        assert (await ann.ask("POST", f"files/{binary}/edit")).status == 415
+
+    with_saver(tmp_path, work)
+
+
+def test_only_those_who_may_write_get_the_log(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob, eve = [await site.user(one) for one in (ANN, BOB, EVE)]
+        top = int(await site.folder(ANN, "/open", 0o777))
+        file = await site.put(ANN, "/open/a.txt", b"the secret", 0o600)
+        [given] = (await ann.good("POST", f"files/{file}/share", {"users": ["bob"]}))["shares"]
+        page = await Page(ann, "a").join("/open/a.txt")
+        assert [(await one.ask("GET", page.at)).status for one in (bob, eve)] == [403, 403]
+        await ann.good("PATCH", f"shares/{given['share_id']}", {"permission": "edit"})
+        assert (await bob.ask("GET", page.at)).status == 200
+        await page.type("not saved: ")
+        await site.mount.perform(Rename(top, b"a.txt", top, b"away", 0, EVE.credentials))
+        hers = await site.put(EVE, "/open/a.txt", b"hers", 0o666)
+        assert (await eve.ask("GET", page.at)).status == 410
+        assert (await eve.good("POST", f"files/{hers}/edit"))["text"] == "hers"
+        assert await stored(site, "/ann/a%20(conflict%20copy).txt") == b"not saved: the secret"
+
+    with_saver(tmp_path, work)
+
+
+def test_typing_for_a_deleted_file_becomes_a_conflict_copy(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, folder = await site.user(ANN), int(await site.folder(ANN, "/ann/d"))
+        await site.put(ANN, "/ann/d/a.md", b"old")
+        page = await Page(ann, "a").join("/ann/d/a.md")
+        wrong = {"version": page.version, "page": "b", "serial": 1, "steps": [9, "x"]}
+        assert (await ann.ask("POST", page.at, wrong)).status == 400
+        await page.type(3, " and new")
+        await site.mount.perform(Unlink(folder, b"a.md", ROOT))
+        await site.scene.clock.sleep(8)
+        assert (await ann.ask("GET", page.at)).status == 410
+        assert await stored(site, "/ann/a%20(conflict%20copy).md") == b"old and new"
+        assert (await ann.good("GET", "notices"))["notices"][0]["kind"] == "conflict"
+
+    with_saver(tmp_path, work)

@@ -1,0 +1,247 @@
+"""OpenID Connect against a provider on loopback that can be told to lie."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import re
+import threading
+from collections.abc import Iterator
+from html import unescape
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+from joserfc import jwt
+from joserfc.jwk import ECKey, OctKey
+from msgspec.structs import replace
+
+from dfs.gateway.accounts.tokens import Token
+from dfs.gateway.people.identities import DAY_NS
+from dfs.gateway.people.providers import Provider
+from dfs.gateway.s3.auth.keys import Key
+from dfs.gateway.s3.auth.keys import User as S3User
+from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
+
+
+class Idp(HTTPServer):
+    """`claims` go into its next tokens, which `signer` signs. It publishes `key`."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.key = self.signer = ECKey.generate_key(parameters={"kid": "1"})
+        self.claims, self.asked, self.now_s = {}, {}, 0
+        self.refuses = self.is_away = False
+
+    def answer(self, path: str, form: dict[str, str], authorization: str) -> tuple[int, dict]:
+        if self.is_away:
+            return 503, {}
+        if path == "/keys":
+            return 200, {"keys": [self.key.as_dict(private=False)]}
+        if path != "/token":
+            ends = {
+                "authorization_endpoint": "/in",
+                "token_endpoint": "/token",
+                "jwks_uri": "/keys",
+            }
+            return 200, {"issuer": self.url} | {name: self.url + end for name, end in ends.items()}
+        assert authorization == f"Basic {base64.b64encode(b'dfs:sesame').decode()}"
+        digest = hashlib.sha256(form.get("code_verifier", "").encode()).digest()
+        is_proven = base64.urlsafe_b64encode(digest).decode()[:-1] == self.asked["code_challenge"]
+        if self.refuses or not (is_proven or form.get("refresh_token") == "again"):
+            return 400, {"error": "invalid_grant"}
+        claims = {
+            "iss": self.url,
+            "aud": "dfs",
+            "sub": "17",
+            "exp": self.now_s + 600,
+            "nonce": self.asked["nonce"],
+        }
+        head = {
+            "alg": "HS256" if isinstance(self.signer, OctKey) else "ES256",
+            "kid": self.signer.kid,
+        }
+        return 200, {
+            "id_token": jwt.encode(head, claims | self.claims, self.signer),
+            "refresh_token": "again",
+        }
+
+
+class _Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"] or 0)).decode()))
+        status, answer = self.server.answer(self.path, form, self.headers["Authorization"])
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(answer).encode())
+
+    do_POST = do_GET
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@pytest.fixture
+def idp() -> Iterator[Idp]:
+    with Idp() as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+async def add(site: Site, idp: Idp, **how: object) -> None:
+    provider = Provider("work", idp.url, "dfs", "sesame", **{"creates": True} | how)
+    await site.gateways[0].parts.identities.providers.documents.put("work", lambda _: provider)
+
+
+def cookie(answer: Answer) -> str:
+    return answer.headers["Set-Cookie"].partition(";")[0]
+
+
+async def come_back(site: Site, idp: Idp, url: str, cookies: str, more: str = "") -> Answer:
+    """The browser comes back to the other gateway."""
+    idp.asked, idp.now_s = dict(parse_qsl(urlsplit(url).query)), site.mount.now_ns() // 10**9
+    back = f"/login/with/work/back?code=c&state={idp.asked['state']}{more}"
+    return await site.stranger(1).ask("GET", back, cookie=cookies)
+
+
+async def log_in(site: Site, idp: Idp, begin: str = "", more: str = "") -> Answer:
+    away = await site.stranger().ask("GET", f"/login/with/work{begin}")
+    return await come_back(site, idp, away.headers["Location"], cookie(away), more)
+
+
+async def browser(site: Site, idp: Idp) -> User:
+    answer = await log_in(site, idp)
+    assert answer.status == 303, answer
+    return User(site.gateways[0], {"cookie": cookie(answer), "sec-fetch-site": "same-origin"})
+
+
+def test_each_wrong_token_is_refused_and_keys_rotate(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        await add(site, idp)
+        now_s = site.mount.now_ns() // 10**9
+        for why, claims in (
+            ("issuer", {"iss": "https://other.example"}),
+            ("audience", {"aud": "another client"}),
+            ("audience", {"aud": ["dfs", "other"], "azp": "other"}),
+            ("nonce", {"nonce": "of another login"}),
+            ("nonce", {"nonce": None}),
+            ("expiry", {"exp": now_s - 100}),
+            ("expiry", {"exp": None}),
+            ("subject", {"sub": ""}),
+        ):
+            idp.claims = claims
+            answer = await log_in(site, idp)
+            assert (answer.status, answer.json["help"]) == (
+                403,
+                f"Why: the {why} of its token is wrong.",
+            )
+        idp.claims = {}
+        secret = OctKey.import_key(idp.key.as_der(private=False).hex(), {"kid": "1"})
+        for idp.signer in (ECKey.generate_key(parameters={"kid": "1"}), secret):
+            assert "signature" in (await log_in(site, idp)).json["help"]
+        idp.signer = idp.key
+        assert (await log_in(site, idp, more="0")).status == 400  # another state
+        assert (await log_in(site, idp, more="&iss=https://other.example")).status == 403
+        assert len(await site.gateways[0].parts.accounts.all()) == 4
+
+        assert (await log_in(site, idp, "?next=//evil.example")).headers["Location"] == "/"
+        idp.key = idp.signer = ECKey.generate_key(parameters={"kid": "2"})
+        assert (await log_in(site, idp, "?next=/account")).headers["Location"] == "/account"
+        assert len(await site.gateways[0].parts.accounts.all()) == 5
+
+    on_site(tmp_path, work)
+
+
+def test_names_select_no_account_and_groups_need_the_table(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        accounts = site.gateways[0].parts.accounts
+        await accounts.set(ANN.uid, email="ann@example.org")
+        await add(site, idp, creates=False)
+        idp.claims = {
+            "preferred_username": "ann",
+            "email": "ann@example.org",
+            "email_verified": True,
+        }
+        assert "link the subject 17" in (await log_in(site, idp)).json["help"]
+        await add(site, idp, groups={"Design": 2000}, admins=("IT",))
+        for theirs, groups, role in (
+            (["root", "0", "2000", "admin"], (), "user"),
+            (["Design", "IT"], (2000,), "admin"),
+            ([], (), "user"),
+        ):
+            idp.claims["groups"] = theirs
+            me = await (await browser(site, idp)).good("GET", "me")
+            assert (me["name"], (await accounts.find(me["uid"])).groups, me["role"]) == (
+                "ann2",
+                groups,
+                role,
+            )
+        idp.claims = {"sub": "18", "preferred_username": "root"}
+        me = await (await browser(site, idp)).good("GET", "me")
+        assert (me["name"], me["uid"] >= 70_000) == ("root2", True)
+
+    on_site(tmp_path, work)
+
+
+def test_an_owner_links_his_account_with_his_password(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        parts = site.gateways[0].parts
+        await add(site, idp, creates=False)
+        await parts.accounts.set(BOB.uid, password=await parts.passwords.hash("long enough"))
+        session = f"dfs-local={await parts.sessions.begin(BOB.uid, '', '')}"
+        bob = User(site.gateways[0], {"cookie": session, "sec-fetch-site": "same-origin"})
+        assert (await bob.ask("POST", "/account/providers/work", b"password=wrong")).status == 403
+        page = await bob.ask("POST", "/account/providers/work", b"password=long+enough")
+        url = unescape(re.findall(r'href="(http[^"]*)"', page.data.decode())[0])
+        assert (await come_back(site, idp, url, cookie(page))).status == 400  # not logged in
+        assert (await come_back(site, idp, url, f"{session}; {cookie(page)}")).status == 303
+        assert (await (await browser(site, idp)).good("GET", "me"))["name"] == "bob"
+
+    on_site(tmp_path, work)
+
+
+def test_a_person_who_has_left_loses_all_access_until_the_next_login(
+    tmp_path: Path, idp: Idp
+) -> None:
+    async def work(site: Site) -> None:
+        await add(site, idp)
+        parts, person = site.gateways[1].parts, await browser(site, idp)
+        me = await person.good("GET", "me")
+        token = User(
+            site.gateways[0],
+            {"authorization": f"Bearer {await parts.tokens.create(Token(me['uid']))}"},
+        )
+        key = await parts.people.keys.create(Key("", me["uid"], me["uid"]), S3User("user"))
+        file = await person.good("PUT", f"files/{me['home_folder_id']}/children/a", b"text")
+        link = (await person.good("POST", f"files/{file['file_id']}/share", {"link": True}))[
+            "shares"
+        ][0]["url"]
+
+        async def access() -> list[bool]:
+            asked = (person, "me"), (token, "me"), (site.stranger(), urlsplit(link).path)
+            found = [(await user.ask("GET", target)).status == 200 for user, target in asked]
+            return [*found, await parts.people.keys.find(key) is not None]
+
+        assert await parts.identities.check_all() == {}
+        idp.is_away = idp.refuses = True
+        assert list(await parts.identities.check_all()) == ["work"]
+        assert (await log_in(site, idp)).status == 502
+        idp.is_away = False
+        await parts.identities.check_all(DAY_NS)  # none is due
+        assert await access() == [True] * 4
+        async for name, _ in parts.identities.providers.identities.each():
+            aged = lambda one: replace(one, checked_ns=one.checked_ns - DAY_NS)  # noqa: E731
+            await parts.identities.providers.identities.change(name, aged)
+        await parts.identities.check_all(DAY_NS)
+        assert await access() == [False] * 4
+        idp.refuses = False
+        await browser(site, idp)
+        assert await access() == [True] * 4
+        await parts.people.disable(me["uid"])
+        assert (await log_in(site, idp)).status == 403
+
+    on_site(tmp_path, work)
