@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 async def set_quota(session: Operator, path: bytes, size: int | None, files: int | None) -> None:
     """Set limits for the directory. None keeps the present value. Raises Failure."""
     inode = await _directory(session, path)
-    old = await _quota_of(session, inode)
+    old = await quota_of(session, inode)
     files_max = (old.files_max if old else 0) if files is None else files
     bytes_max = (old.bytes_max if old else 0) if size is None else size
     is_known = old is not None and old.state == QuotaState.IN_FORCE
@@ -39,7 +39,7 @@ async def set_quota(session: Operator, path: bytes, size: int | None, files: int
 async def remove_quota(session: Operator, path: bytes) -> None:
     """Remove the directory's quota. Raises ENODATA if it has none."""
     inode = await _directory(session, path)
-    if await _quota_of(session, inode) is None:
+    if await quota_of(session, inode) is None:
         raise os_failure(errno.ENODATA, f"{quoted(path)} has no quota of its own")
     with naming(path):
         await _set(session, inode, 0, 0, QuotaState.REMOVING)
@@ -57,7 +57,7 @@ async def all_quotas(session: Operator) -> list[QuotaStatus]:
     return sorted(found, key=lambda quota: quota.path)
 
 
-async def _quota_of(session: Operator, inode: int) -> QuotaStatus | None:
+async def quota_of(session: Operator, inode: int) -> QuotaStatus | None:
     page: Quotas = await session.client.cluster_call(GetQuotas(inode - 1))
     return next((quota for quota in page.quotas if quota.inode == inode), None)
 

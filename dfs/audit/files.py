@@ -94,11 +94,11 @@ class TrailFiles:
 
     async def write(self, trail: int, previous: bytes, lines: Sequence[bytes]) -> Contents:
         """Make the file of these records, durably. Returns it, or the one that was there."""
-        first, files, folder = (
-            records.decode(lines[0]),
-            self._files.anew(),
-            await self._folder(make=True),
-        )
+        try:
+            first = records.decode(lines[0])
+        except (IndexError, ValueError):
+            raise Failure(Code.DISK, "the masters' queue of records is damaged") from None
+        files, folder = self._files.anew(), await self._folder(make=True)
         assert folder is not None
         name = b"%012d-%016x-%016d.jsonl.gz" % (first.time_ns // 10**9, trail, first.number)
         if await files.child(folder, name) is None:

@@ -25,7 +25,8 @@ _CHANGING = re.compile(
     r"|master|meta|audit|search|web mail) (?!list|status|run|diff|export|show|find|check|dumps)\w+"
     r"|web links|trash (empty|keep)"
 )
-_SECRET = ("secret", "password", "token", "url")
+_SECRET = ("secret", "password", "token")
+_SECRET_IN_URL = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=\?)\S+")
 
 
 def record(context: click.Context, settings: config.Client) -> None:
@@ -47,6 +48,10 @@ def is_audited(context: click.Context) -> bool:
     )
 
 
+def _text(value: object) -> str:
+    return os.fsdecode(value) if isinstance(value, bytes) else str(value)
+
+
 def _line(context: click.Context) -> str:
     words = [context.command_path]
     for parameter in context.command.params:
@@ -56,8 +61,8 @@ def _line(context: click.Context) -> str:
             and value != ()
             and context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
         ):
-            text = " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
-            text = "…" if any(word in name for word in _SECRET) or "://" in text else text
+            text = " ".join(map(_text, value)) if isinstance(value, tuple) else _text(value)
+            text = "…" if any(word in name for word in _SECRET) else _SECRET_IN_URL.sub("…", text)
             option = parameter.opts[0] if isinstance(parameter, click.Option) else ""
             words += (option,) if value is True else (option, text)
     return os.fsencode(" ".join(filter(None, words))).decode(errors="replace")

@@ -180,3 +180,18 @@ async def _remove(files: Files, item: Item, keep: Keep, began_ns: int, *, unchan
         if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the survey
             raise os_failure(errno.ESTALE) from None
         raise
+
+
+async def remove_whole(files: Files, top: Item) -> None:
+    """Remove a tree of any size without a survey, and commit that."""
+    began_ns, levels = files.client.now_ns(), [(top, entries(files, top.attributes))]
+    while levels:
+        item = await anext(levels[-1][1], None)
+        if item is not None and item.is_folder:
+            levels.append((item, entries(files, item.attributes)))
+            continue
+        item = item or levels.pop()[0]
+        keep = Keep.WITH_DIRECTORY if levels else Keep.ALONE
+        with ignoring(errno.ENOENT):
+            await _remove(files, item, keep, began_ns, unchanged=False)
+    await files.commit()

@@ -116,7 +116,7 @@ class Recorder:
             return
         uid, address = caller.origin or (caller.uid if caller.actor is None else caller.actor, "")
         as_uid = None if caller.uid in (0, uid) else caller.uid
-        paths = path[0] if path else "", to[0] if to else ""
+        paths = (_shortened(one[0]) if one else "" for one in (path, to))
         if self._lost:
             self.note_gap()
         self._queue(uid, action, *paths, detail[:TEXT_MAX], address[:TEXT_MAX], self._via, as_uid)
@@ -154,10 +154,13 @@ class Recorder:
                 self._tables, inode, 1 if names or is_folder else NAMES_TRIED
             )
             shown = [one for one in found if not one[1].startswith(HIDDEN)]
+            if len(found) == NAMES_TRIED or len(names) > PATH_MAX_BYTES:  # it may be any place
+                places = (self.place(*one) for one in shown[: not names])
+                return next(filter(None, places), (f"inode {inode}",))[0], True
             if len(shown) > 1:  # hard links: the one that the trail is about
                 places = (self.place(*one) for one in shown)
                 return max(filter(None, places), key=lambda place: place[1], default=None)
-            if not shown or len(names) > PATH_MAX_BYTES:
+            if not shown:
                 return None
             inode = shown[0][0]
             names.append(shown[0][1])
@@ -210,6 +213,11 @@ class Recorder:
     def _has(self, parent: int, name: bytes) -> bool:
         is_possible = 0 < parent < NUMBER_END and 0 < len(name) < 256
         return is_possible and self._tables.get(DENTRIES, key(parent) + name) is not None
+
+
+def _shortened(path: str) -> str:
+    half = PATH_MAX_BYTES // 2
+    return path if len(path) <= PATH_MAX_BYTES else f"{path[:half]}…{path[-half:]}"
 
 
 def _attributes(change: ops.SetAttributes) -> tuple[str, str]:

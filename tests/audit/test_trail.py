@@ -21,7 +21,7 @@ from dfs.errors import Failure
 from dfs.files.user_files import Files
 from dfs.messages.audit import AuditSettings, GetAudit
 from dfs.messages.common import ROOT, Credentials
-from dfs.messages.operations import MakeDirectory, RemoveDirectory, Rename, SetAttributes
+from dfs.messages.operations import MakeDirectory, MakeLink, RemoveDirectory, Rename, SetAttributes
 from dfs.upgrade.levels import OFFICE
 from master import upgrade
 from master.history import audit as service
@@ -235,5 +235,23 @@ def test_below_the_level_there_is_no_trail_and_search_walks(tmp_path: Path, monk
         await ann.good("DELETE", f"files/{file}")
         answer = await ann.ask("DELETE", "trash")
         assert (answer.status, b"0.9.0" in answer.data) == (409, True)
+
+    on_site(tmp_path, work)
+
+
+def test_neither_hidden_links_nor_depth_hide_a_change(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        client, file = site.mount, int(await site.put(ANN, "/ann/a", b"text"))
+        await turn_on(client)
+        for number in range(queue.NAMES_TRIED):
+            await client.perform(MakeLink(file, 1, b".dfs-s3-%d" % number, ROOT))
+        await client.perform(SetAttributes(file, ROOT, mode=0o600))
+        folder = 1
+        for _ in range(30):
+            folder = (await client.perform(MakeDirectory(folder, b"\xff" * 255, 0o755, ROOT))).inode
+        await client.commit()
+        found = await records(client, uid=0)
+        assert [one.action for one in found[-31:]] == ["chmod"] + ["mkdir"] * 30
+        assert len(found[-1].path) == 4097
 
     on_site(tmp_path, work)

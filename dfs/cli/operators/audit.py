@@ -81,7 +81,7 @@ async def show_command(session: CommandSession, /, **given: Any) -> None:
     if not (await _status(session)).settings.is_on:
         output.remark("the audit trail is off: `dfs audit on` begins it")
     path = (
-        posixpath.normpath(await in_cluster(session, given["path"], "any"))
+        posixpath.normpath(b"/" + (await in_cluster(session, given["path"], "any")).lstrip(b"/"))
         if given["path"]
         else b""
     )

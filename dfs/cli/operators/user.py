@@ -175,7 +175,13 @@ async def list_command(_session: CommandSession, registry: Registry, as_json: bo
 
 def _row(one: dict[str, Any]) -> list[str]:
     login = "password and second factor" if one["has_second_factor"] else "password"
-    login = "disabled" if not one["enabled"] else login if one["has_password"] else "invited"
+    login = (
+        "disabled"
+        if not one["enabled"]
+        else login
+        if one["has_password"]
+        else "invited or by a provider"
+    )
     login = "suspended" if one["suspended"] else login
     groups = ",".join(one["groups"]) or "-"
     return [one["name"], str(one["uid"]), one["role"], groups, one["home"] or "-", login]

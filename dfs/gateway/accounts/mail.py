@@ -97,6 +97,7 @@ class MailSender:
             if due_ns > now_ns:
                 return replace(letter, due_ns=due_ns)
         if server and account and account.email and (news or letter.kind != "notices"):
+            news = [replace(one, inode=await self._notices.inode_of(one)) for one in news]
             written = _digest(news, server) if news else await self._link(letter, account, server)
             work = partial(send, server, account.email, *written, now_ns / 1e9)
             if problem := await self._env.run_blocking(work, "mail"):

@@ -12,13 +12,14 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs.client import Client
+from dfs.errors import Code, ignoring
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.outbox import Outbox
 from dfs.runtime import Env
 
 KEPT, TEXT_MAX = 40, 200
-Kind = Literal["share", "comment", "upload", "conflict"]
+Kind = Literal["share", "comment", "upload", "conflict", "unsaved"]
 
 
 class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -31,6 +32,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     text: str = ""
     time_ns: int = 0
     count: int = 1
+    folder: int = 0  # of a file, which gets another inode when it is saved
 
     @property
     def sentence(self) -> str:
@@ -40,6 +42,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
             "comment": f"{self.by} commented on “{self.name}”",
             "upload": f"{files} uploaded to “{self.name}” through your link",
             "conflict": f"Your typing could not be saved, and is in “{self.name}”",
+            "unsaved": f"Your typing in “{self.name}” is not saved yet",
         }[self.kind]
 
 
@@ -64,9 +67,18 @@ class Notices:
     """The inboxes of all people."""
 
     def __init__(self, env: Env, client: Client, accounts: Accounts) -> None:
-        self._env, self._accounts = env, accounts
+        self._env, self._client, self._accounts = env, client, accounts
         self.inboxes = Documents(env, client, Inbox, "notices")
         self.outbox = Outbox(env, client)
+
+    async def inode_of(self, notice: Notice) -> int:
+        """Return the notice's file; if that is gone, the one that has its name."""
+        with ignoring(Code.ERRNO):
+            if not notice.folder or (await self._client.attributes(notice.inode)).nlink:
+                return notice.inode
+        with ignoring(Code.ERRNO):
+            return (await self._client.lookup(notice.folder, notice.name.encode())).inode
+        return notice.inode
 
     async def send(self, uids: Iterable[int], notice: Notice) -> None:
         """Notify people, also by mail if that is set up and wanted."""

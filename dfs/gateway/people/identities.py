@@ -15,6 +15,7 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
+from dfs.audit.events import EventSender
 from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
@@ -49,6 +50,7 @@ class Identities:
         self._env, self._people, self._accounts = env, people, people.accounts
         self.providers, self.open_id = people.providers, OpenId(env)
         self._documents = people.providers.identities
+        self._events = EventSender(client, "the check of accounts")
         self._turn = Turn.of(env, client, "identities", 2 * LOOK_S)
 
     async def can_be_checked(self, provider: Provider, vouched: Vouched) -> bool:
@@ -128,6 +130,8 @@ class Identities:
         elif new == account:
             return account
         await self._accounts.set(uid, groups=new.groups, role=new.role)
+        text = f"{provider.name} gives {new.name} the role {new.role} and the gids {new.groups}"
+        origin.note("provider", detail=text)
         await follow(self._people.keys, self._accounts, uid)
         return await self._accounts.find(uid)
 
@@ -157,6 +161,14 @@ class Identities:
 
     async def check_all(self, older_ns: int = 0) -> dict[str, str]:
         """Check those that are due. Returns the problems by provider."""
+        if (own := self._events.origin_of("")) is None:
+            return await self._check_all(older_ns)
+        with origin.working_for(own):
+            problems = await self._check_all(older_ns)
+        await self._events.send(own)
+        return problems
+
+    async def _check_all(self, older_ns: int) -> dict[str, str]:
         problems, failures = dict[str, str](), dict[str, int]()
         async for name, identity in self._documents.each():
             provider = await self.providers.documents.read(identity.provider)

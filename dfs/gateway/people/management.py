@@ -63,6 +63,8 @@ class People:
         await self._must_be_free_in_s3(old.uid, new.get("name", ""), new.get("email", ""))
         if "home" in values:
             await self.registry.make_home(account)
+        if "email" in new:  # a link may have gone to the wrong person
+            values = values | {"invitation": ""}
         await self.accounts.set(account.uid, **values)
         if values.get("password"):
             await self.registry.sessions.end_all(account.uid)

@@ -64,7 +64,9 @@ class Gateway:
             response = await self._respond(request)
             has_tried = response.status == 401 and "authorization" in request.headers
             if (has_tried or response.status in (403, 423)) and not person.events:
-                origin.note("refused", detail=f"{response.status} {request.operation}")
+                names_file = request.raw_path.startswith(("/dav/", "/api/v1/content/"))
+                what = f"{request.method} {request.raw_path}" if names_file else request.operation
+                origin.note("refused", detail=f"{response.status} {what}")
         await self.parts.events.send(person)
         return response
 

@@ -156,8 +156,8 @@ def test_a_person_logs_in_through_a_provider_until_removed_there(
         expect(page.get_by_text("offline access")).to_be_visible()
         tab.button("Continue").click()
         expect(page.get_by_role("heading", name="My files")).to_be_visible()
-        me = page.request.get("/api/v1/me").json()
-        assert (me["name"], "sales" in str(me), "root" in str(me)) == ("nina", True, False)
+        [line] = (one for one in office.dfs("user", "list").splitlines() if "nina" in one)
+        assert ("sales" in line, "root" in line) == (True, False), line
         office.dfs("user", "provider", "check")
         assert page.request.get("/api/v1/me").status == 200
         people.write_text("{}")

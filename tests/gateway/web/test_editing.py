@@ -13,7 +13,9 @@ from random import Random
 import pytest
 import trio
 
+from dfs.admin import quota_trees
 from dfs.client.tree import Tree
+from dfs.gateway.web.admin.frame import Root
 from dfs.gateway.web.editing.operations import applied, difference, transformed
 from dfs.gateway.web.editing.saver import Saver
 from dfs.messages.common import ROOT
@@ -214,7 +216,7 @@ def test_only_those_who_may_write_get_the_log(tmp_path: Path) -> None:
         page = await Page(ann, "a").join("/open/a.txt")
         assert [(await one.ask("GET", page.at)).status for one in (bob, eve)] == [403, 403]
         await ann.good("PATCH", f"shares/{given['share_id']}", {"permission": "edit"})
-        assert (await bob.ask("GET", page.at)).status == 200
+        assert (await bob.ask("POST", f"files/{file}/edit")).status == 200
         await page.type("not saved: ")
         await site.mount.perform(Rename(top, b"a.txt", top, b"away", 0, EVE.credentials))
         hers = await site.put(EVE, "/open/a.txt", b"hers", 0o666)
@@ -238,5 +240,45 @@ def test_typing_for_a_deleted_file_becomes_a_conflict_copy(tmp_path: Path) -> No
         assert (await ann.ask("GET", page.at)).status == 410
         assert await stored(site, "/ann/a%20(conflict%20copy).md") == b"old and new"
         assert (await ann.good("GET", "notices"))["notices"][0]["kind"] == "conflict"
+
+    with_saver(tmp_path, work)
+
+
+def test_typing_waits_while_not_even_a_copy_fits(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, clock = await site.user(ANN), site.scene.clock
+        await site.put(ANN, "/ann/a.md", b"old")
+        await site.put(ANN, "/ann/big", bytes(200_000))
+        await quota_trees.set_quota(Root(site.mount), b"/ann", 100_000, None)
+        await clock.sleep(5)
+        await (await Page(ann, "a").join("/ann/a.md")).type(3, " and new")
+        await clock.sleep(90)
+        [notice] = (await ann.good("GET", "notices"))["notices"]
+        assert "not saved" in notice["title"]
+        await ann.good("DELETE", "content/ann/big")
+        await clock.sleep(30)
+        assert await stored(site, "/ann/a.md") == b"old and new"
+
+    with_saver(tmp_path, work)
+
+
+def test_neither_erased_text_nor_another_file_reaches_an_editor(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob = await site.user(ANN), await site.user(BOB)
+        await site.put(ANN, "/ann/a.md", b"old\n")
+        page = await Page(ann, "a").join("/ann/a.md")
+        await page.type(4, "PIN")
+        await page.type(4, -3, "new\n")
+        await site.scene.clock.sleep(6)
+        file = (await ann.good("GET", "files?path=/ann/a.md"))["file_id"]
+        await ann.good("POST", f"files/{file}/share", {"users": ["bob"], "permission": "edit"})
+        joined = await bob.good("POST", f"files/{file}/edit")
+        assert (await bob.ask("GET", f"edits/{joined['edit_id']}?after=0")).status == 410
+        [kept] = (await ann.good("GET", f"files/{file}/versions"))["versions"]
+        private = await site.folder(ANN, "/ann/private", 0o700)
+        await ann.good("POST", f"kept/{kept['kept_id']}/restore", {"to": private})
+        await append(site, "/ann/private/a.md", b"private\n")
+        await site.scene.clock.sleep(8)
+        assert await stored(site, "/ann/a.md") == b"old\nnew\n"
 
     with_saver(tmp_path, work)

@@ -263,3 +263,54 @@ def test_hostile_xml_and_names_harm_nothing(tmp_path: Path) -> None:
         assert await site.mount.list_xattrs(home.inode, ROOT) == (b"user.dav.properties",)
 
     on_site(tmp_path, work)
+
+
+def test_a_move_into_a_share_needs_the_movers_own_right_to_read(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, bob = await site.user(ANN), await site.user(BOB)
+        team = await site.folder(ANN, "/team", 0o770)
+        await site.mount.perform(SetAttributes(int(team), ROOT, gid=2000))
+        await site.gateways[0].parts.teams.add(team, 2000)
+        await site.put(ANN, "/team/secret", b"salaries", 0o600)
+        shared = await site.folder(ANN, "/ann/x")
+        await site.put(ANN, "/ann/x/doc", b"doc", 0o644)
+        await ann.good("POST", f"files/{shared}/share", {"users": ["bob"], "permission": "edit"})
+        await expect(bob, 403, "MOVE", f"{SHARED}/team/secret", destination=f"{SHARED}/x/doc")
+        await expect(bob, 403, "GET", f"{SHARED}/team/secret")
+
+    on_site(tmp_path, work)
+
+
+def test_a_former_file_is_linked_back_only_for_a_whole_file_and_within_reach(
+    tmp_path: Path,
+) -> None:
+    async def work(site: Site) -> None:
+        ann, bob = await site.user(ANN), await site.user(BOB)
+        shared = await site.folder(ANN, "/ann/x")
+        await site.put(ANN, "/ann/x/a", b"old")
+        await ann.good("POST", f"files/{shared}/share", {"users": ["bob"], "permission": "edit"})
+        await expect(bob, 201, "MOVE", f"{SHARED}/x/a", destination=f"{SHARED}/x/b")
+        await expect(bob, 400, "PUT", f"{SHARED}/x/a", b"ne", x_expected_entity_length="3")
+        await expect(bob, 404, "GET", f"{SHARED}/x/a")
+        await expect(ann, 201, "MOVE", "/dav/x/b", destination="/dav/private")
+        await expect(bob, 201, "PUT", f"{SHARED}/x/a", b"new")
+        assert await versions(ann, "/ann/x/a") == []
+
+    on_site(tmp_path, work)
+
+
+def test_versions_outlast_an_emptied_file_and_an_emptied_trash(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, file = await site.user(ANN), await site.put(ANN, "/ann/a", b"thesis")
+        await site.scene.clock.sleep(400)
+        await site.mount.perform(SetAttributes(int(file), ANN.credentials, size_bytes=0))
+        await site.mount.commit()
+        await expect(ann, 204, "PUT", "/dav/a", b"second")
+        assert b"thesis" in await versions(ann, "/ann/a")
+        await site.scene.clock.sleep(400)
+        await expect(ann, 204, "DELETE", "/dav/a")
+        await site.put(ANN, "/ann/a", b"third")
+        assert (await ann.good("DELETE", "trash"))["purged"] == 1
+        assert b"thesis" in await versions(ann, "/ann/a")
+
+    on_site(tmp_path, work)

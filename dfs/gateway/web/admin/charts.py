@@ -11,13 +11,13 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import NamedTuple, NoReturn
 
-from dfs.admin.formatting import duration, human_bytes
+from dfs.admin.formatting import duration
 from dfs.admin.overview import Overview, look
 from dfs.client import classes
 from dfs.errors import Failure
 from dfs.files.documents import Documents
 from dfs.gateway.common.election import Turn
-from dfs.gateway.web.admin.frame import Root
+from dfs.gateway.web.admin.frame import Root, size_text
 from dfs.gateway.web.parts import Parts
 
 log = logging.getLogger(__name__)
@@ -125,8 +125,6 @@ def _chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") -> C
         for at, value in heights.items()
     )
     about = (
-        f"at most {human_bytes(round(most))}{unit} in {duration(span)}"
-        if span
-        else "no history yet"
+        f"at most {size_text(round(most))}{unit} in {duration(span)}" if span else "no history yet"
     )
-    return Chart(title, human_bytes(round(values[-1][1])) + unit, about, " ".join(points))
+    return Chart(title, size_text(round(values[-1][1])) + unit, about, " ".join(points))

@@ -19,7 +19,7 @@ ASK_S = 3.0
 
 async def _health(call: Call) -> Values:
     parts = call.parts
-    answers = await ask_all(parts.env, parts.client.shared.config, ASK_S)
+    answers = await ask_all(parts.env, parts.client.shared.config, ASK_S, repair=True)
     leader, values = (
         leader_among(answers),
         dict[str, object](health=judge(answers), masters=answers),

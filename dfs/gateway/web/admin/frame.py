@@ -95,7 +95,7 @@ def _rendered(call: Call, page: Page, name: str, status: int, values: Values) ->
         "tabs": TABS,
         "tab": page.path.partition("/")[0],
         "me": call.principal.account,
-        "size": human_bytes,
+        "size": size_text,
         "duration": duration,
         "time": lambda time_ns: f"{time_of(time_ns):%Y-%m-%d %H:%M} UTC",
     }
@@ -184,3 +184,9 @@ def parsed(parse: Callable[[str], float], text: str) -> int:
     except (ValueError, OverflowError) as error:
         example = "10GB" if parse is units.size else "30m, 2h or 7d"
         raise invalid(f"{error}.", f"Write it like {example}.") from None
+
+
+def size_text(size_bytes: int) -> str:
+    """Return a size as commands show it, with the whole unit: 1.5 GiB."""
+    text = human_bytes(size_bytes)
+    return f"{text[:-1]} {text[-1]}{'iB' * (text[-1] != 'B')}"

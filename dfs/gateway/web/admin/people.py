@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import unicodedata
 
 from dfs.admin import quota_trees
 from dfs.config import units
@@ -17,6 +18,7 @@ from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form
 from dfs.messages.quotas import QuotaStatus
 
+FIRST_OF_PEOPLE = 1000  # lower uids and gids are the system's
 TEAMS = "/teams"
 ROLES: dict[str, Role] = {"user": "user", "guest": "guest", "admin": "admin"}
 
@@ -75,6 +77,10 @@ def _role(form: Form) -> Role:
 
 
 def _quota_bytes(form: Form) -> int:
+    if form["quota"].strip().isdecimal() and int(form["quota"]):
+        raise invalid(
+            "The quota has no unit.", f"Write {form['quota'].strip()[:20]}GB, for example."
+        )
     return parsed(units.size, form["quota"]) if form["quota"].strip() else 0
 
 
@@ -88,9 +94,11 @@ async def _set_quota(call: Call, path: str, size_bytes: int) -> None:
     await call.parts.client.commit()
 
 
-async def _checked(call: Call, form: Form) -> Values:
+async def _checked(call: Call, form: Form, groups_before: tuple[int, ...] = ()) -> Values:
     groups = None if call.parts.people.machine.rules else form["groups"]
-    return await call.parts.people.checked(groups, email=form["email"].strip())
+    values = await call.parts.people.checked(groups, email=form["email"].strip())
+    _must_be_for_people(*set(values.get("groups", ())).difference(groups_before))
+    return values
 
 
 async def _invitation(call: Call, account: Account) -> Values:
@@ -110,6 +118,8 @@ async def _invite(call: Call, form: Form) -> Values:
         _quota_bytes(form),
     )
     await people.registry.check_name(name)
+    if known := await people.machine.user(name):
+        _must_be_for_people(known.uid)
     account = await people.create(name, role, None, await _checked(call, form))
     if account.home and size_bytes:
         await _set_quota(call, account.home, size_bytes)
@@ -122,7 +132,9 @@ async def _change(call: Call, form: Form) -> None:
         await _somebody_else(call)
     is_homeless = role != "guest" and not account.home
     home = {"home": f"/home/{account.name}"} if is_homeless else {}
-    await call.parts.people.change(account, await _checked(call, form) | {"role": role} | home)
+    await call.parts.people.change(
+        account, await _checked(call, form, account.groups) | {"role": role} | home
+    )
 
 
 async def _limit_home(call: Call, form: Form) -> None:
@@ -211,6 +223,21 @@ async def _set_members(call: Call, gid: int, members: list[Account], *, only: bo
             await people.change(account, {"groups": others + (gid,) * (account.uid in uids)})
 
 
+async def _new_group(call: Call, team: str) -> str:
+    """Return a name that no group has: the members of that one would be let in."""
+    plain = unicodedata.normalize("NFKD", team.lower()).encode("ascii", "ignore").decode()
+    stem = re.sub(r"[^a-z0-9]+", "-", plain).lstrip("0123456789-")[:26].rstrip("-") or "team"
+    name, number = stem, 1
+    while await call.parts.accounts.groups.gid_of(name) is not None:
+        name = f"{stem}-{(number := number + 1)}"
+    return name
+
+
+def _must_be_for_people(*numbers: int) -> None:
+    if any(number < FIRST_OF_PEOPLE for number in numbers):
+        raise invalid("That name belongs to a user or group of the system.", "Choose another one.")
+
+
 async def _make_team(call: Call, form: Form) -> None:
     name, registry, size_bytes = (
         form["name"].strip(),
@@ -222,9 +249,8 @@ async def _make_team(call: Call, form: Form) -> None:
     path, members = f"{TEAMS}/{name}", await _members(call, form)
     if await Root(call.parts.client).tree.find_or_none(os.fsencode(path)) is not None:
         raise WebError(409, "exists", f"{path} exists already.", "Choose another name.")
-    gid = await registry.gid_for(
-        form["group"].strip() or re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")
-    )
+    gid = await registry.gid_for(form["group"].strip() or await _new_group(call, name))
+    _must_be_for_people(gid)
     await _set_members(call, gid, members, only=False)
     async for _ in make_team_folder(registry, path, gid):
         pass

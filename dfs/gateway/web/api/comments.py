@@ -96,7 +96,14 @@ async def add(call: Call) -> Comment:
     call.record("comment", node)
     uids = dict.fromkeys((node.attributes.uid, *(one.uid for one in thread)))
     others = [uid for uid in uids if uid != account.uid and await _still_may(call, uid, node)]
-    notice = Notice("comment", account.name, node.inode, text_of(node.name), text)
+    notice = Notice(
+        "comment",
+        account.name,
+        node.inode,
+        text_of(node.name),
+        text,
+        folder=above.inode if (above := node.parent) else 0,
+    )
     await parts.notices.send(others, notice)
     return await _shown(call, node, new)
 

@@ -37,18 +37,25 @@ async def _inbox(call: Call) -> Inbox:
     )
 
 
-def _shown(inbox: Inbox) -> Notices:
+async def _shown(call: Call, inbox: Inbox) -> Notices:
     return Notices(
         [
-            Notice(one.kind, one.sentence, one.text, str(one.inode), time_of(one.time_ns), is_new)
+            Notice(
+                one.kind,
+                one.sentence,
+                one.text,
+                str(inode),
+                time_of(one.time_ns),
+                one.time_ns > inbox.seen_ns,
+            )
             for one in inbox.notices
-            for is_new in [one.time_ns > inbox.seen_ns]
+            for inode in [await call.parts.notices.inode_of(one)]
         ]
     )
 
 
 async def listed(call: Call) -> Notices:
-    return _shown(await _inbox(call))
+    return await _shown(call, await _inbox(call))
 
 
 async def see(call: Call) -> Notices:
@@ -57,7 +64,7 @@ async def see(call: Call) -> Notices:
     inbox, name = await _inbox(call), str(call.principal.account.uid)
     if inbox.notices and (seen_ns := inbox.notices[0].time_ns) > inbox.seen_ns:
         await call.parts.notices.inboxes.change(name, lambda old: replace(old, seen_ns=seen_ns))
-    return _shown(inbox)
+    return await _shown(call, inbox)
 
 
 ROUTES = (

@@ -156,7 +156,14 @@ async def _notify(call: Call, shares: list[stored.Share], node: Node) -> None:
     for account in await call.parts.accounts.all() if gids else ():
         if account.uid != maker.uid and not gids.isdisjoint((account.gid, *account.groups)):
             uids.append(account.uid)
-    notice = Notice("share", maker.name, node.inode, text_of(node.name), shares[0].message)
+    notice = Notice(
+        "share",
+        maker.name,
+        node.inode,
+        text_of(node.name),
+        shares[0].message,
+        folder=shares[0].folder,
+    )
     await call.parts.notices.send(uids, notice)
 
 

@@ -32,7 +32,7 @@ from dfs.gateway.web.folders import by_meant_name, must_be_folder
 from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.share_rights import reached
 from dfs.http.connection import Response
-from dfs.messages.common import Credentials
+from dfs.messages.common import ROOT, Credentials
 from dfs.messages.trash import (
     LEVEL,
     FindLosses,
@@ -156,10 +156,15 @@ def _purger(folder: Node) -> Credentials | None:
 
 
 async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
-    """Purge lost names; a deleted file with the versions that it has replaced. Returns how many."""
+    """Purge lost names; a deleted file with the versions that it has replaced. Returns how many.
+
+    The versions stay if another file has the name by now: they are that file's, too.
+    """
     caller, client, count = _purger(folder), call.parts.client, 0
     if caller is None:
         raise os_failure(errno.EACCES)
+    if call.principal.is_device:
+        raise WebError(403, "forbidden", "A device cannot delete for good.", "Use a browser.")
     if client.shared.sessions.level < OFFICE:
         text = "The masters cannot purge single files yet."
         raise WebError(409, "too_early", text, "Upgrade all nodes to 0.9.0.")
@@ -170,7 +175,8 @@ async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
             if one.lost.how == How.REPLACED:
                 before.append((one.name, one.lost.id))
                 continue
-            versions += [at for at in before if at[0] == one.name and one.lost.id in wanted]
+            if one.lost.id in wanted and not await call.files(ROOT).child(folder.inode, one.name):
+                versions += [at for at in before if at[0] == one.name]
             before = []
     for start in range(0, len(versions), LISTED):
         asked = PurgeLost(folder.inode, tuple(versions[start : start + LISTED]), caller)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 from functools import partial
 
 from dfs.errors import os_failure
@@ -55,6 +56,19 @@ class _Expected:
         return piece
 
 
+class _Then:
+    """A body at whose end something is done."""
+
+    def __init__(self, body: Body, then: Callable[[], Awaitable[None]]) -> None:
+        self._body, self._then, self.length_bytes = body, [then], body.length_bytes
+
+    async def read(self, most_bytes: int = PIECE_BYTES) -> Buffer:
+        piece = await self._body.read(most_bytes)
+        if not len(piece) and self._then:
+            await self._then.pop()()
+        return piece
+
+
 async def put(call: Call, resource: Resource) -> Response:
     headers, body, old = call.request.headers, call.request.body, resource.node
     if resource.is_folder:
@@ -74,10 +88,10 @@ async def put(call: Call, resource: Resource) -> Response:
         new = await replace_file(call, old, options, body)
     else:
         to = Destination.of(call, resource.parent(), options)
-        if old is None and conditions == Conditions():
-            await to.place()
-            await _follow_former(call, resource, None)
-        new, _ = await to.save(body)
+        async with AsyncExitStack() as undo:
+            if old is None and conditions == Conditions():
+                body = _Then(body, partial(_follow_former, call, resource, None, undo))
+            new, _ = await to.save(body)
     if old is not None:
         await safe_saves.drop_placeholder(call, old)
     answer = {"ETag": etag_of(call.noted(new).attributes, promotions=call.promotions)}
@@ -85,13 +99,14 @@ async def put(call: Call, resource: Resource) -> Response:
     return Response(204 if old else 201, answer | accepted)
 
 
-async def _follow_former(call: Call, to: Resource, new: Node | None) -> None:
+async def _follow_former(call: Call, to: Resource, new: Node | None, undo: AsyncExitStack) -> None:
     """Prepare a name that the principal has just moved a file away from for its new version."""
     folder, name = to.parent(), to.names[-1]
     old = await safe_saves.former_file(call, folder, name)
     if old is None or (new is not None and not safe_saves.may_take_over(call, new, folder, old)):
         return
     if await safe_saves.link_back(call, folder, name, old):
+        undo.push_async_callback(safe_saves.unlink_again, call, folder, name, old)
         await locking.set_end(call, to, LASTS_S)
 
 
@@ -167,15 +182,16 @@ async def move(call: Call, resource: Resource) -> Response:
     folder.caller_for(CHANGE)
     await call.require_removable(source)
     await call.require_free(folder, to.place[1], comes_or_goes=to.node is None)
-    if to.node is None and not source.is_folder:
-        await _follow_former(call, to, source)
-    old = await call.finder.alike(folder.inode, name)
-    if old is not None and safe_saves.may_take_over(call, source, folder, old.attributes):
-        await safe_saves.take_over(call, source, folder, old.attributes)
-        source = await call.finder.child(above, source.name) or source
-    with Work(call, "replace" if old else "fail") as work:
-        await _clear_unlike(work, source, to)
-        await work.move(source, folder, name)
+    async with AsyncExitStack() as undo:
+        if to.node is None and not source.is_folder:
+            await _follow_former(call, to, source, undo)
+        old = await call.finder.alike(folder.inode, name)
+        if old is not None and safe_saves.may_take_over(call, source, folder, old.attributes):
+            await safe_saves.take_over(call, source, folder, old.attributes)
+            source = await call.finder.child(above, source.name) or source
+        with Work(call, "replace" if old else "fail") as work:
+            await _clear_unlike(work, source, to)
+            await work.move(source, folder, name)
     if not source.is_folder:
         await safe_saves.note_vacated(call, above, source)
     await locking.set_end(call, resource, GAP_S)  # a new version may be on its way

@@ -23,11 +23,12 @@ from dfs.files.inheritance import take_after
 from dfs.files.user_files import attribute_of
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
+from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.shared_file_replacement import GAP_NS
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetXattr
 from dfs.messages.trash import ListLost, LostNames, PurgeLost
-from dfs.namespace.permissions import READ, WRITE, may
+from dfs.namespace.permissions import READ, WRITE
 from dfs.upgrade.levels import OFFICE
 
 VACATED, VACATED_KEPT = b"trusted.web.vacated", 8
@@ -60,10 +61,10 @@ async def note_vacated(call: Call, folder: Node, file: Node) -> None:
 async def former_file(call: Call, folder: Node, name: bytes) -> Attributes | None:
     """Return the file that the principal has just moved away from a name, if he may write it."""
     for one in await _vacated(call, folder):
-        with ignoring(errno.ENOENT):
-            if (one.uid, one.name) == (call.principal.account.uid, name):
-                old = await call.parts.client.attributes(one.inode)
-                return old if old.nlink and folder.replacer(old) else None
+        if (one.uid, one.name) == (call.principal.account.uid, name):
+            old = await reached(call.finder.by_id(one.inode))
+            may_write = old and old.right_to(WRITE) and folder.replacer(old.attributes)
+            return old.attributes if old and may_write else None
     return None
 
 
@@ -75,12 +76,21 @@ async def link_back(call: Call, folder: Node, name: bytes, old: Attributes) -> b
     return False
 
 
+async def unlink_again(call: Call, folder: Node, name: bytes, old: Attributes) -> None:
+    """Undo `link_back`, after the new file has failed to take the name."""
+    with (files := call.files(ROOT)).clearing_up():
+        now = await files.child(folder.inode, name)
+        if now is not None and now.inode == old.inode and now.nlink > 1:
+            await files.unlink(folder.inode, name)
+            await files.commit()
+
+
 def may_take_over(call: Call, new: Node, folder: Node, old: Attributes) -> bool:
     """Whether a file that is moved into a folder stands for a new version of `old`."""
     caller, found = folder.replacer(old), new.attributes
     is_new = found.btime_ns > call.began_ns - NEW_NS and found.inode != old.inode
     is_plain = stat.S_ISREG(found.mode) and stat.S_ISREG(old.mode) and found.nlink == 1
-    is_his = caller is not None and found.uid == caller.uid and may(found, caller, READ | WRITE)
+    is_his = any(one == caller and one.uid == found.uid for one in new.callers_for(READ | WRITE))
     return is_new and is_plain and is_his and found.quota == old.quota
 
 
@@ -92,11 +102,20 @@ async def take_over(call: Call, new: Node, folder: Node, old: Attributes) -> Non
 
 
 async def drop_placeholder(call: Call, old: Node) -> None:
-    """Purge the empty file that Finder and Explorer send first, so that it is no version."""
+    """Purge the empty file that Finder and Explorer send first, so that it is no version.
+
+    A file stays if it has had contents, or if shares need it to follow the name's history.
+    """
     client, folder = call.parts.client, old.ancestry[-2].attributes.inode
     if not old.attributes.size_bytes and client.shared.sessions.level >= OFFICE:
         with ignoring(Code.ERRNO):  # the file is saved
             page: LostNames = await client.cluster_call(ListLost(folder, ROOT, old.name))
-            empty = (one for one in page.lost if one.inode == old.inode and not one.size_bytes)
-            if lost := tuple((one.name, one.id) for one in empty):
+            earlier: LostNames = await client.cluster_call(ListLost(old.inode, ROOT, b""))
+            lost = tuple(
+                (one.name, one.id)
+                for one in page.lost
+                if one.inode == old.inode and not one.size_bytes and not earlier.lost
+                if len(page.lost) == 1 or one.lost_ns < old.attributes.btime_ns + GAP_NS // 2
+            )
+            if lost:
                 await client.cluster_call(PurgeLost(folder, lost, ROOT))

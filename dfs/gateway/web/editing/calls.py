@@ -148,7 +148,10 @@ async def _begin(call: Call, key: str, node: Node) -> None:
     assert caller is not None
     file, found = await read_text(call.files(caller), node.inode)
     if found is None:
-        text = f"Only text of up to {TEXT_MAX_BYTES >> 20} MiB can be edited here."
+        text = f"Only text of up to {TEXT_MAX_BYTES >> 20} MiB in one encoding can be edited here."
+        raise WebError(415, "no_text", text, "Download it instead.")
+    if found[1].is_mixed:
+        text = "The file has several kinds of line ends, which the editor would not keep."
         raise WebError(415, "no_text", text, "Download it instead.")
     id, place = parts.env.random.token(16).hex(), (node.ancestry[-2].attributes.inode, node.name)
     head = Head(id, call.began_ns, *place, stamp_of(file), permissions_of(file), found[1], found[0])
@@ -187,6 +190,8 @@ async def follow(call: Call) -> News:
     (log, _), clock, after = await _log(call), call.parts.env.clock, call.number("after", 0, 2**62)
     until_s = clock.monotonic() + call.number("wait", 0, WAIT_S)
     await _note_present(call, log)
+    if after < log.state.joined.get(call.principal.account.uid, log.state.number):
+        raise _ended()
     while (
         (await log.catch_up()).number <= after
         and not log.state.has_ended
@@ -215,6 +220,9 @@ async def type_in(call: Call) -> None:
         is_full = state.number >= ENTRIES_MAX or state.letters >= HISTORY_LETTERS_MAX
         if is_full or len(since) > BEHIND_MAX or not 0 <= typed.version <= state.number:
             raise _ended()
+        if not state.style.can_spell("".join(step for step in steps if isinstance(step, str))):
+            text = "The file's encoding, Windows-1252, lacks a letter that you have typed."
+            raise invalid(text, "Save a copy, which is UTF-8.")
         for change in since:
             steps = operations.transformed(steps, change.steps)[0]
         try:

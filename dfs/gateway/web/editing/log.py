@@ -8,6 +8,8 @@ that append, one has to read the other's entry first.
 from __future__ import annotations
 
 import errno
+import re
+from collections import Counter
 from collections.abc import Callable
 from functools import reduce
 from typing import Literal, NamedTuple
@@ -43,6 +45,7 @@ class Style(NamedTuple):
     encoding: str
     has_mark: bool
     line_end: str
+    is_mixed: bool = False  # it has other line ends, too
 
     @classmethod
     def read(cls, data: bytes) -> tuple[str, Style] | None:
@@ -54,9 +57,13 @@ class Style(NamedTuple):
             return None
         if text is None or encoding is None:
             return None
-        line_end = "\r\n" if 2 * text.count("\r\n") > text.count("\n") else "\n"
-        return plain(text.removeprefix("\ufeff")), cls(
-            encoding, text.startswith("\ufeff"), line_end
+        ends = Counter(re.findall(r"\r\n?|\n", text))
+        about = text.startswith("\ufeff"), max(ends, key=ends.__getitem__, default="\n")
+        return plain(text.removeprefix("\ufeff")), cls(encoding, *about, len(ends) > 1)
+
+    def can_spell(self, text: str) -> bool:
+        return (
+            self.encoding != "cp1252" or text.encode("cp1252", "replace").decode("cp1252") == text
         )
 
     def written(self, text: str) -> bytes:
@@ -137,12 +144,14 @@ class State:
         ] = {}  # by inode: size, and until when it is watched
         self.serials: dict[str, int] = {}
         self.seen_ns: dict[int, int] = {}  # by uid, the latest last
+        self.joined: dict[int, int] = {}  # by uid, the first entry; earlier ones are not for him
         self.typed_ns = self.unsaved_ns = self.present_ns = head.time_ns
         self.savers_number, self.problem, self.has_ended = 0, "", False
 
     def follow(self, entry: Entry) -> None:
         self.number += 1
         if entry.kind in ("typed", "present"):
+            self.joined.setdefault(entry.uid, self.number)
             self.seen_ns.pop(entry.uid, None)
             self.seen_ns[entry.uid] = self.present_ns = entry.time_ns
         else:

@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 LOOK_S, TERM_S, SWEEP_S = 0.3, 6.0, 120.0
 REST_NS, UNSAVED_MAX_NS = 10**9, 3 * 10**9
 MISSING_S = 3.0  # for so long the name may lead to nothing, as while an editor saves
+STUCK_S = 20.0
 LEFT_NS = 60 * 10**9  # without a sign of a page, after which all have left
 
 
@@ -55,6 +56,7 @@ class _Task:
     turn: Turn
     watched: dict[int, OpenFile] = field(default_factory=dict)
     missing_s: float | None = None
+    again_s: float = 0.0  # until then it rests, because nothing could be saved
 
 
 class Saver:
@@ -93,7 +95,7 @@ class Saver:
                 if found.state.has_ended:
                     await task.turn.end()
                     await self._parts.edits.remove(found)
-                elif await task.turn.take():
+                elif self._env.clock.monotonic() >= task.again_s and await task.turn.take():
                     await self._step(task)
         except Failure as failure:
             log.info("%s: an edited text is saved later: %s", self._env.name, failure.message)
@@ -117,10 +119,17 @@ class Saver:
             await self._append(
                 task, seen, Entry("saved", now_ns, stamp=stamp, permissions=permissions_of(file))
             )
-        elif stamp_of(file) != state.stamp:
-            await self._merge(task, seen, file)
-        elif not await self._take_appended(task, seen):
-            await self._save_or_end(task, file, now_ns)
+        else:
+            # What was appended to a replaced file is older than a change of this one.
+            before = state.stamp, set(state.attempts)
+            await self._take_appended(task, seen)
+            state = task.log.state
+            if (state.stamp, set(state.attempts)) != before:  # another saver has been at work
+                return
+            if stamp_of(file) != state.stamp:
+                await self._merge(task, state.savers_number, file)
+            else:
+                await self._save_or_end(task, file, now_ns)
 
     async def _save_or_end(self, task: _Task, file: Attributes, now_ns: int) -> None:
         state = task.log.state
@@ -167,16 +176,15 @@ class Saver:
         )
         await self._append(task, seen, replace(merged, permissions=permissions_of(file)))
 
-    async def _take_appended(self, task: _Task, seen: int) -> bool:
-        """Returns whether a replaced file has grown."""
+    async def _take_appended(self, task: _Task, seen: int) -> None:
+        """Log what one of the replaced files has gained."""
         state = task.log.state
         await self._unwatch(task, (state.stamp[0], *state.replaced))
         for inode, (size_bytes, _) in list(state.replaced.items()):
             with ignoring(errno.ENOENT):
-                more = min(
-                    (await self._client.attributes(inode)).size_bytes - size_bytes, TEXT_MAX_BYTES
-                )
-                if more > 0:
+                old = await self._client.attributes(inode)
+                more = min(old.size_bytes - size_bytes, TEXT_MAX_BYTES)
+                if more > 0 and not old.nlink:  # with a name it is another file by now
                     data = bytes(await (await self._watch(task, inode)).read(size_bytes, more))
                     text, now_ns = (
                         plain(data.decode(state.style.encoding, "replace")),
@@ -186,8 +194,7 @@ class Saver:
                         "appended", now_ns, stamp=(inode, 0), upto=size_bytes + len(data), text=text
                     )
                     await self._append(task, seen, grown)
-                    return True
-        return False
+                    return
 
     async def _watch(self, task: _Task, inode: int) -> OpenFile:
         if inode not in task.watched:
@@ -265,15 +272,30 @@ class Saver:
         await self._parts.share_rights.follow(node, Node((*folder.ancestry, step), node.rights))
 
     async def _end(self, task: _Task, why: str) -> None:
-        """End a log whose file cannot be saved. What is not saved goes into a copy first."""
+        """End a log whose file cannot be saved. What is not saved goes into a copy first.
+
+        While no copy can be saved either, the log stays.
+        """
         state = task.log.state
         number, has_typing = state.changes[-1].number if state.changes else 0, bool(state.unsaved)
         if has_typing and (name := await self._save_copy(task)):
             why = f"{why} The text is in “{name}”."
+        elif has_typing:
+            await self._wait_for_space(task, f"{why} No copy can be saved either.")
+            return
         ended = Entry("ended", self._env.clock.wall_ns(), text=why)
         await task.log.append(
             lambda now: None if now.changes and now.changes[-1].number != number else ended
         )
+
+    async def _wait_for_space(self, task: _Task, problem: str) -> None:
+        state, clock = task.log.state, self._env.clock
+        task.again_s = clock.monotonic() + STUCK_S
+        entry = Entry("problem", clock.wall_ns(), text=problem)
+        if state.problem != problem and await self._append(task, state.savers_number, entry):
+            name = task.log.head.name.decode(errors="replace")
+            notice = Notice("unsaved", "", state.stamp[0], name, problem)
+            await self._parts.notices.send(list(state.seen_ns), notice)
 
     async def _save_copy(self, task: _Task) -> str:
         """Save in the home of the last person who can, or else of the file's owner."""

@@ -43,9 +43,11 @@ async def receive(call: Call, share: Share, folder: Node) -> Response:
     await counts.put(share.id, counted)
     try:
         node, _ = await to.save(call.request.body)
-    except (Failure, Refusal, OSError, trio.Cancelled):
+    except (Failure, WebError, Refusal, OSError, trio.Cancelled) as error:
         with to.files.clearing_up():
             await counts.change(share.id, lambda old: counted(old, -1))
+        if isinstance(error, WebError) and error.status == 423:  # which names the lock's holder
+            raise WebError(503, "busy", "The folder is in use.", "Try again later.") from None
         raise
     call.noted(node)
     notice = Notice("upload", "", folder.inode, text_of(folder.name), text_of(node.name))

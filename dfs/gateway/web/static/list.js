@@ -398,6 +398,6 @@ export function showCrumbs(steps) {
   const last = steps[steps.length - 1].text;
   fill(byId("crumbs"), steps.slice(0, -1).map(({ text, href }) => h("a", { href }, text)), h("h1", { "aria-current": "page" }, last));
   for (const link of byId("crumbs").querySelectorAll("a[href^='#/folder/']")) list.takeDrops(link, link.hash.split("/")[2]);
-  byId("crumbs").scrollLeft = byId("crumbs").scrollWidth;
+  requestAnimationFrame(() => (byId("crumbs").scrollLeft = byId("crumbs").scrollWidth)); // the view's buttons take their space first
   document.title = `${printable(last)} – dfs`;
 }

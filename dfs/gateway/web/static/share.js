@@ -121,8 +121,10 @@ export async function showShare(file) {
         button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.closest("li")))),
       share.url && linkField(share.url));
   };
+  /** @type {Share[]} */ let mine = [];
   const refresh = async () => {
     const shares = await get(`/shares?file_id=${file.file_id}`);
+    mine = shares.given;
     fill(given, shares.given.map((/** @type {Share} */ share) => line(share, true)), (shares.by_others ?? []).map((/** @type {Share} */ share) => line(share, false)));
   };
   const give = async (/** @type {object} */ to) => {
@@ -134,7 +136,10 @@ export async function showShare(file) {
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     const name = who.value.trim();
+    const old = mine.filter((share) => name === (share.group ? GROUP + share.group : share.user));
     await give(name.startsWith(GROUP) ? { groups: [name.slice(GROUP.length)] } : { users: [name] });
+    for (const share of old) await end(share).catch((error) => error.status === 404 || Promise.reject(error)); // or the stronger one would count
+    if (old.length) await refresh();
     who.value = "";
   };
   const makeLink = (/** @type {any} */ event) =>
