@@ -172,7 +172,7 @@ class Reader:
             at = table
             state.records(packed)
             counts[table] += len(pairs)
-            total_bytes += sum(len(key) + len(value) for key, value in pairs)
+            total_bytes += len(packed) - len(pairs) * len(digest.pack(b"", b""))
             yield names[table], pairs
             kind, body = self._next_frame()
         for name in names[at + 1 :]:

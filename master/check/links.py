@@ -1,14 +1,21 @@
-"""Counts the names of each inode. Each pass reads all entries for a window of inode numbers.
+"""Compares the number of each inode's names with its link count, in bounded memory.
 
-A pass has a counter for each number in its window. So the memory is bounded, and more inodes need
-more passes. `names` must run first: it records directories whose own parent differs from the
-directory that has their name.
+Inode numbers are divided into windows. Each has one sum: a hash of the inode for each name, less
+the same for each link that an inode claims. Only a window whose sum is not 0, or that has another
+fault, is counted inode by inode, which takes one more pass over all names. So the check of a sound
+state is linear.
+
+`names` must run first: it records directories whose own parent differs from the directory that has
+their name.
 """
 
 from __future__ import annotations
 
 import array
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
+
+from xxhash import xxh3_64_intdigest
 
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
@@ -16,49 +23,73 @@ from master import tables as names
 from master.check import findings
 from master.check.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadable, decoded
 from master.check.names import Misplaced, drop_name, unname
-from master.check.table_reader import find_inode, is_directory
+from master.check.table_reader import END, find_inode, is_directory
 from master.state import trash
 from master.state.commands import AdjustInode, AttachInode
 from master.state.records import Orphan, OrphanKind
 from master.tables import Tables
 
 
-def check_links(
-    tables: Tables, top: int, window: int, misplaced: Mapping[int, Misplaced]
-) -> Iterator[Event]:
-    """Check all inodes below the number `top`.
+class Links:
+    """Call `expect` for every inode, then `check`."""
 
-    After a recovery there are large gaps between numbers.
-    """
-    end = 0
-    while (first := _next_inode(tables, end)) < top:
-        end = min(first + window, top)
-        counts = array.array("I", bytes(4 * (end - first)))
-        yield from _count(tables, counts, first)
-        inodes = tables.scan(names.INODES, key(first), key(end))
-        for seen, (inode_key, value) in enumerate(inodes, 1):
+    def __init__(self, tables: Tables, window: int) -> None:
+        self._tables, self._window = tables, window
+        self._sums = defaultdict[int, int](int)  # by window: of names, less those expected
+        self._suspects: set[int] = set()  # windows
+
+    def expect(self, inode: Inode) -> None:
+        number, links = inode.number, min(inode.nlink, 1) if is_directory(inode) else inode.nlink
+        if number == ROOT_INODE:
+            is_sound, links = not any(_check_root(inode, 0)), 0
+        else:
+            is_sound = links > 0 or _noted(self._tables, number)
+        self._sums[number // self._window] -= links * _hashed(number)
+        if not is_sound:
+            self._suspects.add(number // self._window)
+
+    def check(self, misplaced: Mapping[int, Misplaced]) -> Iterator[Event]:
+        tables, sums, window = self._tables, self._sums, self._window
+        for seen, number in enumerate(_named(tables), 1):
+            if seen % RECORDS_PER_TICK == 0:
+                yield RECORDS_PER_TICK
+            if number // window in sums:  # else there is no such inode, which `names` reports
+                sums[number // window] += _hashed(number)
+        for orphan_key, _ in tables.scan(names.ORPHANS):
+            yield 1
+            inode = find_inode(tables, key_number(orphan_key) % NUMBER_END)
+            if inode is not None and inode.nlink:
+                self._suspects.add(inode.number // window)
+        self._suspects.update(number // window for number in misplaced)
+        for at in sorted(self._suspects | {at for at, total in sums.items() if total}):
+            yield from self._check_window(at * window, misplaced)
+
+    def _check_window(self, first: int, misplaced: Mapping[int, Misplaced]) -> Iterator[Event]:
+        tables, counts = self._tables, array.array("I", bytes(4 * self._window))
+        for seen, number in enumerate(_named(tables), 1):
+            if seen % RECORDS_PER_TICK == 0:
+                yield RECORDS_PER_TICK
+            if 0 <= number - first < len(counts):
+                counts[number - first] += 1
+        end = key(first + self._window) if first + self._window < END else None
+        for seen, (inode_key, value) in enumerate(tables.scan(names.INODES, key(first), end), 1):
             if seen % RECORDS_PER_TICK == 0:
                 yield RECORDS_PER_TICK
             number = key_number(inode_key)
             yield from _check(tables, number, value, counts[number - first], misplaced)
 
 
-def _next_inode(tables: Tables, number: int) -> int:
-    """Return the first inode from that number on, or the end of all numbers."""
-    found = next(iter(tables.scan(names.INODES, key(number))), None)
-    return NUMBER_END if found is None else key_number(found[0])
+def _hashed(number: int) -> int:
+    return xxh3_64_intdigest(key(number))
 
 
-def _count(tables: Tables, counts: array.array[int], first: int) -> Iterator[int]:
-    for seen, (_, value) in enumerate(tables.scan(names.DENTRIES), 1):
-        if seen % RECORDS_PER_TICK == 0:
-            yield RECORDS_PER_TICK
+def _named(tables: Tables) -> Iterator[int]:
+    """Yield the inode of each name."""
+    for _, value in tables.scan(names.DENTRIES):
         try:
-            at = decoded(decode_entry, value)[0] - first
+            yield decoded(decode_entry, value)[0]
         except Unreadable:
             continue  # reported by the check of that table
-        if 0 <= at < len(counts):
-            counts[at] += 1
 
 
 def _check(

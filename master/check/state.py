@@ -10,23 +10,26 @@ The state must not change meanwhile: pass a copy, or tables to which nobody writ
 
 from __future__ import annotations
 
+import stat
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
+from functools import partial
+from operator import attrgetter
 
 from dfs.chunk.handles import number_of
 from dfs.layout import ROOT_INODE
-from dfs.namespace.records import Inode, key, key_number
+from dfs.namespace.records import Inode, key, key_number, new_inode
 from master import tables as names
 from master.check import contents, findings, mirror
 from master.check.contents import Chunks, Extents, Record
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.links import check_links
+from master.check.links import Links
 from master.check.names import Names
 from master.check.packs import PackRows
 from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
-from master.check.table_reader import Rows
+from master.check.table_reader import END, Rows
 from master.check.trash import TrashRecords
 from master.state import records
 from master.state.commands import AdjustCounts, MendRecords
@@ -46,6 +49,7 @@ _OF_INODES = (
     names.EXTENTS,
     names.CONTENTS,
 )
+_NUMBER, _NOTHING = attrgetter("number"), new_inode(0, 0, 0, 0, 0)
 
 
 def check_state(tables: Tables, window: int = WINDOW_INODES) -> Iterator[Event]:
@@ -78,12 +82,14 @@ class _Pass:
     left: Leftovers = field(default_factory=Leftovers)
     quotas: QuotaUse = field(init=False)
     packs: PackRows = field(init=False)
+    links: Links = field(init=False)
 
     def run(self) -> Iterator[Event]:
         tables = self.tables
         yield from check_orphans(tables, self.left)
         extents = Extents(tables)
         self.quotas, self.packs = QuotaUse(tables), PackRows(tables)
+        self.links = Links(tables, self.window)
         directories = Names(tables, MISPLACED_MAX)
         yield from self._inodes(directories, extents)
         yield from Snapshots(tables, extents, self.counters.next_handle).check()
@@ -98,55 +104,58 @@ class _Pass:
         yield from check_answers(tables, self.left)
         yield from self._replica_sets(chunks)
         yield from self._counters(chunks)
-        yield from check_links(tables, self.top_inode + 1, self.window, directories.misplaced)
+        yield from self.links.check(directories.misplaced)
 
     def _inodes(self, directories: Names, extents: Extents) -> Iterator[Event]:
-        rows = {table: Rows(self.tables, table) for table in _OF_INODES}
-        if rows[names.INODES].number != ROOT_INODE:
+        rows = [Rows(self.tables, table) for table in _OF_INODES]
+        if rows[0].number != ROOT_INODE:
             yield Found(Kind.NO_ROOT, "there is no root directory")
-        while numbers := [r.number for r in rows.values() if r.number is not None]:
-            number = min(numbers)
-            taken = {table: r.take(number) for table, r in rows.items()}
+        while (number := min(map(_NUMBER, rows))) != END:
             inode: Inode | None = None
             readable = True
-            for _, value in taken[names.INODES]:
+            for _, value in rows[0].take(number):
                 inode = yield from self._inode(number, value)
                 readable = inode is not None
             if readable:
-                yield from self._of_inode(number, inode, taken, directories, extents)
+                yield from self._of_inode(number, inode, rows, directories, extents)
             else:
-                yield from self._of_unreadable(number, taken, extents)
+                yield from self._of_unreadable(number, rows, extents)
 
     def _of_inode(
         self,
         number: int,
         inode: Inode | None,
-        taken: dict[str, Iterator[Record]],
+        rows: list[Rows],
         directories: Names,
         extents: Extents,
     ) -> Iterator[Event]:
         """Check everything with that inode number, even if there is no inode.
 
-        Reads all the rows.
+        Reads all the rows. A table is skipped if it has none, and the inode expects none.
         """
-        yield from directories.check(number, inode, taken[names.DENTRIES], taken[names.DIRINDEX])
-        yield from contents.check_xattrs(number, inode, taken[names.XATTRS])
-        yield from contents.check_target(number, inode, taken[names.SYMLINKS])
-        yield from extents.check(number, inode, taken[names.EXTENTS])
-        yield from contents.check_contents(number, inode, self._measured(taken[names.CONTENTS]))
+        _, entries, index, xattrs, targets, chunks, inline = rows
+        own = inode or _NOTHING
+        if stat.S_ISDIR(own.mode) or number in (entries.number, index.number):
+            yield from directories.check(number, inode, entries.take(number), index.take(number))
+        if own.xattr_names_bytes or own.xattr_values_bytes or xattrs.number == number:
+            yield from contents.check_xattrs(number, inode, xattrs.take(number))
+        if stat.S_ISLNK(own.mode) or targets.number == number:
+            yield from contents.check_target(number, inode, targets.take(number))
+        if own.extents or own.blocks or chunks.number == number:
+            yield from extents.check(number, inode, chunks.take(number))
+        if own.contents or inline.number == number:
+            yield from contents.check_contents(number, inode, self._measured(inline.take(number)))
 
     def _measured(self, rows: Iterator[Record]) -> Iterator[Record]:
         for rest, value in rows:
             self.contents_bytes += len(value)
             yield rest, value
 
-    def _of_unreadable(
-        self, number: int, taken: dict[str, Iterator[Record]], extents: Extents
-    ) -> Iterator[Event]:
+    def _of_unreadable(self, number: int, rows: list[Rows], extents: Extents) -> Iterator[Event]:
         """Skip the rows of an unreadable inode, which cannot be judged."""
-        yield from extents.note_only(number, taken[names.EXTENTS])
-        for rows in taken.values():
-            for _ in rows:
+        yield from extents.note_only(number, rows[_OF_INODES.index(names.EXTENTS)].take(number))
+        for table in rows:
+            for _ in table.take(number):
                 yield 1
 
     def _inode(self, number: int, value: bytes) -> Generator[Event, None, Inode | None]:
@@ -154,8 +163,10 @@ class _Pass:
         self.inodes += 1
         self.top_inode = max(self.top_inode, number)
         try:
-            inode = decoded(lambda raw: Inode.decode(number, raw), value)
-            self.quotas.add(inode)
+            inode = decoded(partial(Inode.decode, number), value)
+            self.links.expect(inode)
+            if inode.quota:
+                self.quotas.add(inode)
             if inode.storage_class:
                 found = Found(Kind.NO_CLASS, "", inode=number)
                 yield from self.packs.of_class(inode.storage_class, f"inode {number}", found)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Iterator
+from functools import partial
 
 from dfs.namespace.records import Inode, key, key_number
 from dfs.namespace.tables import Readable
@@ -12,27 +13,33 @@ from master.check.findings import Unreadable, decoded
 from master.tables import Tables
 
 NUMBER_BYTES = 8
+END = 2**64
 
 
 class Rows:
-    """The records of one table whose keys begin with a number. They are taken number by number."""
+    """The records of one table whose keys begin with a number. They are taken number by number.
+
+    `number` is that of the next record, or `END`.
+    """
 
     def __init__(self, tables: Tables, table: str) -> None:
         self.table = table
         self._scan = tables.scan(table)
-        self._next = next(self._scan, None)
+        self._next, self.number = (b"", b""), END
+        self._advance()
 
-    @property
-    def number(self) -> int | None:
-        """The number to which the next record belongs; None at the end."""
-        return None if self._next is None else key_number(self._next[0].ljust(NUMBER_BYTES, b"\0"))
+    def _advance(self) -> None:
+        if (found := next(self._scan, None)) is None:
+            self.number = END
+        else:
+            self._next, self.number = found, key_number(found[0].ljust(NUMBER_BYTES, b"\0"))
 
     def take(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the records of that number, if they are next: (rest of the key, value)."""
-        while self._next is not None and self.number == number:
+        while self.number == number:
             key_bytes, value = self._next
             yield key_bytes[NUMBER_BYTES:], value
-            self._next = next(self._scan, None)
+            self._advance()
 
 
 def find_inode(tables: Readable, number: int) -> Inode | None:
@@ -41,7 +48,7 @@ def find_inode(tables: Readable, number: int) -> Inode | None:
     if stored is None:
         return None
     try:
-        return decoded(lambda value: Inode.decode(number, value), stored)
+        return decoded(partial(Inode.decode, number), stored)
     except Unreadable:
         return None  # reported by the check of that table
 

@@ -3,12 +3,13 @@
 
     namespace.py [--files 10000,100000,1000000] [--work DIR] [--json FILE]
 
-Empty files, 1,000 in a directory, made by one client through the client library. Where work grows
+Files are made by one client through the client library, 1,000 in a directory. One of these has a
+chunk, and the others are empty. Scheduled dumps are off. Where work grows
 with the files, the table has the cost of one: all rows but the memory and the state's size should
 stay as they are. `cpu` is processor time, which hardly depends on what else the machine does: of
 the masters, or of the one that starts.
 
-A line for a million files takes about ten minutes on two cores.
+A million files take about five minutes on two cores. Ten million take an hour, and 20 GB.
 """
 
 from __future__ import annotations
@@ -17,14 +18,17 @@ import argparse
 import json
 import os
 import random
+import shutil
 import signal
+import socket
+import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -36,15 +40,19 @@ from workloads.place import run
 
 from dfs import config
 from dfs.client import Client, open_client
+from dfs.local.configure import to_toml
 from dfs.messages.common import ROOT
-from dfs.messages.operations import MakeDirectory, MakeNode
+from dfs.messages.operations import MakeDirectory, MakeNode, SetAttributes
 from dfs.runtime.real import RealEnv
 
+DFS = (sys.executable, "-m", "dfs.cli.main")
 A_DIRECTORY = 1000
 TASKS = 8
 LOOKUPS = 2000
 LISTED = 20  # directories
 PAGE = 1000
+CHUNK_BYTES = 32 << 10
+CHANGED = 100  # files, between two snapshots
 
 
 @dataclass
@@ -66,6 +74,9 @@ class Figures:
         worked_s = used(masters, before_s)["masters"] - took_s * self.idle["masters"]
         self.note(what, took_s, max(0.0, worked_s), count)
 
+    def dfs(self, *words: object) -> None:
+        run(*DFS, *map(str, words), f"--config={self.root}/client.toml")
+
     def note(self, what: str, took_s: float, processor_s: float, count: int = 1) -> None:
         unit, factor = ("s", 1.0) if count == 1 else ("µs for one", 1e6 / count)
         self.found[f"{what}, {unit}"] = took_s * factor
@@ -86,6 +97,10 @@ def main() -> None:
         root = Path(work).resolve() / "root"
         try:
             local(root, "up")
+            local(root, "down")
+            for path in root.glob("master-*.toml"):
+                path.write_text(f"{path.read_text()}\n[limits]\nsnapshot_interval_s = 0\n")
+            local(root, "up")
             steps = list(measure(root, [int(files) for files in chosen.files.split(",")]))
         finally:
             local(root, "down", "--force", "--purge", "--yes")
@@ -99,9 +114,12 @@ def measure(root: Path, steps: list[int]) -> Iterator[Figures]:
         figures = Figures(root, files, idle_shares({"": serving(root)})[""])
         trio.run(fill, figures, before)
         trio.run(look, figures)
-        figures.found["memory of the leader, MiB"] = resident_mib(leader_pid(root))
         figures.found["state of a master, MiB"] = size_mib(root / "master-1")
+        figures.found["memory of the leader, MiB"] = resident_mib(leader_pid(root))
         dump_and_check(figures)
+        snapshot_and_pack(figures, before)
+        figures.found["memory of the leader after all that, MiB"] = resident_mib(leader_pid(root))
+        add_master(figures, 4 + steps.index(files))
         restart(figures)
         trio.run(fail_over, figures)
         local(root, "up")
@@ -137,6 +155,11 @@ async def fill_directories(client: Client, numbers: Iterator[int]) -> None:
         )
         for file in range(A_DIRECTORY):
             await client.perform(MakeNode(made.inode, b"file-%d" % file, REGULAR, 0, ROOT))
+        data = await client.open_file(
+            (await client.lookup(made.inode, b"file-0")).inode, ROOT, write=True
+        )
+        await data.write(0, os.urandom(CHUNK_BYTES // 2).hex().encode())
+        await data.close()
 
 
 def directory_name(number: int) -> bytes:
@@ -167,13 +190,57 @@ async def found(client: Client, number: int) -> int:
 
 
 def dump_and_check(figures: Figures) -> None:
-    client, dump = f"--config={figures.root}/client.toml", figures.root / "dump"
-    command = partial(run, sys.executable, "-m", "dfs.cli.main")
     with figures.measured("dump", figures.files):
-        command("meta", "dump", client, dump)
-    dump.unlink()
+        figures.dfs("meta", "dump", dump := figures.root / "dump")
+    figures.found["a dump, MiB"] = dump.stat().st_size / (1 << 20)
+    for path in (dump, *figures.root.glob("master-*/*/*.dump")):
+        path.unlink()
     with figures.measured("fsck", figures.files):
-        command("fsck", client)
+        figures.dfs("fsck")
+
+
+def snapshot_and_pack(figures: Figures, before: int) -> None:
+    with figures.measured("take a snapshot"):
+        figures.dfs("snapshot", "create", "one")
+    trio.run(change, figures)
+    figures.dfs("snapshot", "create", "two")
+    with figures.measured("compare two snapshots", figures.files):
+        figures.dfs("snapshot", "diff", "one", "two")
+    with figures.measured("remove two snapshots"):
+        figures.dfs("snapshot", "remove", "one", "two")
+    with figures.measured("pack a chunk", (figures.files - before) // A_DIRECTORY):
+        figures.dfs("class", "apply", "/")
+
+
+async def change(figures: Figures) -> None:
+    async with connected(figures.root) as client:
+        for number in range(CHANGED):
+            directory = await found(client, number * figures.files // A_DIRECTORY // CHANGED)
+            file = await client.lookup(directory, b"file-%d" % number)
+            await client.perform(SetAttributes(file.inode, ROOT, mtime_now=True))
+
+
+def add_master(figures: Figures, id: int) -> None:
+    """Until an empty master has the state and votes. It is then removed again."""
+    root, path = figures.root, figures.root / "new.toml"
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    values = tomllib.loads((root / "master-1.toml").read_text())
+    values |= {"id": id, "listen": address, "data_dir": str(root / "new"), "metrics_listen": ""}
+    values["masters"][str(id)] = address
+    path.write_text(to_toml(values))
+    (root / "new").mkdir()
+    with subprocess.Popen(
+        [*DFS, "master", "run", f"--config={path}"], stderr=subprocess.DEVNULL
+    ) as new:
+        try:
+            with figures.measured("a new master catches up", figures.files):
+                figures.dfs("master", "add", id, address)
+            figures.found["memory of the new master, MiB"] = resident_mib(new.pid)
+            figures.dfs("master", "remove", id)
+        finally:
+            new.terminate()
+    shutil.rmtree(root / "new")
 
 
 def restart(figures: Figures) -> None:
