@@ -21,6 +21,8 @@
  * handed out in one step, and by then its data has been copied. So all tasks read into the same memory.
  * A request that `_runs.c` has read and not answered is put back, and received before any other.
  *
+ * A mount may show one directory of the cluster. The kernel calls it inode 1, which is replaced here.
+ *
  * A request comes to Python as a capsule, for one reply. Dropped without one it answers EIO; a second
  * reply raises. Handlers are called with the capsule and the request's arguments. They return an
  * errno (0: done) when the answer is known, or None when it will be given later.
@@ -392,7 +394,8 @@ static void begin(struct fuse_session *session, const struct fuse_buf *buffer)
         size_t least = offsetof(struct fuse_init_out, flags) + sizeof answer.about.flags;
         if (length >= (ssize_t)(sizeof answer.header + least) && !answer.header.error)
             answer.about.flags |= connection.want & FUSE_PARALLEL_DIROPS; /* the same bit in both */
-        if (length > 0 && write(device, &answer, length) < 0)
+        /* ENOENT: an earlier process has answered (`fuse.resuming`) */
+        if (length > 0 && write(device, &answer, length) < 0 && errno != ENOENT)
             perror("fuse: the kernel does not take the answer to INIT");
         close(ends[0]);
         close(ends[1]);
@@ -401,12 +404,28 @@ static void begin(struct fuse_session *session, const struct fuse_buf *buffer)
         close(kept);
 }
 
+static u64 root = FUSE_ROOT_ID; /* the inode that the mount shows */
+static u64 first_request;       /* the number of the first one after INIT */
+
+static void replace_root(struct fuse_in_header *header, size_t size)
+{
+    uint64_t *new_directory = (uint64_t *)(header + 1);
+    int is_rename = header->opcode == FUSE_RENAME || header->opcode == FUSE_RENAME2;
+    if (header->nodeid == FUSE_ROOT_ID)
+        header->nodeid = root;
+    if (is_rename && size >= sizeof *header + sizeof *new_directory && *new_directory == FUSE_ROOT_ID)
+        *new_directory = root;
+}
+
 void process(struct fuse_session *session, struct fuse_buf *buffer)
 {
     memset(&current, 0, sizeof current);
     if (!(buffer->flags & FUSE_BUF_IS_FD) && buffer->mem && buffer->size >= sizeof current.header) {
+        replace_root(buffer->mem, buffer->size);
         memcpy(&current, buffer->mem, buffer->size < sizeof current ? buffer->size : sizeof current);
         struct fuse_in_header *header = buffer->mem;
+        if (!first_request && header->opcode != FUSE_INIT && header->opcode != FUSE_INTERRUPT)
+            first_request = header->unique;
         if (header->opcode == TMPFILE_REQUEST)
             header->opcode = FUSE_CREATE;
         else if (header->opcode == STATX_REQUEST && added >> STATX & 1)
@@ -453,6 +472,18 @@ static PyObject *set_flags(PyObject *module, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "II", &flags.want, &flags.spurn))
         return NULL;
     Py_RETURN_NONE;
+}
+
+static PyObject *set_root(PyObject *module, PyObject *arguments)
+{
+    if (!PyArg_ParseTuple(arguments, "K", &root))
+        return NULL;
+    Py_RETURN_NONE;
+}
+
+static PyObject *get_first(PyObject *module, PyObject *nothing)
+{
+    return PyLong_FromUnsignedLongLong(first_request);
 }
 
 static PyObject *sent(int result) { return PyLong_FromLong(result); }
@@ -566,6 +597,8 @@ static PyObject *get_state(PyObject *module, PyObject *nothing)
 static PyMethodDef methods[] = {
     {"set_handler", set_handler, METH_VARARGS, NULL},
     {"set_flags", set_flags, METH_VARARGS, NULL},
+    {"set_root", set_root, METH_VARARGS, NULL},
+    {"first_request", get_first, METH_NOARGS, NULL},
     {"reply_error", reply_error, METH_VARARGS, NULL},
     {"reply_offset", reply_offset, METH_VARARGS, NULL},
     {"reply_count", reply_count, METH_VARARGS, NULL},
@@ -579,7 +612,7 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 5 /* of what is answered: calls.py and _runs.c have the same, and all rise with each change */
+#define FORM 6 /* of what is answered: calls.py and _runs.c have the same, and all rise with each change */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

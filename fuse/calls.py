@@ -46,9 +46,10 @@ READ, WRITE = 15, 16  # FUSE_READ, FUSE_WRITE
 READ_PAST_CACHE = 1 << 1  # FUSE_READ_LOCKOWNER: set only for reads that do not fill the page cache
 WRITE_CACHE = 1 << 0  # FUSE_WRITE_CACHE: pages that were changed through a mapping
 STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
+RESENT = 1 << 63  # FUSE_UNIQUE_RESEND
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 5  # version of the interface to `_calls` and `_runs`, which have the same number
+FORM = 6  # version of the interface to `_calls` and `_runs`, which have the same number
 
 
 def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:
@@ -202,6 +203,25 @@ def put_back(request: bytes) -> None:
     _compiled.put_back(request)
 
 
+def set_root(inode: int) -> None:
+    """Have requests about the mount's root name this inode."""
+    _compiled.set_root(inode)
+
+
+def first_request() -> int:
+    """The kernel's number of the first request that this process has got after INIT."""
+    return _compiled.first_request()
+
+
+def this_request() -> tuple[int, bool]:
+    """The kernel's number of the request, and whether an earlier process has got it, too.
+
+    Call it in the first step of a handler.
+    """
+    number = _compiled.current()[1]
+    return number & ~RESENT, bool(number & RESENT)
+
+
 def pid_of_caller() -> int:
     """The process that has sent the request. Call it in the first step of a handler."""
     return 0 if _calls is None else _calls.current()[2]
@@ -209,7 +229,7 @@ def pid_of_caller() -> int:
 
 def number_of_request() -> int:
     """The number of requests up to the last one."""
-    return 0 if _calls is None else _calls.current()[1] // STEP
+    return 0 if _calls is None else (_calls.current()[1] & ~RESENT) // STEP
 
 
 def owner_of_locks() -> int:

@@ -75,15 +75,20 @@ class Handles:
         self._changing_pages: dict[int, int] = {}
         self._positioned = Counter[int]()  # inode -> number of handles that do not only append
         self._last_writer_left = last_writer_left
-        self._next = 1
+        self._next, self._missing = 1, errno.EBADF
 
     def __len__(self) -> int:
         return len(self._handles)
 
-    def add(self, file: BackendFile, flags: int) -> int:
-        """Add an open file. Returns its handle number."""
-        number = self._next
-        self._next += 1
+    def continue_from(self, number: int) -> None:
+        """Lower numbers are those of an earlier process. Handles that are missing were lost."""
+        self._next, self._missing = number, errno.EIO
+
+    def add(self, file: BackendFile, flags: int, number: int = 0) -> int:
+        """Add an open file. Returns its handle number, which an earlier process may have chosen."""
+        if not number:
+            number = self._next
+            self._next += 1
         handle = self._handles[number] = Handle(file, flags, passes_page_cache(flags))
         if handle.writes:
             self._writers[file.inode] = self._writers.get(file.inode, 0) + 1
@@ -96,7 +101,7 @@ class Handles:
     def get(self, number: int) -> Handle:
         handle = self._handles.get(number)
         if handle is None:
-            raise refusal(errno.EBADF)
+            raise refusal(self._missing)
         return handle
 
     def is_written(self, inode: int) -> bool:

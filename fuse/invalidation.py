@@ -114,14 +114,21 @@ class MountedKernel:
     STORE = 4  # FUSE_NOTIFY_STORE
     EXPIRE_ONLY = 1  # FUSE_EXPIRE_ONLY
 
-    def __init__(self, stat: Callable[[int], None] = lambda _: None) -> None:
-        """`stat` has the kernel ask this mount for an inode's attributes."""
+    def __init__(self, stat: Callable[[int], None] = lambda _: None, root: int = 1) -> None:
+        """`stat` has the kernel ask this mount for an inode's attributes.
+
+        `root` is the inode that the kernel calls 1.
+        """
+        self._numbers = {root: pyfuse3.ROOT_INODE}
         self._stat = stat
         self._unreadable = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE, prot=0)
         self.descriptor: int | None = None  # of /dev/fuse, once mounted; None if it is not known
 
+    def _number(self, inode: int) -> pyfuse3.InodeT:
+        return pyfuse3.InodeT(self._numbers.get(inode, inode))
+
     def invalidate_inode(self, inode: int, attr_only: bool) -> None:
-        pyfuse3.invalidate_inode(pyfuse3.InodeT(inode), attr_only)
+        pyfuse3.invalidate_inode(self._number(inode), attr_only)
 
     def invalidate_pages(self, inode: int, offset: int, length_bytes: int) -> None:
         if self.descriptor is None:
@@ -131,14 +138,14 @@ class MountedKernel:
         os.write(self.descriptor, self.PAGES_NOTICE.pack(*head, inode, offset, length_bytes))
 
     def invalidate_entry(self, inode_p: int, name: bytes) -> None:
-        pyfuse3.invalidate_entry(pyfuse3.InodeT(inode_p), pyfuse3.FileNameT(name))
+        pyfuse3.invalidate_entry(self._number(inode_p), pyfuse3.FileNameT(name))
 
     def expire_entry(self, inode_p: int, name: bytes) -> None:
         if self.descriptor is None:
             self.invalidate_entry(inode_p, name)
             return
         length = self.NOTICE.size + len(name) + 1
-        about = inode_p, len(name), self.EXPIRE_ONLY
+        about = self._number(inode_p), len(name), self.EXPIRE_ONLY
         notice = self.NOTICE.pack(length, self.INVALIDATE_ENTRY, 0, *about)
         os.write(self.descriptor, notice + name + b"\0")
 

@@ -43,6 +43,10 @@ class Waiting:
         self._given_up: set[trio.CancelScope] = set()
         self._kept: dict[trio.lowlevel.Task, trio.CancelScope] = {}
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._asking
+
     def begin(self, request: trio.CancelScope, pid: int) -> None:
         """Begin a request.
 

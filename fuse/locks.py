@@ -35,6 +35,16 @@ class MountLocks:
         # again.
         self._last: dict[tuple[int, Holder], int] = {}
 
+    def handles_of(self, inode: int, holders: Iterable[Holder]) -> list[int]:
+        """Return the handle through which each holder has last taken a lock."""
+        return [self._last.get((inode, holder), 0) for holder in holders]
+
+    def note(self, inode: int, handle: int, lock: Lock) -> None:
+        """The lock ends with this handle."""
+        holder = lock.kind, lock.owner
+        self._holders.setdefault(handle, set()).add(holder)
+        self._last[inode, holder] = handle
+
     # -- requests that `fuse.calls` passes on
 
     def flock(
@@ -91,9 +101,7 @@ class MountLocks:
         self, inode: int, handle: int, lock: Lock, *, waits: bool
     ) -> Coroutine[Any, Any, None] | None:
         self._handles.get(handle).file.must_be_usable()
-        holder = lock.kind, lock.owner
-        self._holders.setdefault(handle, set()).add(holder)
-        self._last[inode, holder] = handle
+        self.note(inode, handle, lock)
         if self._locking.take_at_once(inode, lock):
             return None
         return self._wait(inode, handle, lock, waits=waits)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Awaitable, Callable, Iterator
+from inspect import iscoroutinefunction
 from typing import Any
 
 import pyfuse3
@@ -31,7 +32,8 @@ class FuseMeter:
     def watch(self, operations: pyfuse3.Operations) -> None:
         """Count all operations whose handler was made by `fuse.errors.handler`."""
         for name in dir(type(operations)):
-            if hasattr(getattr(type(operations), name), "__wrapped__"):
+            method = getattr(type(operations), name)
+            if hasattr(method, "__wrapped__") and iscoroutinefunction(method):
                 handler = getattr(operations, name)
                 setattr(operations, name, self._around(handler, self._timings[name]))
 

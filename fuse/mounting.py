@@ -68,6 +68,7 @@ class MountOptions:
     kernel_options: frozenset[str] = frozenset()  # such as "ro": see `fuse.options`
     background: bool = False  # without a master, mount all the same: programs wait
     snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
+    root: int = pyfuse3.ROOT_INODE  # the directory that is shown
 
     @property
     def options(self) -> set[str]:
@@ -166,6 +167,7 @@ class Mounting:
         config: configuration.Mount,
         place: MountOptions,
         hurry: trio.Event | None = None,
+        make_operations: Callable[..., Operations] = Operations,
     ) -> None:
         about: dict[str, str | int] = {
             **own_identity().as_dict(),
@@ -174,15 +176,18 @@ class Mounting:
             "sync": place.sync,
             "snapshots": os.fsdecode(place.snapshots),
         }
-        self._kernel = MountedKernel(partial(mountpoints.look_at_inode, place.mountpoint))
+        self._kernel = MountedKernel(
+            partial(mountpoints.look_at_inode, place.mountpoint), place.root
+        )
         self.kernel_cache = KernelCache(env, config, backend, self._kernel)
-        self.operations = Operations(
+        self.operations = make_operations(
             backend,
             about,
             self.kernel_cache,
             sync=place.sync,
             sync_all=self._sync_all,
             snapshots=place.snapshots,
+            root=place.root,
         )
         locks, space = self.operations.locks, self.operations.space
         handlers: dict[str, Callable[..., Any]] = {
@@ -227,7 +232,7 @@ class Mounting:
             never_block(descriptor)
         with waiter.installed(descriptor, self.operations.writes.runs) as fast:
             if fast is not None:
-                self._backend.locking.up_to_date = fast.until_read
+                self._use(fast)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.kernel_cache.names.run)
                 nursery.start_soon(self.kernel_cache.pages.run)
@@ -248,6 +253,9 @@ class Mounting:
                 nursery.cancel_scope.cancel()
         await self._make_durable()
         log.info("%s is unmounted", self._place.mountpoint)
+
+    def _use(self, fast: waiter.Waiter) -> None:
+        self._backend.locking.up_to_date = fast.until_read
 
     async def _make_durable(self) -> None:
         """Make all written data durable after the unmount, when no program can ask for an fsync any
@@ -291,9 +299,14 @@ class Mounting:
         Returns the descriptor of /dev/fuse, which pyfuse3 does not show; None if not found.
         """
         before = _fuse_descriptors()
+        self._begin_session(self._place.mountpoint)
+        new = [d for d in _fuse_descriptors() if d not in before]
+        return new[0] if len(new) == 1 else None
+
+    def _begin_session(self, where: str) -> None:
         self._calls.install()
         try:
-            pyfuse3.init(self.operations, self._place.mountpoint, self._place.options)
+            pyfuse3.init(self.operations, where, self._place.options)
         except RuntimeError as error:
             about = f"cannot mount at {self._place.mountpoint}: {error}"
             raise Failure(Code.ERRNO, about, errno=errno.EPERM) from None
@@ -304,8 +317,6 @@ class Mounting:
             pyfuse3.close()
             text = f"file locks would not hold between mounts ({lacking}); if you accept that, "
             raise Failure(Code.CONFIG, f"{text}mount with --local-locks")
-        new = [d for d in _fuse_descriptors() if d not in before]
-        return new[0] if len(new) == 1 else None
 
     async def _when_started(
         self, on_ready: Callable[[], None], known: Callable[[], Awaitable[None]] | None

@@ -10,6 +10,7 @@ import ctypes
 import errno
 import json
 import os
+import select
 import shutil
 import struct
 import subprocess
@@ -31,7 +32,7 @@ FILE_HANDLE = struct.Struct("=IiIII")
 INODE_AND_GENERATION = 0x81  # FILEID_INO64_GEN
 MNT_FORCE = 1
 MNT_DETACH = 2
-MS_REMOUNT = 32
+MS_REMOUNT, MS_BIND = 32, 4096
 FLAGS = {  # of mount(2)
     "ro": 1,
     "nosuid": 2,
@@ -100,12 +101,41 @@ def _umount2(mountpoint: str, flags: int) -> None:
         raise os_failure(ctypes.get_errno(), mountpoint)
 
 
-def remount(mountpoint: str, options: Collection[str]) -> None:
-    """Have the kernel apply exactly these options from now on. Raises Failure."""
-    flags = MS_REMOUNT | sum(FLAGS[option] for option in options)
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.mount(None, os.fsencode(mountpoint), None, ctypes.c_ulong(flags), None) != 0:
-        raise os_failure(ctypes.get_errno(), mountpoint)
+def remount(mountpoint: str, options: Collection[str], *, only_here: bool = False) -> None:
+    """Have the kernel apply exactly these options from now on. Raises Failure.
+
+    `only_here`: other mounts of the file system keep theirs.
+    """
+    _mount(None, mountpoint, MS_REMOUNT | MS_BIND * only_here | _flags(options))
+
+
+def bind(source: str, mountpoint: str) -> None:
+    """Show a mount at another place, too. Raises Failure."""
+    _mount(source, mountpoint, MS_BIND)
+
+
+def connect(mountpoint: str, source: str, options: Collection[str]) -> int:
+    """Mount for all users, and return the descriptor that a process is to serve. Needs root."""
+    device = os.open("/dev/fuse", os.O_RDWR)
+    data = f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions"
+    try:
+        _mount(source, mountpoint, _flags(options), FILE_SYSTEM_TYPE.encode(), data.encode())
+    except Failure:
+        os.close(device)
+        raise
+    return device
+
+
+def _flags(options: Collection[str]) -> int:
+    return sum(FLAGS[option] for option in options)
+
+
+def _mount(
+    source: str | None, at: str, flags: int, kind: bytes | None = None, data: bytes | None = None
+) -> None:
+    libc, what = ctypes.CDLL(None, use_errno=True), source and os.fsencode(source)
+    if libc.mount(what, os.fsencode(at), kind, ctypes.c_ulong(flags), data) != 0:
+        raise os_failure(ctypes.get_errno(), at)
 
 
 def users_of(mountpoint: str) -> list[tuple[int, str]]:
@@ -152,6 +182,13 @@ def kept_by(device: str) -> list[tuple[int, str]]:
 def is_anywhere(device: str) -> bool:
     """Whether the device is still mounted: bound to another place, or in another namespace."""
     return any(entry.device == device for entry in mount_table()) or bool(kept_by(device))
+
+
+def has_ended(device: int) -> bool:
+    """Whether the kernel has ended the connection of a descriptor of /dev/fuse."""
+    poll = select.poll()
+    poll.register(device, 0)
+    return bool(poll.poll(0))
 
 
 def look_at(mountpoint: str) -> None:

@@ -85,7 +85,7 @@ class Operations(pyfuse3.Operations):
 
     With `sync` every write is durable when it is answered. Other changes are durable then anyway.
     `sync_all` makes everything durable that was written. `snapshots` is the name that leads to the
-    snapshots in every directory; b"" for none.
+    snapshots in every directory; b"" for none. `root` is the directory that the mount shows.
     """
 
     enable_acl = True  # the kernel asks for ACLs and checks them, as with `default_permissions`
@@ -99,11 +99,12 @@ class Operations(pyfuse3.Operations):
         sync: bool = False,
         sync_all: Callable[[], Awaitable[None]] | None = None,
         snapshots: bytes = b"",
+        root: int = pyfuse3.ROOT_INODE,
     ) -> None:
         super().__init__()
         self._snapshots = snapshots
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
-        self.root = Root(backend, kernel_cache)
+        self.root = Root(backend, kernel_cache, root)
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
         self._handles = Handles(self._xattrs.invalidate_capability)
         self._pages = Pages(self._handles, kernel_cache.pages)
@@ -148,7 +149,7 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         _must_fit(name)
-        if self.root.checks and parent_inode == pyfuse3.ROOT_INODE:
+        if self.root.checks and parent_inode == self.root.inode:
             await self._must_search_root(callers.full_caller_of(ctx))
         if name == b".":
             return await self._by_handle(parent_inode)
@@ -290,7 +291,7 @@ class Operations(pyfuse3.Operations):
         if self._kernel_cache.restarts.returning:
             await self._kernel_cache.restarts.until_invalidated(inode, ctx.pid)
         found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
-        if inode == pyfuse3.ROOT_INODE:
+        if inode == self.root.inode:
             self.root.last = found
         return self._kernel_cache.attributes(found)
 
@@ -345,7 +346,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def statfs(self, ctx: Ctx) -> pyfuse3.StatvfsData:
         inode = inode_of_request()
-        if inode != pyfuse3.ROOT_INODE:
+        if inode != self.root.inode:
             return statvfs_of(await self._backend.stat_fs(inode))
         return statvfs_of(await self.root.space())
 
@@ -371,7 +372,7 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def setxattr(self, inode: InodeT, name: XAttrNameT, value: bytes, ctx: Ctx) -> None:
-        if name == STACKTRACE_NAME and inode == pyfuse3.ROOT_INODE and ctx.uid == 0:
+        if name == STACKTRACE_NAME and inode == self.root.inode and ctx.uid == 0:
             self.stacktrace()
             return
         if name == SYNC_NAME:
@@ -494,7 +495,7 @@ class Operations(pyfuse3.Operations):
         self._next_directory += 1
         opened = Directory(self._backend, self._kernel_cache, inode, self._removals, ctx.pid)
         self._directories[number] = opened
-        if self.root.checks and inode == pyfuse3.ROOT_INODE:
+        if self.root.checks and inode == self.root.inode:
             opened.opener = callers.full_caller_of(ctx)
         return FileHandleT(number)
 
@@ -554,7 +555,7 @@ class Operations(pyfuse3.Operations):
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:
-        if inode == pyfuse3.ROOT_INODE:
+        if inode == self.root.inode:
             return await self.root.attributes()
         return await self._backend.attributes(inode)
 

@@ -50,7 +50,8 @@ STAND_IN = Attributes(
 class Root:
     """What is known of the mounted directory."""
 
-    def __init__(self, backend: Backend, kernel_cache: KernelCache) -> None:
+    def __init__(self, backend: Backend, kernel_cache: KernelCache, inode: int = INODE) -> None:
+        self.inode = inode
         self._backend, self._kernel_cache = backend, kernel_cache
         self.last: Attributes | None = None
         self._space: FsInfo | None = None
@@ -64,7 +65,7 @@ class Root:
     def begin_unknown(self) -> None:
         """Begin with the stand-in, since no master has answered yet."""
         self.last, self._space = STAND_IN, NO_SPACE
-        self.checks, self._kernel_cache.uncached = True, INODE
+        self.checks, self._kernel_cache.uncached = True, self.inode
 
     async def end_checks(self, clock: Clock) -> None:
         """After the first answer, wait until no call goes on that the stand-in has permitted."""
@@ -73,17 +74,17 @@ class Root:
 
     async def attributes(self) -> Attributes:
         """The attributes, or the last ones while no master answers."""
-        ask = partial(self._backend.attributes, INODE)
+        ask = partial(self._backend.attributes, self.inode)
         return await self._backend.unless_silent(ask, self.last)
 
     async def space(self) -> FsInfo:
         """The figures of the file system, or the last ones while no master answers."""
-        ask = partial(self._backend.stat_fs, INODE)
+        ask = partial(self._backend.stat_fs, self.inode)
         self._space = await self._backend.unless_silent(ask, self._space)
         return self._space
 
     async def must_permit(self, caller: Credentials, want: int) -> None:
         """Wait for the true attributes, and check the caller by them. Raises EACCES."""
-        self.last = await self._backend.attributes(INODE)
+        self.last = await self._backend.attributes(self.inode)
         if not may(self.last, caller, want):
             raise refusal(errno.EACCES)

@@ -72,6 +72,8 @@ class Waiter:
         self._watched = False  # a task is in wait_readable, or was woken to go there
         self._ended = False
         self.ended = trio.Event()  # set when `_ended` becomes true
+        self.has_request = False  # one was put back, which the descriptor does not show
+        self.is_paused = False  # for good: further requests stay in the kernel
         self._since_yield = 0
         self._looks_on = 0  # looks left since the last request
 
@@ -97,7 +99,10 @@ class Waiter:
                 self._since_yield = 0
                 await trio.lowlevel.cancel_shielded_checkpoint()
                 continue
-            if self._is_readable():
+            if self.has_request or self._is_readable():
+                if self.is_paused:
+                    await trio.sleep_forever()
+                self.has_request = False
                 if self._runs.is_due and not self._run():
                     continue
                 self._runs.requests += 1

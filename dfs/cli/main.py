@@ -54,6 +54,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "mount": "Mount the cluster at a directory.",
         "umount": "Unmount it.",
         "sync": "Make everything written through a mount durable.",
+        "csi": "Give volumes to the pods of Kubernetes.",
         "bench": "Measure how fast a mount or another directory is.",
     },
     "S3": {
@@ -103,7 +104,7 @@ EVERYWHERE = ("Files, without a mount", "On a laptop", "The shell")
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is
 # harmless.
 LONG_RUNNING = frozenset({"run", "mount", "--watch"})
-FROM_ENTRY_POINTS = frozenset({"master", "chunkserver", "meta", "mount", "umount", "sync"})
+FROM_ENTRY_POINTS = frozenset({"master", "chunkserver", "meta", "mount", "umount", "sync", "csi"})
 
 _OVERVIEW = """dfs is a replicated, strictly consistent file system that mounts as a directory.
 

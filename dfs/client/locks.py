@@ -24,10 +24,12 @@ from dfs.client.masters.leader import Leader
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure, os_failure
+from dfs.messages.common import Done
 from dfs.messages.locks import (
     ENDLESS,
     ChangeLocks,
     FileLocks,
+    InheritLocks,
     Lock,
     LockFree,
     LockKind,
@@ -340,6 +342,21 @@ class FileLocking:
             self._files[message.inode].free.notify_all()
 
     # -- sessions
+
+    def held(self, inode: int) -> Locks:
+        return self._files[inode].held if inode in self._files else ()
+
+    async def inherit(self, predecessor: int, locks: tuple[FileLocks, ...]) -> None:
+        """Take over the locks of a dead client's session, before any other. Raises ENOLCK."""
+
+        def arrived(*_: object) -> None:
+            for one in locks:
+                self._files[one.inode] = _File(one.inode, one.held, number=self._number + 1)
+
+        def message() -> InheritLocks:
+            return InheritLocks(self._leases.session.number, predecessor, locks)
+
+        await self._leader.ask(message, Done, arrived=arrived)
 
     def introducing(self) -> tuple[FileLocks, ...]:
         """Return what a new leader has to know first. Its answers count after `introduced`."""

@@ -208,8 +208,8 @@ class MasterLimits:
     snapshot_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
     snapshots_kept: int = 24  # number of metadata dumps that are kept
     snapshot_reserve_bytes: int = 256 << 20  # no dump is made that would leave less free space
-    # Rate at which a running master dumps uncompressed metadata. It uses a fifth of a processor.
-    dump_bytes_per_s: int = 8 << 20
+    # Rate at which a running master dumps uncompressed metadata. It uses about half a processor.
+    dump_bytes_per_s: int = 48 << 20
     dump_frame_bytes: int = 256 << 10  # uncompressed metadata in a frame of a dump
     # Size of one piece when a dump is fetched, and of one transaction when it is loaded.
     dump_piece_bytes: int = 1 << 20

@@ -1,6 +1,6 @@
 """File locks: messages of clients, the leader and operators (`docs/internals/locks.md`).
 
-Wire ids 100 to 109, and 89.
+Wire ids 100 to 109, 89 and 690.
 """
 
 from __future__ import annotations
@@ -98,6 +98,18 @@ class FileLocks(Message, tag=106):
     inode: int
     kept: bool
     held: tuple[Lock, ...]
+
+
+class InheritLocks(Message, tag=690):
+    """A mount's new process takes over the locks of its `predecessor`, whose process has ended.
+
+    From level 8 on. Answers Done, or ENOLCK if that session is over: others may have had the locks
+    meanwhile.
+    """
+
+    session: int
+    predecessor: int
+    locks: tuple[FileLocks, ...]
 
 
 # -- for operators

@@ -63,7 +63,9 @@ SYNC = 5  # the level of sync clients, and of snapshots with cursors
 FAN_OUT = 6  # the level of small synced writes that go to all replicas at once
 MACHINES = 6  # the level from which masters store the machines of chunkservers
 MIRROR = 7  # the level of a second site
-OFFICE = 8  # the level of the audit trail, of search, and of purging single lost names
+OFFICE = (
+    8  # the level of the audit trail, of search, purging single lost names and inheriting locks
+)
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

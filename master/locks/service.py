@@ -17,9 +17,11 @@ from collections.abc import Awaitable, Collection, Iterable
 import trio
 
 from dfs.errors import Code, Failure, os_failure
+from dfs.messages.common import Done
 from dfs.messages.locks import (
     ChangeLocks,
     FileLocks,
+    InheritLocks,
     Lock,
     LockFree,
     LocksChanged,
@@ -41,7 +43,7 @@ RETURN_S = 0.3  # seconds for a client to report its locks, before it is asked a
 
 
 class LockService:
-    """The handler of `ChangeLocks`."""
+    """The handlers of `ChangeLocks` and `InheritLocks`."""
 
     def __init__(
         self, shared: Shared, sessions: LiveSessions, leases: Leases, table: LockTable
@@ -54,7 +56,7 @@ class LockService:
         leases.on_introduced, leases.on_ended = self._introduced, self._ended
 
     def handlers(self) -> Handlers:
-        return {ChangeLocks: self._change}
+        return {ChangeLocks: self._change, InheritLocks: self._inherit}
 
     def _change(self, request: Request) -> LocksChanged | Awaitable[LocksChanged]:
         message: ChangeLocks = request.message
@@ -128,14 +130,16 @@ class LockService:
     def _check(self, request: Request, file: LockedFile) -> None:
         """Raise Failure if the request is outdated, or if this master may not decide on it."""
         message: ChangeLocks = request.message
+        self._check_standing(message.session, request.connection)
+        if message.number < file.newest.get(message.session, 0):
+            raise Failure(Code.BAD_MESSAGE, "a newer message about these locks has overtaken this")
+
+    def _check_standing(self, session: int, connection: Connection) -> None:
         self._leases.check_leading()
         if not self._raft.may_read():
             raise self._raft.no_lease()
-        if not self._leases.is_in_standing(message.session, request.connection):
-            text = f"session {message.session:#x} must first report its leases"
-            raise Failure(Code.UNAVAILABLE, text)
-        if message.number < file.newest.get(message.session, 0):
-            raise Failure(Code.BAD_MESSAGE, "a newer message about these locks has overtaken this")
+        if not self._leases.is_in_standing(session, connection):
+            raise Failure(Code.UNAVAILABLE, f"session {session:#x} must first report its leases")
 
     def _decide(self, request: Request, file: LockedFile) -> LocksChanged:
         self._check(request, file)
@@ -225,6 +229,19 @@ class LockService:
             file.delegate = session if one.kept else 0
             self._table.tidy(one.inode)
         self._notify_all_next(concerned)
+
+    def _inherit(self, request: Request) -> Done:
+        """As long as a session lives, nobody else has got its locks."""
+        message: InheritLocks = request.message
+        self._sessions.touch(message.session, self._now())
+        self._check_standing(message.session, request.connection)
+        before = self._sessions.find(message.predecessor)
+        if before is None or before.dropped:
+            raise os_failure(errno.ENOLCK, f"session {message.predecessor:#x} is over")
+        concerned = self._table.end(message.predecessor)
+        self._introduced(message.session, message.locks)
+        self._notify_all_next(concerned)
+        return Done()
 
     def _is_taken(self, file: LockedFile, lock: Lock) -> bool:
         return any(exclude(lock, other) for locks in file.held.values() for other in locks)

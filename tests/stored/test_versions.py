@@ -158,9 +158,7 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
 ) -> None:
     unpack("af3eaa97", local.root)
     then, login = (json.loads((local.root / name).read_text()) for name in (ANSWERS, LOGIN))
-    (url,) = re.findall(
-        r"DFS_WEB_URL=(\S+)", local.ok("up", *SERVERS, "--web", "--mount", local.mount)
-    )
+    local.ok("up", *SERVERS, "--mount", local.mount)
     local.until(lambda: told(local, "status", "--json")["leader"]["level"] >= SYNC)
 
     old = told(local, "snapshot", "list", "--json")
@@ -170,6 +168,7 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
         changes = told(local, "changes", "/", "--since", then["cursor"])
         assert without_new_fields(changes, then["changes"]) == then["changes"]
 
+    (url,) = re.findall(r"DFS_WEB_URL=(\S+)", local.ok("up", "--web"))
     laptop, home = (
         Laptop(tmp_path / "laptop", (url, login["token"])).begin("one"),
         local.mount / HOME,

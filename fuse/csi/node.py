@@ -1,0 +1,191 @@
+"""Answers the calls of CSI's node service: mounts a volume once, and binds that into each pod.
+
+The mount has the volume as its root and shows no snapshots, so no path leads out of it. Nothing is
+unmounted before its data is durable.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from dfs.daemon.mountinfo import Mounted, mount_table, mounted_at, source_of
+from fuse import mountpoints, options
+from fuse.csi import messages as m
+from fuse.csi.calls import Jobs, Methods, RefusedError, flags_of, invalid, require, unsupported
+from fuse.csi.controller import Connect
+from fuse.csi.devices import Devices
+from fuse.csi.server import answering
+from fuse.resuming.state import INIT, Wanted, this_boot
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+OFFERS = (1, 2, 5)  # staging, statistics, and the access mode with one writer
+SERVED_WITHIN_S, LOOK_S = 60.0, 0.05
+
+
+class Node:
+    def __init__(
+        self, id: str, cluster: str, devices: Devices, connect: Connect, jobs: Jobs
+    ) -> None:
+        self._id, self._cluster, self._devices = id, cluster, devices
+        self._connect, self._jobs = connect, jobs
+
+    def methods(self) -> Methods:
+        offers = m.Capabilities(tuple(m.Capability(m.Number(one)) for one in OFFERS))
+        methods: Methods = {
+            "NodeGetInfo": answering(m.ById(self._id)),
+            "NodeGetCapabilities": answering(offers),
+            "NodeStageVolume": (m.Stage, self._stage),
+            "NodePublishVolume": (m.Publish, self._publish),
+            "NodeUnpublishVolume": (m.AtPath, partial(self._unmount, True)),
+            "NodeUnstageVolume": (m.AtPath, partial(self._unmount, False)),
+            "NodeGetVolumeStats": (m.AtPath, self._stats),
+        }
+        return {f"csi.v1.Node/{name}": method for name, method in methods.items()}
+
+    async def _living(self, path: str) -> tuple[Mounted, Path] | None:
+        """Return the mount at that path, with its directory. A dead one is removed."""
+        await _blocking(self._devices.look)
+        if (mounted := _ours(path)) is None:
+            return None
+        if (directory := self._devices.directory_of(mounted)) is not None:
+            return mounted, directory
+        if not self._devices.is_complete:
+            raise RefusedError("UNAVAILABLE", "another process of the driver does not answer")
+        log.warning("%s: all processes that held this mount have ended: unmounting it", path)
+        mountpoints.unmount(path, lazy=True)
+        return None
+
+    async def _stage(self, request: m.Stage) -> m.Empty:
+        id, capability = request.volume_id, request.volume_capability
+        require(volume_id=id, path=request.staging_target_path, volume_capability=capability)
+        assert capability is not None
+        if problem := unsupported([capability]):
+            raise invalid(problem)
+        path = _resolved(request.staging_target_path)
+        await self._jobs.run(path, request, partial(self._mount, id, path, flags_of(capability)))
+        return m.Empty()
+
+    async def _mount(self, id: str, path: str, flags: list[str]) -> None:
+        found = await self._living(path)
+        directory = found[1] if found else await self._connect_kernel(id, path, flags)
+        _must_show(directory, id, path)
+        with trio.move_on_after(SERVED_WITHIN_S):
+            while not (directory / INIT).exists():  # noqa: ASYNC110 -- of another process
+                await trio.sleep(LOOK_S)
+            await _blocking(mountpoints.describe, path)
+            return
+        text = (
+            f"no process serves {id} yet: see the log of `dfs csi run --role mounts` on this node"
+        )
+        raise RefusedError("UNAVAILABLE", text)
+
+    async def _connect_kernel(self, id: str, path: str, flags: list[str]) -> Path:
+        async with self._connect() as volumes:
+            inode = (await volumes.get(id)).attributes.inode
+        wanted = Wanted(path, id, inode, ("nosuid", "nodev", *flags), this_boot())
+        os.makedirs(path, 0o750, exist_ok=True)
+        kernel = options.parse(wanted.options).kernel
+        device = mountpoints.connect(path, source_of(self._cluster), kernel)
+        mounted = _ours(path)
+        assert mounted is not None
+        return await _blocking(self._devices.add, mounted, device, wanted)
+
+    async def _publish(self, request: m.Publish) -> m.Empty:
+        id, capability = request.volume_id, request.volume_capability
+        require(volume_id=id, target_path=request.target_path, volume_capability=capability)
+        assert capability is not None
+        if not request.staging_target_path:
+            raise RefusedError("FAILED_PRECONDITION", "staging_target_path is missing")
+        mode = (capability.access_mode or m.Number()).value
+        is_read_only = request.readonly or mode in m.READ_ONLY_MODES
+        staged, path = _resolved(request.staging_target_path), _resolved(request.target_path)
+
+        async def publish() -> m.Empty:
+            await self._stage(m.Stage(id, staged, capability))  # the kubelet does that only once
+            kernel = options.parse(("nosuid,nodev", *flags_of(capability))).kernel
+            if found := await self._living(path):
+                _must_show(found[1], id, path)
+                if "ro" in found[0].options and not is_read_only and "ro" not in kernel:
+                    raise RefusedError("ALREADY_EXISTS", f"{path} is mounted read-only")
+            else:
+                if mode == m.ONE_POD_MODE:
+                    _must_be_unused(staged, id)
+                os.makedirs(path, 0o750, exist_ok=True)
+                mountpoints.bind(staged, path)
+            mountpoints.remount(path, kernel | {"ro"} if is_read_only else kernel, only_here=True)
+            return m.Empty()
+
+        return await self._jobs.run(path, request, publish)
+
+    async def _unmount(self, removes: bool, request: m.AtPath) -> m.Empty:
+        require(volume_id=request.volume_id, path=request.path)
+        path = _resolved(request.path)
+
+        async def unmount() -> m.Empty:
+            while found := await self._living(path):
+                _must_show(found[1], request.volume_id, path)
+                try:
+                    await _blocking(mountpoints.sync_all, path)
+                except OSError as error:
+                    log.error("%s: not all that was written is durable: %s", path, error)
+                await _blocking(partial(mountpoints.unmount, path, lazy=True))
+            if removes:
+                with suppress(FileNotFoundError):
+                    os.rmdir(path)
+            return m.Empty()
+
+        return await self._jobs.run(path, request, unmount)
+
+    async def _stats(self, request: m.AtPath) -> m.Stats:
+        require(volume_id=request.volume_id, volume_path=request.path)
+        path = mountpoints.resolved(request.path)
+        mounted = _ours(path)
+        directory = mounted and self._devices.directory_of(mounted)
+        if not directory or Wanted.read(directory).path != request.volume_id:
+            raise RefusedError("NOT_FOUND", f"{request.volume_id} is not mounted at {path}")
+        of = await self._jobs.run(("stats", path), request, partial(_blocking, os.statvfs, path))
+        blocks = of.f_bavail, of.f_blocks, of.f_blocks - of.f_bfree
+        available, total, used = (count * of.f_frsize for count in blocks)
+        inodes = m.Usage(of.f_favail, of.f_files, of.f_files - of.f_ffree, m.INODES)
+        return m.Stats((m.Usage(available, total, used, m.BYTES), inodes))
+
+
+async def _blocking(work: Callable[..., T], *arguments: object) -> T:
+    """A mount may keep it waiting for long, so it holds up no other call."""
+    limiter = trio.CapacityLimiter(1)
+    return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True, limiter=limiter)
+
+
+def _resolved(path: str) -> str:
+    if not path.startswith("/") or "\0" in path:
+        raise invalid(f"{path!r} is no absolute path")
+    return mountpoints.resolved(path)
+
+
+def _ours(path: str) -> Mounted | None:
+    mounted = mounted_at(path)
+    return mounted if mounted and mounted.kind == mountpoints.FILE_SYSTEM_TYPE else None
+
+
+def _must_be_unused(staged: str, id: str) -> None:
+    mounted = _ours(staged)
+    assert mounted is not None
+    for other in mount_table():
+        if other.device == mounted.device and other.mountpoint != staged:
+            text = f"{id} is for one pod at a time, and is in use at {other.mountpoint}"
+            raise RefusedError("FAILED_PRECONDITION", text)
+
+
+def _must_show(directory: Path, id: str, path: str) -> None:
+    if (other := Wanted.read(directory).path) != id:
+        raise RefusedError("ALREADY_EXISTS", f"{path} has the volume {other}")

@@ -1,0 +1,106 @@
+"""Runs a process for each mount of a node that has none, and clears up after those that have ended.
+
+Two supervisors may run at once, as during an upgrade. The lock of a mount's directory decides whose
+process serves it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import trio
+
+from dfs.errors import Failure
+from fuse.csi.controller import Connect
+from fuse.csi.devices import Devices
+from fuse.resuming import journal
+from fuse.resuming.state import Facts, try_lock
+from fuse.resuming.takeover import replay
+
+log = logging.getLogger(__name__)
+
+STARTS_WITHIN_S, PAUSE_S = 5.0, 3.0  # until a process has the lock; after one has failed
+
+
+@dataclass
+class _Child:
+    process: subprocess.Popen[bytes]
+    begun_s: float
+
+
+class Supervisor:
+    def __init__(
+        self, devices: Devices, config_path: str, connect: Connect, nursery: trio.Nursery
+    ) -> None:
+        self._devices, self._config_path = devices, config_path
+        self._connect, self._nursery = connect, nursery
+        self._children, self._all = dict[str, _Child](), list[subprocess.Popen[bytes]]()
+        self._clearing = set[str]()
+
+    def step(self) -> None:
+        self._all = [process for process in self._all if process.poll() is None]
+        with self._devices.guard:
+            for name, device in list(self._devices.held.items()):
+                with suppress(FileNotFoundError):
+                    self._serve(name, device)
+        for name in self._devices.ended - self._clearing:
+            self._clearing.add(name)
+            self._children.pop(name, None)
+            self._nursery.start_soon(self._clear, name)
+
+    def _serve(self, name: str, device: int) -> None:
+        directory, last = self._devices.mounts / name, self._children.get(name)
+        if last is not None:
+            code = last.process.poll()
+            pause_s = STARTS_WITHIN_S if code is None else PAUSE_S * (code > 0)
+            if time.monotonic() < last.begun_s + pause_s:
+                return
+        if (lock := try_lock(directory)) is None:
+            return
+        os.close(lock)
+        if last is not None and last.process.returncode != 0:
+            text = "mount %s: its process has ended (%s): another one takes over"
+            log.warning(text, name, last.process.returncode)
+        command = sys.executable, "-m", "fuse.resuming.process", self._config_path
+        process = subprocess.Popen(
+            (*command, directory, str(device)), stdin=subprocess.DEVNULL, pass_fds=(device,)
+        )
+        self._children[name] = _Child(process, time.monotonic())
+        self._all.append(process)
+
+    async def _clear(self, name: str) -> None:
+        """Pass on the writes that the mount has left, as after a shutdown without network."""
+        directory, lock = self._devices.mounts / name, None
+        try:
+            if (lock := try_lock(directory)) is not None:
+                await self._replay(directory)
+                shutil.rmtree(directory)
+        except FileNotFoundError:
+            pass
+        except (OSError, Failure) as error:
+            log.warning("mount %s: its last writes wait: %s", name, error)
+            await trio.sleep(PAUSE_S)
+        finally:
+            self._clearing.discard(name)
+            if lock is not None:
+                os.close(lock)
+
+    async def _replay(self, directory: Path) -> None:
+        if journal.segments(directory):
+            async with self._connect() as volumes:
+                await replay(volumes.client, directory, Facts(directory))
+
+    async def end(self) -> None:
+        """Have all processes pass on their data, and leave their mounts to the next supervisor."""
+        for process in self._all:
+            process.terminate()
+        for process in self._all:
+            await trio.to_thread.run_sync(process.wait)

@@ -1,0 +1,205 @@
+"""Keeps each answered write on the local disk until the cluster has it.
+
+Invariant: the journal has writes of a file only while this client owns that file. So nobody else
+can change it before this client's lease has ended, and the fact `("valid",)` says when that is at
+the earliest. A file whose ctime is older takes its writes again without harm (`takeover`).
+
+A file's writes are in segments `INODE.NUMBER.writes`, in the order of their numbers. A segment has
+the magic `DFSWRITE` and the version 1, in one byte. Each write follows as `_HEAD` (offset, length,
+the writer's uid, and whether it has appended) and its data. An incomplete one was not answered.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple, NoReturn
+
+from dfs.client import Client, OpenFile
+from dfs.client.file.runs import Run
+from dfs.errors import unknown_format
+from dfs.messages.common import Credentials
+from dfs.runtime import Buffer
+from fuse.resuming.state import Facts
+
+SEGMENT_BYTES = 32 << 20  # after so many, a file is flushed and its journal begins anew
+LOOK_S, NS = 0.5, 10**9
+VALID, SESSION = ("valid",), ("session",)
+_MAGIC, _HEAD = b"DFSWRITE\1", struct.Struct(">QII?")
+
+
+class Write(NamedTuple):
+    offset: int
+    data: bytes
+    uid: int
+    appends: bool
+
+
+def segments(directory: Path) -> dict[int, list[Path]]:
+    """Return the segments of each inode, in order."""
+    found: dict[int, list[Path]] = {}
+    for path in sorted(directory.glob("*.writes")):
+        found.setdefault(int(path.name.partition(".")[0]), []).append(path)
+    return found
+
+
+def writes_in(path: Path) -> Iterator[Write]:
+    with path.open("rb") as file:
+        if not _MAGIC.startswith(file.read(len(_MAGIC))):
+            raise unknown_format(str(path), "it has another magic")
+        while len(head := file.read(_HEAD.size)) == _HEAD.size:
+            offset, length, uid, appends = _HEAD.unpack(head)
+            if len(data := file.read(length)) == length:
+                yield Write(offset, data, uid, appends)
+
+
+@dataclass(slots=True)
+class _File:
+    paths: list[Path] = field(default_factory=list)
+    descriptor: int | None = None  # of the last segment, while that takes writes
+    size_bytes: int = 0
+
+
+class Journal:
+    """The journal of one process. `run` has to run."""
+
+    def __init__(self, client: Client, directory: Path, facts: Facts) -> None:
+        self._client, self._leases = client, client.shared.leases
+        self._directory, self._facts = directory, facts
+        self._files: dict[int, _File] = {}
+        self._session = client.shared.sessions.current
+        self._commit: Callable[[Collection[int]], Awaitable[None]] = self._leases.commit
+        self._leases.commit = self.settle  # which comes before a file is released to others
+        self.on_session_lost: Callable[[], None] = lambda: None
+
+    async def run(self) -> NoReturn:
+        while True:
+            await self._client.shared.env.clock.sleep(LOOK_S)
+            self._follow_session()
+            if self._files:
+                self.note_validity()
+
+    def _follow_session(self) -> None:
+        """What a lost session had written is lost, and its handles have said so."""
+        if self._session is not (current := self._client.shared.sessions.current):
+            self._session = current
+            for inode in list(self._files):
+                self._drop(inode, self._seal(inode))
+            self.on_session_lost()
+        self._facts.put(SESSION, current.number)
+
+    def note_validity(self) -> None:
+        """Record until when nobody else can change what this client owns."""
+        self._follow_session()
+        if left_s := self._leases.left_s():
+            self._facts.put(VALID, (self._client.now_ns() + int(left_s * NS)) // NS * NS)
+
+    async def add(self, inode: int, offset: int, data: Buffer, uid: int, *, appends: bool) -> None:
+        """Keep a write that the client has just taken. If it cannot be kept, it is flushed."""
+        self.note_validity()
+        if self._leases.is_ours(inode) and self._leases.left_s() > 1:
+            file = self._files.setdefault(inode, _File())
+            with suppress(OSError):
+                self._append(inode, file, _HEAD.pack(offset, len(data), uid, appends), data)
+                if file.size_bytes < SEGMENT_BYTES:
+                    return
+        await self.settle((inode,))
+
+    def _append(self, inode: int, file: _File, head: bytes, data: Buffer) -> None:
+        if file.descriptor is None:
+            path = self._directory / f"{inode}.{time.monotonic_ns():020}.writes"
+            file.descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            file.paths.append(path)
+            file.size_bytes, head = 0, _MAGIC + head
+        file.size_bytes += len(head) + len(data)
+        if os.writev(file.descriptor, (head, data)) != len(head) + len(data):
+            raise OSError("the disk is full")
+
+    def has(self, inode: int) -> bool:
+        return inode in self._files
+
+    async def settle(
+        self, inodes: Collection[int], commit: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
+        """Return when the cluster has all writes so far, and the journal has them no more."""
+        sealed = {inode: self._seal(inode) for inode in inodes if inode in self._files}
+        await (self._commit(inodes) if commit is None else commit())
+        for inode, paths in sealed.items():
+            self._drop(inode, paths)
+
+    async def settle_all(self) -> None:
+        await self.settle(list(self._files))
+
+    def _seal(self, inode: int) -> list[Path]:
+        file = self._files[inode]
+        if file.descriptor is not None:
+            os.close(file.descriptor)
+            file.descriptor = None
+        return list(file.paths)
+
+    def _drop(self, inode: int, paths: list[Path]) -> None:
+        """The oldest go first: an old segment without the later ones would undo those."""
+        if (file := self._files.get(inode)) is None:
+            return
+        while file.paths and file.paths[0] in paths:
+            file.paths.pop(0).unlink(missing_ok=True)
+        if not file.paths:
+            del self._files[inode]
+
+
+class JournaledFile:
+    """An open file whose writes are journaled. Other changes settle the journal first."""
+
+    def __init__(self, file: OpenFile, journal: Journal) -> None:
+        self._file, self._journal = file, journal
+        self.inode, self.attributes, self.unchanged = file.inode, file.attributes, file.unchanged
+        self.must_be_usable, self.seek = file.must_be_usable, file.seek
+        self.read, self.read_at_once = file.read, file.read_at_once
+        self.leave, self.flush = file.leave, file.flush
+
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+        return False
+
+    def write_run(self, run: Run, caller: Credentials) -> bool:
+        return False
+
+    async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
+        await self._file.write(offset, data, caller)
+        await self._journal.add(self.inode, offset, data, _uid(caller), appends=False)
+
+    async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
+        offset = await self._file.append(data, caller)
+        await self._journal.add(self.inode, offset, data, _uid(caller), appends=True)
+        return offset
+
+    async def clear(self, *arguments: Any, **how: Any) -> None:
+        await self._settle()
+        await self._file.clear(*arguments, **how)
+        await self._file.flush()
+
+    async def clone(self, source: JournaledFile, *arguments: Any, **how: Any) -> int | None:
+        await self._settle()
+        return await self._file.clone(source._file, *arguments, **how)
+
+    async def sync(self, *, only_data: bool = False) -> None:
+        await self._journal.settle((self.inode,), self._file.sync)
+
+    async def close(self) -> None:
+        """A file that is closed may lose its lease unasked."""
+        try:
+            await self._settle()
+        finally:
+            await self._file.close()
+
+    async def _settle(self) -> None:
+        if self._journal.has(self.inode):
+            await self._journal.settle((self.inode,))
+
+
+def _uid(caller: Credentials | None) -> int:
+    return caller.uid if caller else 0

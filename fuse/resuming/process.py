@@ -1,0 +1,231 @@
+"""One process of a mount that outlives it: `python -m fuse.resuming.process CONFIG STATE DEVICE`.
+
+DEVICE is the inherited descriptor of /dev/fuse. The process ends in the usual way once the mount is
+unmounted. After a signal or an error it leaves the mount to the next process: it answers no request
+with an error, and keeps its session, whose locks and open files the next one takes over.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import logging
+import os
+import select
+import struct
+import sys
+import threading
+import time
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NoReturn
+
+import trio
+from setproctitle import setproctitle
+
+from dfs import config as configuration
+from dfs.client import Client, open_client
+from dfs.daemon.process import log_as, run_process
+from dfs.errors import Failure
+from dfs.runtime.real import RealEnv
+from fuse import calls, mountpoints, options, waiter
+from fuse.mounting import Mounting, MountOptions
+from fuse.resuming.journal import Journal
+from fuse.resuming.operations import ResumableOperations
+from fuse.resuming.state import INIT, SYNCED, Facts, Wanted, try_lock, write_whole
+from fuse.resuming.takeover import take_over
+
+log = logging.getLogger(__name__)
+
+REPLY = struct.Struct("=IiQ")  # fuse_out_header
+RESEND = 7  # FUSE_NOTIFY_RESEND, from Linux 6.9 on
+CLONE_FILES = 0x400
+REQUEST_MAX_BYTES = 2 << 20
+FINISH_S, FLUSH_S, LOOK_S = 3.0, 15.0, 0.01  # for requests in progress; for unwritten data
+RECENT_REQUESTS, PAUSE_S, LOCK_TRIES = 100_000, 0.5, 20
+
+
+class Resumed(Mounting):
+    """Serves a mount that exists."""
+
+    def __init__(
+        self, client: Client, config: configuration.Client, directory: Path, device: int
+    ) -> None:
+        wanted = Wanted.read(directory)
+        asked = options.parse(wanted.options)
+        place = MountOptions(
+            wanted.mountpoint,
+            config.cluster,
+            allow_other=True,
+            sync=asked.sync,
+            atime=asked.atime,
+            kernel_options=asked.kernel,
+            snapshots=b"",
+            root=wanted.inode,
+        )
+        self._client, self._directory, self._descriptor = client, directory, device
+        self._facts = Facts(directory)
+        self._journal = Journal(client, directory, self._facts)
+        operations = partial(ResumableOperations, self._journal, self._facts)
+        super().__init__(client.shared.env, client, config.mount, place, None, operations)
+        self._waiter: waiter.Waiter | None = None
+        self._resends = True
+        client.snapshots_name, client.shared.leases.caches = b"", self.kernel_cache
+
+    async def run(self, stop: trio.Event) -> None:
+        """Return when the mount is unmounted. Otherwise the process ends here."""
+        assert isinstance(self.operations, ResumableOperations)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._leave_on, stop)
+                await take_over(self._client, self._directory, self._facts, self.operations)
+                _remove_durably(self._directory / SYNCED)
+                nursery.start_soon(self._journal.run)
+                await self.serve(trio.Event(), lambda: None)
+                nursery.cancel_scope.cancel()
+        except Exception:
+            log.exception("%s: another process has to take over", self._place.mountpoint)
+            _exit(1)
+
+    def _mount(self) -> int:
+        calls.set_root(self._place.root)
+        if (self._directory / INIT).exists():
+            self._resends = self._resend()
+        else:
+            self._resend()  # in case a process has read INIT, and died
+            select.select([self._descriptor], [], [])
+            write_whole(self._directory / INIT, os.read(self._descriptor, REQUEST_MAX_BYTES))
+        self._begin_session(f"/dev/fd/{self._descriptor}")
+        calls.put_back((self._directory / INIT).read_bytes())
+        return self._descriptor
+
+    def _use(self, fast: waiter.Waiter) -> None:
+        super()._use(fast)
+        self._waiter, fast.has_request = fast, True
+
+    def _resend(self) -> bool:
+        """Have the kernel repeat the requests that are not answered. False if it cannot."""
+        with suppress(OSError):
+            return bool(os.write(self._descriptor, REPLY.pack(REPLY.size, RESEND, 0)))
+        return False
+
+    async def _when_started(self, *arguments: object) -> None:
+        if not self._resends:
+            threading.Thread(target=_refuse_earlier, args=(self._descriptor,), daemon=True).start()
+        await super()._when_started(lambda: None, None)
+        self.kernel_cache.doubt_sizes()
+
+    async def _leave_on(self, stop: trio.Event) -> NoReturn:
+        await stop.wait()
+        clock = self._env.clock
+        with clock.move_on_after(FLUSH_S):
+            if self._waiter is not None and not self._waiter.ended.is_set():
+                await self._hand_over()
+                self._waiter.is_paused = True
+                with clock.move_on_after(FINISH_S):  # a program may wait for a lock
+                    while not self.operations.waiting.is_empty:
+                        await clock.sleep(LOOK_S)
+            with suppress(Failure):  # which its handle reports, or has reported
+                await self._client.sync_all()
+            await self._journal.settle_all()
+        if any(self._directory.glob("*.writes")):
+            log.warning("%s: writes wait on this machine for the cluster", self._place.mountpoint)
+            for path in (*self._directory.iterdir(), self._directory):
+                _sync(path)
+            (self._directory / SYNCED).touch()
+            _sync(self._directory)
+        log.info("%s is left to the next process", self._place.mountpoint)
+        _exit(0)
+
+    async def _end_session(self) -> None:
+        if mountpoints.has_ended(self._descriptor):
+            await super()._end_session()
+        else:  # an error is on its way to `run`, unless a notice holds it up
+            threading.Timer(FINISH_S, _exit, (1,)).start()
+
+    def _abort(self) -> None:
+        """The kernel has ended the connection already."""
+
+
+def _refuse_earlier(descriptor: int) -> None:
+    """Answer ESTALE to all that earlier processes may have read. The kernel repeats look-ups then.
+
+    The numbers of these requests are not known, so all are tried, the newest first.
+    """
+    while not (first := calls.first_request()):
+        time.sleep(LOOK_S)
+    for count, number in enumerate(range(first - calls.STEP, 0, -calls.STEP), 1):
+        with suppress(FileNotFoundError):
+            os.write(descriptor, REPLY.pack(REPLY.size, -errno.ESTALE, number))
+        if not count % RECENT_REQUESTS:
+            time.sleep(PAUSE_S)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    os.fsync(descriptor)
+    os.close(descriptor)
+
+
+def _remove_durably(path: Path) -> None:
+    with suppress(FileNotFoundError):
+        path.unlink()
+        _sync(path.parent)
+
+
+def _exit(code: int) -> NoReturn:
+    """An orderly end would close the session, and answer the waiting requests with errors."""
+    logging.shutdown()
+    os._exit(code)
+
+
+def _lock(directory: Path) -> bool:
+    """Hold the directory's lock until this process is killed or ends.
+
+    One of its threads may outlast that: a notice waits in the kernel until the next process has
+    answered a request. So the lock belongs to a thread with descriptors of its own.
+    """
+    locked = Future[bool]()
+
+    def hold() -> None:
+        ctypes.CDLL(None).unshare(CLONE_FILES)
+        try:
+            for _ in range(LOCK_TRIES):  # supervisors take it for a moment, to see if it is free
+                if is_held := try_lock(directory) is not None:
+                    break
+                time.sleep(LOOK_S)
+            locked.set_result(is_held)
+        except OSError as error:
+            locked.set_exception(error)
+        threading.Event().wait()
+
+    threading.Thread(target=hold, daemon=True).start()
+    return locked.result()
+
+
+async def _run(
+    config: configuration.Client, directory: Path, device: int, stop: trio.Event
+) -> None:
+    about = f"{os.uname().nodename} pid {os.getpid()} volume {Wanted.read(directory).path}"
+    sizes = config.mount.follow_sizes
+    async with open_client(
+        RealEnv("mount"), config, about, hard=True, follows_sizes=sizes
+    ) as client:
+        await Resumed(client, config, directory, device).run(stop)
+
+
+def main(config_path: str, state: str, device: str) -> int:
+    if not _lock(directory := Path(state)):
+        return 0
+    config = configuration.load(configuration.Client, config_path)
+    path = Wanted.read(directory).path
+    setproctitle(f"dfs mount of the volume {path}")
+    log_as(f"mount {path}", config)
+    logging.getLogger("pyfuse3").setLevel(logging.INFO)
+    return run_process(partial(_run, config, directory, int(device)))
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,29 @@
+{{- $common := printf "cluster = %q\nkey_file = \"/etc/dfs/key\"" (.Values.cluster | default .Release.Name) }}
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "dfs.metadata" (list . "config") | nindent 2 }}
+data:
+  client.toml: |
+    {{- $common | nindent 4 }}
+    masters = {{ include "dfs.masters" . }}
+    {{- .Values.clientConfig | nindent 4 }}
+  {{- if not .Values.externalMasters }}
+  master.toml: |
+    {{- $common | nindent 4 }}
+    listen = "0.0.0.0:7001"
+    metrics_listen = "0.0.0.0:9100"
+    data_dir = "/data/dfs"
+    {{- range $at, $address := include "dfs.masters" . | fromJsonArray }}
+    masters.{{ index $.Values.masters.ids $at }} = {{ quote $address }}
+    {{- end }}
+    {{- .Values.masters.config | nindent 4 }}
+  chunkserver.toml: |
+    {{- $common | nindent 4 }}
+    listen = "0.0.0.0:7002"
+    metrics_listen = "0.0.0.0:9100"
+    data_dirs = ["/data/dfs"]
+    masters = {{ include "dfs.masters" . }}
+    {{- .Values.chunkservers.config | nindent 4 }}
+  ready.sh: {{ .Files.Get "files/ready.sh" | toJson }}
+  zone.py: {{ .Files.Get "files/zone.py" | toJson }}
+  {{- end }}

@@ -1,0 +1,65 @@
+{{- range $role, $port := dict "web" 8080 "s3" 9000 "search" 7020 }}
+{{- $this := list $ $role }}
+{{- $own := index $.Values $role }}
+{{- if $own.replicas }}
+{{- if and (eq $role "web") (not $own.tlsSecret) (not (contains "--proxy" (toJson $own.args))) }}
+{{- fail "the web gateway needs HTTPS: set web.tlsSecret, or add --proxy=NETWORK to web.args" }}
+{{- end }}
+{{- if ne $role "search" }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- include "dfs.metadata" $this | nindent 2 }}
+spec:
+  selector: {{- include "dfs.selector" $this | nindent 4 }}
+  ports: [{name: {{ $role }}, port: {{ $port }}}]
+---
+{{ include "dfs.budget" $this }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- include "dfs.metadata" $this | nindent 2 }}
+spec:
+  replicas: {{ $own.replicas }}
+  selector:
+    matchLabels: {{- include "dfs.selector" $this | nindent 6 }}
+  template:
+    metadata: {{- include "dfs.podMetadata" $this | nindent 6 }}
+    spec:
+      {{- include "dfs.user" $ | nindent 6 }}
+      containers:
+        - name: dfs
+          {{- include "dfs.image" $ | nindent 10 }}
+          {{- include "dfs.confined" $ | nindent 10 }}
+          args:
+            - {{ $role }}
+            - run
+            - --listen=0.0.0.0:{{ $port }}
+            - --metrics-listen=0.0.0.0:9100
+            {{- if eq $role "search" }}
+            - --index=/tmp/index
+            - --advertise=$(ADDRESS):{{ $port }}
+            {{- end }}
+            {{- if $own.tlsSecret }}
+            - --tls-cert=/tls/tls.crt
+            - --tls-key=/tls/tls.key
+            {{- end }}
+            {{- range $own.args }}
+            - {{ quote . }}
+            {{- end }}
+          env: [{name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]
+          ports: [{name: main, containerPort: {{ $port }}}, {name: metrics, containerPort: 9100}]
+          resources: {{ toJson $own.resources }}
+          {{- include "dfs.alive" $ | nindent 10 }}
+          readinessProbe: {tcpSocket: {port: main}}
+          {{- include "dfs.mounts" $ | nindent 10 }}
+            {{- if $own.tlsSecret }}
+            - {name: tls, mountPath: /tls}
+            {{- end }}
+      {{- include "dfs.pod" $ | nindent 6 }}
+        {{- with $own.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
+        {{- end }}
+{{- end }}
+{{- end }}

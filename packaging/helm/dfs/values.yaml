@@ -1,0 +1,70 @@
+# docs/operate/kubernetes.md describes the installation.
+
+image:
+  repository: "" # where you have pushed the image of packaging/Containerfile
+  tag: "" # the chart's version
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+cluster: "" # the name of the dfs cluster; by default that of the release
+keySecret: "" # a Secret with the cluster's key under `key`; by default one is made, and kept
+externalMasters: [] # HOST:PORT of a cluster outside; then no masters and chunkservers are installed
+clusterDomain: cluster.local
+oneNode: false # for trying: servers may share a node, so the loss of that node loses the data
+clientConfig: "" # more lines for client.toml
+
+masters:
+  ids: [1, 2, 3] # by pod. A master that has lost its disk needs a new id.
+  size: 20Gi
+  storageClass: "" # of its disk, which should be local; by default the default class
+  config: "" # more lines for master.toml
+  resources: {requests: {cpu: 250m, memory: 512Mi}}
+  nodeSelector: {}
+  tolerations: []
+
+chunkservers:
+  replicas: 3
+  size: 100Gi
+  storageClass: ""
+  zoneLabel: topology.kubernetes.io/zone # of nodes
+  config: "" # more lines for chunkserver.toml
+  resources: {requests: {cpu: 250m, memory: 512Mi}}
+  nodeSelector: {}
+  tolerations: []
+
+web:
+  replicas: 0
+  args: [] # of `dfs web run`, such as [--proxy=10.0.0.0/8, --url=https://files.example.org]
+  tlsSecret: "" # or HTTPS in the gateway itself
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+
+s3:
+  replicas: 0
+  args: []
+  tlsSecret: ""
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+
+search:
+  replicas: 0 # its index is built anew in each new pod
+  args: []
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
+
+csi:
+  enabled: true
+  name: csi.dfs
+  root: /volumes # in dfs
+  kubeletDir: /var/lib/kubelet
+  nodeSelector: {}
+  sidecars: # an empty one is left out
+    provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
+    resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.1
+    snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0 # only if the cluster has VolumeSnapshots
+  storageClass:
+    name: dfs # "" for none
+    reclaimPolicy: Delete
+    parameters: {}
+    mountOptions: []
+
+monitoring:
+  enabled: false # a PodMonitor and a PrometheusRule, for the Prometheus Operator
+  labels: {} # by which your Prometheus selects them

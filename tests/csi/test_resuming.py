@@ -1,0 +1,186 @@
+"""Programs keep their files, locks and data while the driver's processes are replaced or killed."""
+
+from __future__ import annotations
+
+import fcntl
+import mmap
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import count
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from fuse.kernel import is_at_least
+from tests.csi.driver import MIB, NEEDS, Driver, pid_of
+from tests.waiting import pause, until
+
+pytestmark = NEEDS
+long = pytest.mark.long
+resends = pytest.mark.skipif(not is_at_least((6, 9)), reason="this kernel repeats no requests")
+
+
+@contextmanager
+def stopped(driver: Driver, role: str) -> Iterator[None]:
+    os.kill(pid := driver.local.pids()[role, 1], signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def outside(driver: Driver, id: str) -> Path:
+    return driver.local.mount / id[1:]
+
+
+def test_a_killed_process_leaves_files_locks_and_unwritten_data(driver: Driver) -> None:
+    volume, data = driver.publish(id := driver.create("killed")), os.urandom(3 * MIB)
+    (volume / "folder").mkdir()
+    folder = os.open(volume / "folder", os.O_RDONLY)
+    with (volume / "data").open("w+b", 0) as file, (volume / "gone").open("w+b", 0) as nameless:
+        nameless.write(b"nameless")
+        (volume / "gone").unlink()
+        fcntl.lockf(file, fcntl.LOCK_EX, 10)
+        file.write(data[:MIB])
+        os.fsync(file.fileno())
+        mapped, pid = mmap.mmap(file.fileno(), 4096), pid_of(volume)
+        mapped[:6] = b"mapped"
+        with stopped(driver, "chunkserver"):
+            file.write(data[MIB : 2 * MIB])
+            os.kill(pid, signal.SIGKILL)
+        until(lambda: not Path(f"/proc/{pid}/exe").exists())
+        file.write(data[2 * MIB :])
+        mapped.flush()
+        (outside(driver, id) / "folder/new").touch()
+        assert (os.pread(nameless.fileno(), 99, 0), os.listdir(folder)) == (b"nameless", ["new"])
+        with (outside(driver, id) / "data").open("r+b") as other:
+            assert other.read() == b"mapped" + data[6:]
+            with pytest.raises(BlockingIOError):
+                fcntl.lockf(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            mapped.close()
+            file.close()
+            fcntl.lockf(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    os.close(folder)
+    assert pid_of(volume) != pid
+    driver.unpublish(id)
+
+
+def work(top: Path, stop: threading.Event, rounds: list[int]) -> None:
+    """Any call that fails ends the test."""
+    with (top / "log").open("ab", 0) as log, (top / "lock").open("w") as lock:
+        for number in count():
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            log.write(b"%d\n" % number)
+            (folder := top / f"{number}").mkdir()
+            with (folder / "new").open("xb") as file:
+                file.write(Random(number).randbytes(number % 4 * 30_000))
+            (folder / "new").rename(folder / "done")
+            (folder / "link").symlink_to("done")
+            (folder / "link").unlink()
+            if number % 7 == 0:
+                os.fsync(log.fileno())
+            fcntl.flock(lock, fcntl.LOCK_UN)
+            rounds.append(number)
+            if stop.is_set():
+                return
+
+
+def while_working(driver: Driver, name: str, *events: Callable[[Path], object]) -> None:
+    volume = driver.publish(id := driver.create(name, 1000 * MIB))
+    stop, rounds = threading.Event(), list[int]()
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(work, volume, stop, rounds)
+        for event in (*events, lambda _: stop.set()):
+            before = len(rounds)
+            until(lambda before=before: len(rounds) > before + 10 or worker.done())
+            event(volume)
+        worker.result()
+    driver.unpublish(id)
+    top = outside(driver, id)
+    assert (top / "log").read_text().split() == [str(number) for number in rounds]
+    for number in rounds:
+        assert os.listdir(top / f"{number}") == ["done"]
+        assert (top / f"{number}/done").read_bytes() == Random(number).randbytes(
+            number % 4 * 30_000
+        )
+
+
+def replacing(driver: Driver, role: str, number: int) -> Callable[[Path], None]:
+    def replace(_: Path) -> None:
+        driver.stop(role, number)
+        driver.start(role)
+
+    return replace
+
+
+def test_no_call_fails_while_the_drivers_processes_are_replaced(driver: Driver) -> None:
+    events = ("node", signal.SIGKILL), ("mounts", signal.SIGTERM), ("node", signal.SIGTERM)
+    while_working(driver, "replaced", *(replacing(driver, *event) for event in events))
+
+
+@long
+@resends
+@pytest.mark.timeout(900)
+def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) -> None:
+    chance = Random(1)
+
+    def kill(volume: Path) -> None:
+        pid = pid_of(volume)
+        pause(chance.uniform(0, 0.1))
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: pid_of(volume) != pid)
+
+    while_working(driver, "kills", *[kill] * 25, replacing(driver, "mounts", signal.SIGKILL))
+
+
+@long
+def test_what_others_have_changed_meanwhile_stays_and_is_reported(driver: Driver) -> None:
+    volume = driver.publish(id := driver.create("conflict"))
+    files = [
+        (volume / name).open(mode, 0) for name, mode in (("a", "wb"), ("log", "ab"), ("l", "wb"))
+    ]
+    fcntl.flock(files[2], fcntl.LOCK_EX)
+    with stopped(driver, "chunkserver"):
+        for file in files[:2]:
+            file.write(b"x" * 100_000)
+        driver.stop("mounts", signal.SIGKILL)
+    for name in ("a", "log", "l"):
+        with (outside(driver, id) / name).open("ab") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            file.write(b"theirs")
+    driver.start("mounts")
+    files[1].write(b"!")
+    files[1].close()
+    for file in (files[0], files[2]):
+        with pytest.raises(OSError, match="Input/output"):
+            file.write(b"!")
+        with pytest.raises(OSError, match="Input/output"):
+            file.close()
+    assert (volume / "a").read_bytes() == b"theirs"
+    assert (volume / "log").read_bytes() == b"theirs" + b"x" * 100_000 + b"!"
+    driver.unpublish(id)
+
+
+@long
+def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
+    volume, data = driver.publish(id := driver.create("shutdown")), os.urandom(MIB)
+    file = (volume / "last").open("wb", 0)
+    with stopped(driver, "chunkserver"):
+        file.write(data)
+        for role in ("mounts", "node"):
+            driver.stop(role)
+    [wanted] = driver.base.glob("state/mounts/*/mount.json")
+    wanted.write_text(wanted.read_text().replace('"boot":"', '"boot":"earlier-'))
+    with pytest.raises(OSError, match="not connected"):
+        file.close()
+    for role in ("mounts", "node"):
+        driver.start(role)
+    until(lambda: not wanted.exists())
+    assert (outside(driver, id) / "last").read_bytes() == data
+    assert (driver.publish(id) / "last").read_bytes() == data
+    driver.unpublish(id)

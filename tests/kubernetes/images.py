@@ -1,0 +1,53 @@
+"""Builds images with buildah and without a registry, as archives for containerd."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+SIDECARS = ("provisioner", "resizer", "snapshotter")
+AUTHORITIES = Path("/usr/local/share/ca-certificates")
+
+
+class Builder:
+    """`archives` is the directory of the results."""
+
+    def __init__(self, work: Path) -> None:
+        self._work, self.archives = work, work / "archives"
+        self.archives.mkdir(parents=True, exist_ok=True)
+
+    def _buildah(self, *words: object) -> str:
+        places = f"--root={self._work}/storage", f"--runroot={self._work}/run"
+        command = ["buildah", *places, *map(str, words)]
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    def _from_files(self, name: str, source: Path, target: str, entrypoint: str = "[]") -> None:
+        container = self._buildah("from", "scratch")
+        self._buildah("copy", container, source, target)
+        path = "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        self._buildah("config", path, f"--entrypoint={entrypoint}", container)
+        self._buildah("commit", "--rm", container, f"localhost/{name}")
+
+    def _export(self, name: str) -> None:
+        (archive := self.archives / f"{name.partition(':')[0]}.tar").unlink(missing_ok=True)
+        self._buildah("push", f"localhost/{name}", f"docker-archive:{archive}:localhost/{name}")
+
+    def program(self, name: str, program: Path, *arguments: str) -> None:
+        """An image with one static program."""
+        words = ", ".join(f'"{word}"' for word in (f"/{program.name}", *arguments))
+        self._from_files(f"{name}:test", program, f"/{program.name}", f"[{words}]")
+        self._export(f"{name}:test")
+
+    def dfs(self) -> None:
+        """The project's Containerfile, on a Debian 12 that trusts what this machine trusts."""
+        if "localhost/debian" not in self._buildah("images"):
+            base = self._work / "debian"
+            subprocess.run(["debootstrap", "--variant=minbase", "bookworm", base], check=True)
+            shutil.copytree(AUTHORITIES, base / AUTHORITIES.relative_to("/"))
+            self._from_files("debian:12", base, "/")
+        files = ROOT / "packaging/Containerfile", ROOT / "packaging/Containerfile.dockerignore"
+        how = "--isolation=chroot", "--layers", "--pull-never", "--tag=dfs:test"
+        self._buildah("build", *how, f"--file={files[0]}", f"--ignorefile={files[1]}", ROOT)
+        self._export("dfs:test")

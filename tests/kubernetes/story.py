@@ -1,0 +1,248 @@
+"""story.py ARCHIVES [SIDECARS]: installs the chart on two nodes, and disturbs pods that write."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+from tests.kubernetes.cluster import Kubernetes
+from tests.kubernetes.images import ROOT, SIDECARS
+from tests.packaging import machines
+from tests.packaging.machines import Machine, run
+
+CHART, HOST = ROOT / "packaging/helm/dfs", "kubernetes.io/hostname"
+WAIT = "--timeout=15m"
+SNAPSHOTS = "snapshot.storage.k8s.io"
+
+
+class Story:
+    def __init__(self, on: dict[int, Machine], archives: Path, sidecars: Path | None) -> None:
+        self.on, self.k, self.sidecars = on, Kubernetes(), sidecars
+        self.writers = dict[str, Machine]()
+        for machine in on.values():
+            machine.do("mkdir -m 777 /srv/progress")
+            self.k.install(machine, archives)
+        if sidecars:
+            self.k.kubectl("apply", f"--filename={sidecars}/crds")
+            self.k.start(sidecars / "snapshot-controller", f"--kubeconfig={self.k.config}")
+
+    def dfs(self, *words: object) -> str:
+        return self.k.kubectl("exec", "deploy/dfs-admin", "--", "dfs", *words)
+
+    def values(self, **more: object) -> str:
+        images = {name: f"localhost/{name}:test" * bool(self.sidecars) for name in SIDECARS}
+        server = {"nodeSelector": {HOST: "machine-1"}, "size": "1Gi", "resources": None}
+        values = {"image": {"repository": "localhost/dfs", "tag": "test"}, "oneNode": True}
+        values |= {"masters": server, "chunkservers": server, "csi": {"sidecars": images}}
+        (path := self.k.work / "values.json").write_text(json.dumps(values | more))
+        return f"--values={path}"
+
+    def the_api_server_accepts_every_object(self) -> None:
+        """Those of the Prometheus Operator get definitions without a schema."""
+        for kind in ("PodMonitor", "PrometheusRule"):
+            schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+            version = {"name": "v1", "served": True, "storage": True}
+            spec = {"group": "monitoring.coreos.com", "scope": "Namespaced"}
+            spec |= {"names": {"kind": kind, "plural": f"{kind.lower()}s"}}
+            spec |= {"versions": [version | {"schema": {"openAPIV3Schema": schema}}]}
+            name, api = f"{kind.lower()}s.{spec['group']}", "apiextensions.k8s.io/v1"
+            self.k.apply("CustomResourceDefinition", name, api, spec=spec)
+        gateway = {"replicas": 2, "tlsSecret": "tls"}
+        everything = {"web": gateway, "s3": gateway, "search": {"replicas": 1}, "oneNode": False}
+        everything |= {"monitoring": {"enabled": True}, "csi": {}}
+        known = [f"--api-versions={SNAPSHOTS}/v1"] * bool(self.sidecars)
+        for more in (everything, {"externalMasters": ["a:1"], "cluster": "a", "keySecret": "a"}):
+            self.k.helm("lint", "--quiet", CHART, self.values(**more))
+            text = self.k.helm("template", "dfs", CHART, self.values(**more), *known)
+            self.k.kubectl("apply", "--dry-run=server", "--validate=strict", "-f-", text=text)
+
+    def helm_install_gives_a_safe_cluster(self) -> None:
+        for number in range(6):
+            self.on[1].do(f"mkdir /srv/disk-{number}")
+            node = {"matchExpressions": [{"key": HOST, "operator": "In", "values": ["machine-1"]}]}
+            spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
+            spec |= {"local": {"path": f"/srv/disk-{number}"}}
+            spec |= {"nodeAffinity": {"required": {"nodeSelectorTerms": [node]}}}
+            self.k.apply("PersistentVolume", f"disk-{number}", spec=spec)
+        self.k.kubectl("cordon", "machine-2")
+        self.k.helm("install", "dfs", CHART, self.values(**self.gateways), "--wait", WAIT)
+        self.k.kubectl("uncordon", "machine-2")
+        status = self.dfs("status", "--check")
+        assert ("SAFE" in status, self.dfs("node", "list").count("zone-1")) == (True, 3), status
+
+    gateways = {"web": {"replicas": 1, "args": ["--proxy=10.0.0.0/8"]}}  # noqa: RUF012
+    gateways |= {"s3": {"replicas": 1}, "search": {"replicas": 1}}
+
+    def claim(self, name: str, size: str = "1Gi", **more: object) -> None:
+        spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": size}}}
+        self.k.apply("PersistentVolumeClaim", name, spec=spec | {"storageClassName": "dfs"} | more)
+
+    def pod(self, name: str, node: int, claim: str, *command: str) -> None:
+        volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]
+        volumes += [{"name": "progress", "hostPath": {"path": "/srv/progress"}}]
+        volumes += [{"name": "code", "configMap": {"name": "code"}}]
+        mounts = [{"name": one["name"], "mountPath": f"/{one['name']}"} for one in volumes]
+        container = {"name": "it", "image": "localhost/dfs:test", "command": command}
+        spec = {"nodeName": f"machine-{node}", "restartPolicy": "Never", "volumes": volumes}
+        spec |= {"securityContext": {"runAsUser": 1000 + node, "fsGroup": 4711}}
+        self.k.apply(
+            "Pod", name, spec=spec | {"containers": [container | {"volumeMounts": mounts}]}
+        )
+        self.k.kubectl("wait", "--for=condition=Ready", f"pod/{name}", WAIT)
+
+    def writer(self, name: str, node: int) -> None:
+        script = 'umask 002; exec python3 /code/writer.py "$0"'
+        self.pod(name, node, "shared", "sh", "-c", script, name)
+        self.writers[name] = self.on[node]
+
+    def progress(self, name: str) -> list[str]:
+        path = self.writers[name].root / "srv/progress" / name
+        return (path.read_text().split() if path.exists() else []) or ["0"]
+
+    def all_go_on(self) -> None:
+        for name in self.writers:
+            before = int(self.progress(name)[0])
+
+            def has_gone_on(name: str = name, before: int = before) -> bool:
+                assert self.k.get("pod", name)["status"]["phase"] == "Running", name
+                return int(self.progress(name)[0]) > before + 5
+
+            self.k.until(has_gone_on)
+
+    def has_lost_nothing(self, name: str) -> None:
+        rounds, end = self.progress(name)
+        self.k.kubectl("exec", "reader", "--", "python3", "/code/writer.py", name, rounds)
+        print(f"{name}: {rounds} rounds, {end}")
+        del self.writers[name]
+
+    def two_pods_write_to_one_volume(self) -> None:
+        code = Path(__file__).with_name("writer.py").read_text()
+        self.k.apply("ConfigMap", "code", data={"writer.py": code})
+        if self.sidecars:
+            self.claim("shared")
+        else:
+            self.static("shared")
+        self.pod("reader", 1, "shared", "sleep", "infinity")
+        self.writer("one", 1)
+        self.writer("two", 2)
+        self.all_go_on()
+        seen = "stat -c %g /data/log; ls /data/.snapshots /etc/dfs/key 2>&1 | wc -l; df -h /data"
+        group, missing, *space = self.k.kubectl("exec", "one", "--", "sh", "-c", seen).split()
+        assert (group, missing, "1.0G" in space) == ("4711", "2", True), space
+
+    def static(self, name: str) -> None:
+        self.dfs("mkdir", f"/{name}")
+        self.dfs("quota", "set", f"/{name}", "--bytes", "1G")
+        spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteMany"]}
+        spec |= {"csi": {"driver": "csi.dfs", "volumeHandle": f"/{name}"}}
+        self.k.apply("PersistentVolume", name, spec=spec)
+        self.claim(name, storageClassName="", volumeName=name)
+
+    def settled(self) -> None:
+        for kind in ("daemonsets", "statefulsets", "deployments"):
+            for name in self.k.kubectl("get", kind, "--output=name").split():
+                self.k.kubectl("rollout", "status", name, WAIT)
+        self.k.kubectl("wait", "--for=condition=Ready", "pods", "--selector=dfs-job", WAIT)
+        self.all_go_on()
+
+    def the_driver_a_master_and_a_chunkserver_are_deleted(self) -> None:
+        for component in ("csi-node", "csi-mounts"):
+            self.k.kubectl("delete", "pods", f"--selector=app.kubernetes.io/component={component}")
+            self.settled()
+        masters = json.loads(self.dfs("status", "--json"))
+        self.k.kubectl(
+            "delete", "pod", f"dfs-master-{masters['leader']['master'] - 1}", "dfs-chunkserver-1"
+        )
+        self.settled()
+
+    def a_mounts_process_is_killed(self) -> None:
+        self.on[2].do("kill -9 $(ps -eo pid,args | awk '/dfs [m]ount of the volume/ {print $1}')")
+        self.all_go_on()
+
+    def an_upgrade_replaces_every_pod(self) -> None:
+        def pods() -> set[str]:
+            return {one["metadata"]["uid"] for one in self.k.get("pods", "-l", "dfs-job")["items"]}
+
+        before, values = pods(), self.values(clientConfig="# changed", **self.gateways)
+        self.k.kubectl("cordon", "machine-2")
+        self.k.helm("upgrade", "dfs", CHART, values, "--wait", WAIT)
+        self.k.until(lambda: not pods() & before)
+        self.settled()
+        self.k.kubectl("uncordon", "machine-2")
+        self.dfs("status", "--check")
+
+    def a_node_is_drained(self) -> None:
+        self.k.kubectl("drain", "machine-2", "--ignore-daemonsets", "--force", WAIT)
+        self.has_lost_nothing("two")
+        self.k.kubectl("uncordon", "machine-2")
+
+    def volumes_grow_and_are_copied_and_deleted(self) -> None:
+        self.static("by-hand")
+        self.pod("by-hand", 1, "by-hand", "sleep", "infinity")
+        if not self.sidecars:
+            return
+        self.claim("shared", "2Gi")
+        self.k.until(lambda: "2.0G" in self.k.kubectl("exec", "reader", "--", "df", "-h", "/data"))
+        source = {
+            "source": {"persistentVolumeClaimName": "shared"},
+            "volumeSnapshotClassName": "dfs",
+        }
+        self.k.apply("VolumeSnapshot", "first", f"{SNAPSHOTS}/v1", spec=source)
+        snapshot = {"apiGroup": SNAPSHOTS, "kind": "VolumeSnapshot", "name": "first"}
+        clone = {"kind": "PersistentVolumeClaim", "name": "shared"}
+        for name, origin in (("restored", snapshot), ("clone", clone)):
+            self.claim(name, "2Gi", dataSource=origin)
+            self.pod(name, 1, name, "sleep", "infinity")
+            self.k.kubectl("exec", name, "--", "test", "-s", "/data/two.log")
+            self.k.kubectl("delete", f"pod/{name}", f"pvc/{name}", "--grace-period=1")
+        self.k.kubectl("delete", "volumesnapshot", "first")
+        self.k.until(lambda: len(self.dfs("ls", "/volumes").split()) == 1)
+        metrics = "get", "--raw=/api/v1/nodes/machine-1/proxy/metrics"
+        self.k.until(lambda: "kubelet_volume_stats_used_bytes{" in self.k.kubectl(*metrics))
+
+    def a_node_shuts_down(self) -> None:
+        """Writes that cannot be passed on any more wait on its disk until it is back."""
+        self.writer("three", 2)
+        self.all_go_on()
+        self.on[2].shut_down()
+        self.on[2].wait_until_off()
+        rounds = int(self.progress("three")[0])
+        self.on[2].switch_on()
+        self.k.join(self.on[2])
+        self.k.kubectl("delete", "pod", "three", "--ignore-not-found")
+        check = "exec", "reader", "--", "python3", "/code/writer.py", "three", rounds, "--at-least"
+        self.k.until(lambda: self.k.attempt(*check).returncode == 0)
+        del self.writers["three"]
+        self.k.kubectl("delete", "pod", "one")
+        self.has_lost_nothing("one")
+        self.dfs("fsck")
+
+
+STEPS = (
+    Story.the_api_server_accepts_every_object,
+    Story.helm_install_gives_a_safe_cluster,
+    Story.two_pods_write_to_one_volume,
+    Story.the_driver_a_master_and_a_chunkserver_are_deleted,
+    Story.a_mounts_process_is_killed,
+    Story.an_upgrade_replaces_every_pod,
+    Story.a_node_is_drained,
+    Story.volumes_grow_and_are_copied_and_deleted,
+    Story.a_node_shuts_down,
+)
+
+
+def main(archives: str, sidecars: str = "") -> None:
+    with machines.made((1, 2)) as on:
+        story = Story(on, Path(archives), Path(sidecars) if sidecars else None)
+        try:
+            for step in STEPS:
+                print(run("date", "+%T"), step.__name__.replace("_", " "))
+                step(story)
+        except BaseException:
+            story.k.tell()
+            raise
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

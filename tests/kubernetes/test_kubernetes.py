@@ -1,0 +1,39 @@
+"""The image, the chart and the driver on a real Kubernetes (`story`).
+
+Its programs have to be on the PATH. `DFS_CSI_SIDECARS` may name a directory with static builds of
+csi-provisioner, csi-resizer, csi-snapshotter and snapshot-controller, and with the definitions of
+snapshots in `crds/`. Without it volumes are made by hand.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from dfs import __version__
+from tests.kubernetes.cluster import PROGRAMS
+from tests.kubernetes.images import ROOT, SIDECARS, Builder
+from tests.packaging import machines
+
+MISSING = [program for program in PROGRAMS if not shutil.which(program)]
+
+
+def test_the_chart_has_the_version_of_the_release() -> None:
+    chart = (ROOT / "packaging/helm/dfs/Chart.yaml").read_text()
+    assert re.findall(r"^(?:appV|v)ersion: (.*)", chart, re.MULTILINE) == [__version__] * 2
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.skipif(MISSING or not machines.can_boot(), reason=f"needs root, systemd, {MISSING}")
+def test_pods_lose_nothing_whatever_is_replaced(tmp_path: Path) -> None:
+    builder, sidecars = Builder(tmp_path), os.environ.get("DFS_CSI_SIDECARS", "")
+    builder.dfs()
+    builder.program("pause", Path(str(shutil.which("busybox"))), "sleep", "inf")
+    for name in SIDECARS if sidecars else ():
+        builder.program(name, Path(sidecars, f"csi-{name}"))
+    machines.play("tests.kubernetes.story", builder.archives, sidecars)
