@@ -36,6 +36,8 @@ nav:
       - use/sftp-smb-nfs.md
   - Operate:
       - operate/install.md
+      - operate/kubernetes.md
+      - operate/sizing.md
       - operate/large-machines.md
       - operate/configuration.md
       - operate/web.md
@@ -68,6 +70,7 @@ nav:
   - Internals:
       - internals/leases.md
       - internals/locks.md
+      - internals/resuming.md
       - internals/clones.md
       - internals/packs.md
       - internals/mirror.md

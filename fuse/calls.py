@@ -104,10 +104,11 @@ class Calls:
             return ""
         return f"{', '.join(left_out)}: {missing or 'pyfuse3 has handlers of its own'}"
 
-    async def run(self) -> None:
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the tasks of requests that have to wait, until cancelled or `end`."""
         try:
             async with trio.open_nursery() as self._nursery:
+                task_status.started()
                 await trio.sleep_forever()
         finally:
             self._nursery = None

@@ -238,7 +238,7 @@ class Mounting:
                 nursery.start_soon(self.kernel_cache.pages.run)
                 nursery.start_soon(self.kernel_cache.asks.run)
                 nursery.start_soon(self.kernel_cache.sizes.run)
-                nursery.start_soon(self._calls.run)
+                await nursery.start(self._calls.run)  # a request may be waiting already
                 nursery.start_soon(self.operations.waiting.run, self._env.clock)
                 nursery.start_soon(trim_when_idle, self._env)
                 nursery.start_soon(self._when_started, on_ready, known)

@@ -14,6 +14,7 @@ import select
 import shutil
 import struct
 import subprocess
+import tempfile
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -101,17 +102,27 @@ def _umount2(mountpoint: str, flags: int) -> None:
         raise os_failure(ctypes.get_errno(), mountpoint)
 
 
-def remount(mountpoint: str, options: Collection[str], *, only_here: bool = False) -> None:
-    """Have the kernel apply exactly these options from now on. Raises Failure.
+def remount(mountpoint: str, options: Collection[str]) -> None:
+    """Have the kernel apply exactly these options from now on. Raises Failure."""
+    _mount(None, mountpoint, MS_REMOUNT | _flags(options))
 
-    `only_here`: other mounts of the file system keep theirs.
+
+def bind(source: str, mountpoint: str, options: Collection[str]) -> None:
+    """Show a mount at another place, too, with other options. Raises Failure.
+
+    A new mount reaches other mount namespaces, but a later change of its options does not. So it
+    gets them at a third place first.
     """
-    _mount(None, mountpoint, MS_REMOUNT | MS_BIND * only_here | _flags(options))
-
-
-def bind(source: str, mountpoint: str) -> None:
-    """Show a mount at another place, too. Raises Failure."""
-    _mount(source, mountpoint, MS_BIND)
+    third = tempfile.mkdtemp()
+    try:
+        _mount(source, third, MS_BIND)
+        try:
+            _mount(None, third, MS_REMOUNT | MS_BIND | _flags(options))
+            _mount(third, mountpoint, MS_BIND)
+        finally:
+            _umount2(third, MNT_DETACH)
+    finally:
+        os.rmdir(third)
 
 
 def connect(mountpoint: str, source: str, options: Collection[str]) -> int:

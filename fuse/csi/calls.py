@@ -83,15 +83,21 @@ class _Job:
 
 
 class Jobs:
-    """Work goes on if its call ends. A repeated call waits for it, and any other one is refused."""
+    """Work goes on if its call ends. A repeated call waits for it, and any other one is refused.
+
+    An error that no call has waited for is the answer to the next one.
+    """
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery, self._running = nursery, dict[Hashable, _Job]()
+        self._unreported = dict[Hashable, _Job]()
 
     def is_running(self, key: Hashable) -> bool:
         return key in self._running
 
     async def run(self, key: Hashable, request: object, work: Callable[[], Awaitable[T]]) -> T:
+        if (last := self._unreported.pop(key, None)) and last.error and last.request == request:
+            raise last.error
         if key not in self._running:
             self._running[key] = _Job(request)
             self._nursery.start_soon(self._work, key, work)
@@ -107,6 +113,8 @@ class Jobs:
         try:
             self._running[key].result = await work()
         except Exception as error:  # noqa: BLE001 -- those who wait for it report it
-            self._running[key].error = error
+            (job := self._running[key]).error = error
+            if not job.done.statistics().tasks_waiting:
+                self._unreported[key] = job
         finally:
             self._running.pop(key).done.set()

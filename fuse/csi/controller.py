@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -104,16 +104,7 @@ class Controller:
             top = found.attributes
             if source.volume:
                 top = await volumes.as_of(await volumes.cut(id), found)
-            try:
-                await volumes.make(id, record, settings, size_bytes, top)
-            except (Failure, ExceptionGroup, RefusedError) as error:
-                refusal = refusal_of(error)
-                if refusal and refusal.status not in (
-                    "UNAVAILABLE",
-                    "ABORTED",
-                ):  # nobody asks again
-                    await volumes.tidy(id)
-                raise
+            await _make(volumes, id, record, settings, size_bytes, top)
 
     @contextmanager
     def _reading(self, id: str) -> Iterator[None]:
@@ -181,7 +172,7 @@ class Controller:
             if await volumes.find(id) is None:
                 volume, cut = await volumes.get(source), await volumes.cut(id)
                 record = Record({}, source, cut.taken_ns, await volumes.capacity(volume))
-                await volumes.make(id, record, Settings(), 0, await volumes.as_of(cut, volume))
+                await _make(volumes, id, record, Settings(), 0, await volumes.as_of(cut, volume))
             await volumes.tidy(id)
             found = await volumes.get(id)
             if found.record is None or found.record.source != source:
@@ -206,6 +197,16 @@ class Controller:
             page, token = await _page(fitting, request)
         found = (_snapshot(one.id, one.record, is_ready=True) for one in page if one.record)
         return m.Snapshots(tuple(found), token)
+
+
+async def _make(volumes: Volumes, id: str, *how: Any) -> None:
+    """After a lasting error nobody asks again, so nothing may stay."""
+    try:
+        await volumes.make(id, *how)
+    except (Failure, ExceptionGroup, RefusedError) as error:
+        if (refusal := refusal_of(error)) and refusal.status not in ("UNAVAILABLE", "ABORTED"):
+            await volumes.tidy(id)
+        raise
 
 
 def _own(parameters: dict[str, str]) -> dict[str, str]:

@@ -23,7 +23,7 @@ from fuse.csi.calls import Jobs, Methods, RefusedError, flags_of, invalid, requi
 from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
 from fuse.csi.server import answering
-from fuse.resuming.state import INIT, Wanted, this_boot
+from fuse.resuming.state import INIT, Wanted, this_boot, waiting_writes
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -90,6 +90,11 @@ class Node:
         raise RefusedError("UNAVAILABLE", text)
 
     async def _connect_kernel(self, id: str, path: str, flags: list[str]) -> Path:
+        for name in list(self._devices.ended):
+            with suppress(FileNotFoundError):
+                if (left := waiting_writes(self._devices.mounts / name)) and left.path == id:
+                    text = f"the last writes to {id} are not passed on yet: see the mounts' log"
+                    raise RefusedError("UNAVAILABLE", text)
         async with self._connect() as volumes:
             inode = (await volumes.get(id)).attributes.inode
         wanted = Wanted(path, id, inode, ("nosuid", "nodev", *flags), this_boot())
@@ -113,16 +118,16 @@ class Node:
         async def publish() -> m.Empty:
             await self._stage(m.Stage(id, staged, capability))  # the kubelet does that only once
             kernel = options.parse(("nosuid,nodev", *flags_of(capability))).kernel
+            kernel |= {"ro"} if is_read_only else set()
             if found := await self._living(path):
                 _must_show(found[1], id, path)
-                if "ro" in found[0].options and not is_read_only and "ro" not in kernel:
-                    raise RefusedError("ALREADY_EXISTS", f"{path} is mounted read-only")
+                if ("ro" in found[0].options) != ("ro" in kernel):
+                    raise RefusedError("ALREADY_EXISTS", f"{path} differs in being read-only")
             else:
                 if mode == m.ONE_POD_MODE:
                     _must_be_unused(staged, id)
                 os.makedirs(path, 0o750, exist_ok=True)
-                mountpoints.bind(staged, path)
-            mountpoints.remount(path, kernel | {"ro"} if is_read_only else kernel, only_here=True)
+                mountpoints.bind(staged, path, kernel)
             return m.Empty()
 
         return await self._jobs.run(path, request, publish)

@@ -18,11 +18,10 @@ from pathlib import Path
 
 import trio
 
-from dfs.errors import Failure
 from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
 from fuse.resuming import journal
-from fuse.resuming.state import Facts, try_lock
+from fuse.resuming.state import Facts, try_lock, waiting_writes
 from fuse.resuming.takeover import replay
 
 log = logging.getLogger(__name__)
@@ -85,7 +84,7 @@ class Supervisor:
                 shutil.rmtree(directory)
         except FileNotFoundError:
             pass
-        except (OSError, Failure) as error:
+        except Exception as error:  # noqa: BLE001 -- the other mounts have to go on
             log.warning("mount %s: its last writes wait: %s", name, error)
             await trio.sleep(PAUSE_S)
         finally:
@@ -94,9 +93,11 @@ class Supervisor:
                 os.close(lock)
 
     async def _replay(self, directory: Path) -> None:
-        if journal.segments(directory):
+        if waiting_writes(directory):
             async with self._connect() as volumes:
                 await replay(volumes.client, directory, Facts(directory))
+        elif inodes := list(journal.segments(directory)):
+            log.warning("inodes %s: what was not synced is lost with the machine's crash", inodes)
 
     async def end(self) -> None:
         """Have all processes pass on their data, and leave their mounts to the next supervisor."""

@@ -28,7 +28,7 @@ from dfs.runtime import Buffer
 from fuse.resuming.state import Facts
 
 SEGMENT_BYTES = 32 << 20  # after so many, a file is flushed and its journal begins anew
-LOOK_S, NS = 0.5, 10**9
+LOOK_S, NS, DONE = 0.5, 10**9, -1
 VALID, SESSION = ("valid",), ("session",)
 _MAGIC, _HEAD = b"DFSWRITE\1", struct.Struct(">QII?")
 
@@ -58,6 +58,11 @@ def writes_in(path: Path) -> Iterator[Write]:
                 yield Write(offset, data, uid, appends)
 
 
+def valid_until_ns(client: Client) -> int:
+    """In whole seconds, so that it seldom changes."""
+    return (client.now_ns() + int(client.shared.leases.left_s() * NS)) // NS * NS
+
+
 @dataclass(slots=True)
 class _File:
     paths: list[Path] = field(default_factory=list)
@@ -72,6 +77,7 @@ class Journal:
         self._client, self._leases = client, client.shared.leases
         self._directory, self._facts = directory, facts
         self._files: dict[int, _File] = {}
+        self.open: dict[int, list[OpenFile]] = {}  # by inode
         self._session = client.shared.sessions.current
         self._commit: Callable[[Collection[int]], Awaitable[None]] = self._leases.commit
         self._leases.commit = self.settle  # which comes before a file is released to others
@@ -96,8 +102,8 @@ class Journal:
     def note_validity(self) -> None:
         """Record until when nobody else can change what this client owns."""
         self._follow_session()
-        if left_s := self._leases.left_s():
-            self._facts.put(VALID, (self._client.now_ns() + int(left_s * NS)) // NS * NS)
+        if self._leases.left_s():
+            self._facts.put(VALID, valid_until_ns(self._client))
 
     async def add(self, inode: int, offset: int, data: Buffer, uid: int, *, appends: bool) -> None:
         """Keep a write that the client has just taken. If it cannot be kept, it is flushed."""
@@ -128,12 +134,20 @@ class Journal:
     ) -> None:
         """Return when the cluster has all writes so far, and the journal has them no more."""
         sealed = {inode: self._seal(inode) for inode in inodes if inode in self._files}
-        await (self._commit(inodes) if commit is None else commit())
+        try:
+            await (self._commit(inodes) if commit is None else commit())
+        finally:
+            for inode in inodes:
+                self.note_errors(inode)
         for inode, paths in sealed.items():
             self._drop(inode, paths)
 
+    def note_errors(self, inode: int) -> None:
+        has_failed = any(file.fails_sync for file in self.open.get(inode, ()))
+        self._facts.put(("failed", inode), has_failed or None)
+
     async def settle_all(self) -> None:
-        await self.settle(list(self._files))
+        await self.settle([*self._files.keys() | self.open.keys()])
 
     def _seal(self, inode: int) -> list[Path]:
         file = self._files[inode]
@@ -161,6 +175,9 @@ class JournaledFile:
         self.must_be_usable, self.seek = file.must_be_usable, file.seek
         self.read, self.read_at_once = file.read, file.read_at_once
         self.leave, self.flush = file.leave, file.flush
+        journal.open.setdefault(self.inode, []).append(file)
+        # By the id of its data, who is told where an append will go, and then DONE.
+        self.announce: dict[int, Callable[[int], None]] = {}
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         return False
@@ -173,8 +190,10 @@ class JournaledFile:
         await self._journal.add(self.inode, offset, data, _uid(caller), appends=False)
 
     async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
-        offset = await self._file.append(data, caller)
+        announce = self.announce.get(id(data), lambda _: None)
+        offset = await self._file.append(data, caller, announce)
         await self._journal.add(self.inode, offset, data, _uid(caller), appends=True)
+        announce(DONE)
         return offset
 
     async def clear(self, *arguments: Any, **how: Any) -> None:
@@ -194,6 +213,10 @@ class JournaledFile:
         try:
             await self._settle()
         finally:
+            self._journal.open[self.inode].remove(self._file)
+            if not self._journal.open[self.inode]:
+                del self._journal.open[self.inode]
+            self._journal.note_errors(self.inode)
             await self._file.close()
 
     async def _settle(self) -> None:

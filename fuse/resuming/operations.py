@@ -4,7 +4,9 @@ The facts:
 
     ("handle", NUMBER)            inode and flags of an open file
     ("locks", INODE)              the locks that programs hold, and the handle of each
-    ("appended", INODE)           the number of the last request that has appended
+    ("appended", INODE)           the number of the last request that appends, and where, or DONE
+    ("failed", INODE)             data of an open file is lost, and no sync has reported that
+    ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
     ("begun", KIND, PARENT, NAME) a change of names that is in progress, and cannot be refused any
                                   more; the inode that had the name, or 0
 """
@@ -17,12 +19,12 @@ import time
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from types import CoroutineType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
-from pyfuse3 import FileHandleT, FileInfo
+from pyfuse3 import RENAME_EXCHANGE, FileHandleT, FileInfo, FileNameT, InodeT, XAttrNameT
 
 from dfs.client import Client, OpenFile
-from dfs.errors import ignoring
+from dfs.errors import Code, ignoring
 from dfs.messages.common import ROOT, Attributes, Done
 from dfs.messages.locks import Lock
 from dfs.messages.metadata import Answer
@@ -41,10 +43,10 @@ from fuse.backend import BackendFile
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
 from fuse.directories import Directory
 from fuse.errors import handler, refusal
-from fuse.handles import Handle, Handles
+from fuse.handles import Handles
 from fuse.locks import Holder, MountLocks
 from fuse.operations import C, Ctx, Operations
-from fuse.resuming.journal import VALID, Journal, JournaledFile
+from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
 from fuse.resuming.state import Facts, Key
 
 SEARCHED_BYTES = 16 << 20  # for an append of which it is not known whether it was done
@@ -102,6 +104,7 @@ class ResumableOperations(Operations):
         self._next_directory = time.monotonic_ns()
         self._valid_ns = facts.get(int, *VALID) or 0
         self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
+        self._answered = list[Key]()
         journal.on_session_lost = self._forget_handles
 
     def restore(self, number: int, file: OpenFile, flags: int) -> None:
@@ -120,6 +123,7 @@ class ResumableOperations(Operations):
 
     def _opened(self, file: BackendFile, flags: int) -> FileInfo:
         assert isinstance(file, OpenFile)
+        self._journal.note_validity()  # which forgets the handles of a lost session
         info = super()._opened(JournaledFile(file, self._journal), flags)
         self._facts.put(("handle", info.fh), (file.inode, flags))
         return info
@@ -140,22 +144,37 @@ class ResumableOperations(Operations):
         flags, writer = how_written(handle.flags)
         if not flags & os.O_APPEND or writes_back():
             return await self.writes.write(fh, handle, off, buf)
-        key = "appended", handle.file.inode
-        if not is_resent:
-            await self.writes.write(fh, handle, off, buf)
-        elif self._facts.get(int, *key) != number:
-            await self._must_lack(handle, off, buf)
-            await self._pages.write(handle, off, buf, writer, appends=True)
+        file, key = handle.file, ("appended", handle.file.inode)
+        assert isinstance(file, JournaledFile)
+        file.announce[id(buf)] = lambda offset: self._facts.put(key, (number, offset))
+        try:
+            if not is_resent:
+                await self.writes.write(fh, handle, off, buf)
+            elif await self._lacks(file, number, buf):
+                await self._pages.write(handle, off, buf, writer, appends=True)
+        finally:
+            file.announce.pop(id(buf), None)
         if is_resent:
-            await handle.file.sync()  # which its flags may ask for
-        self._facts.put(key, number)
+            await file.sync()  # which its flags may ask for
         return len(buf)
 
-    async def _must_lack(self, handle: Handle, off: int, buf: bytes) -> None:
-        """Raise EIO if these bytes are behind `off`: they may be this request's, or another's."""
-        data = bytes(await handle.file.read(off, SEARCHED_BYTES))
-        if buf in data or len(data) == SEARCHED_BYTES:
+    async def _lacks(self, file: JournaledFile, number: int, buf: bytes) -> bool:
+        """Whether a repeated append is still to be done. One that is there in part is completed.
+
+        EIO if others have appended the same bytes since: these may be this request's, or theirs.
+        """
+        last, offset = self._facts.get(tuple[int, int], "appended", file.inode) or (0, DONE)
+        if last != number or offset == DONE:
+            return last < number
+        found = bytes(await file.read(offset, SEARCHED_BYTES))
+        if found.startswith(buf):
+            return False
+        if found and buf.startswith(found):
+            await file.append(buf[len(found) :])
+            return False
+        if buf in found or len(found) == SEARCHED_BYTES:
             raise refusal(errno.EIO)
+        return True
 
     async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
         if flags & os.O_TRUNC and self._journal.has(inode):
@@ -174,10 +193,45 @@ class ResumableOperations(Operations):
             self._directories[number] = Directory(self._backend, self._kernel_cache, inode)
         return self._directories[number]
 
+    # -- a file handle, which anybody can make up, must not lead out of the mount's root
+
+    async def _by_handle(self, inode: int) -> NoReturn:
+        raise refusal(errno.ENOENT)
+
+    async def _find(self, directory: int, name: bytes) -> Attributes:
+        if name == b"..":
+            raise refusal(errno.ESTALE)
+        return await super()._find(directory, name)
+
     # -- changes of names
 
+    @handler
+    async def rename(self, parent: InodeT, name: FileNameT, *rest: Any) -> None:
+        """An exchange cannot be told from its result, and a second one would undo it."""
+        if rest[2] & RENAME_EXCHANGE:
+            (number, _), key = this_request(), ("exchanged", parent)
+            inode = (await self._client.lookup(parent, name)).inode
+            last, before = self._facts.get(tuple[int, int], *key) or (0, 0)
+            if last == number and before != inode:
+                return
+            self._facts.put(key, (number, inode))
+        await super().rename(parent, name, *rest)
+
+    @handler
+    async def setxattr(self, inode: InodeT, name: XAttrNameT, value: bytes, ctx: Ctx) -> None:
+        if this_request()[1]:
+            with ignoring(Code.ERRNO):
+                if await self._client.get_xattr(inode, name, ROOT) == value:
+                    return
+        await super().setxattr(inode, name, value, ctx)
+
+    @handler
+    async def removexattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> None:
+        if not this_request()[1] or name in await self._client.list_xattrs(inode, ROOT):
+            await super().removexattr(inode, name, ctx)
+
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
-        if not isinstance(operation, OfName):
+        if not isinstance(operation, OfName) or getattr(operation, "flags", 0) == RENAME_EXCHANGE:
             return await super()._perform(operation, ctx)
         with self._in_progress(operation):
             return await self._done_before(operation) or await super()._perform(operation, ctx)
@@ -190,7 +244,12 @@ class ResumableOperations(Operations):
 
     @contextmanager
     def _in_progress(self, operation: OfName) -> Iterator[None]:
-        """In a directory that this client owns, nobody else can have made the same change."""
+        """In a directory that this client owns, nobody else can have made the same change.
+
+        The fact stays until the next change, since the answer is still to be sent.
+        """
+        while self._answered:
+            self._facts.put(("begun", *self._answered.pop()), None)
         key, inode = _key(operation), self._client.known_name(operation.parent, operation.name)
         is_possible = inode is not None and (inode == 0) == isinstance(operation, Making)
         if is_possible and self._client.shared.leases.is_ours(operation.parent):
@@ -198,8 +257,10 @@ class ResumableOperations(Operations):
             self._facts.put(("begun", *key), inode)
         try:
             yield
-        finally:
+        except BaseException:
             self._facts.put(("begun", *key), None)
+            raise
+        self._answered.append(key)
 
     async def _done_before(self, operation: OfName) -> Answer | None:
         """Return the answer of a change that the last process has made, but not answered."""

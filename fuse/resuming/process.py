@@ -130,6 +130,7 @@ class Resumed(Mounting):
             with suppress(Failure):  # which its handle reports, or has reported
                 await self._client.sync_all()
             await self._journal.settle_all()
+            await self._return_leases()
         if any(self._directory.glob("*.writes")):
             log.warning("%s: writes wait on this machine for the cluster", self._place.mountpoint)
             for path in (*self._directory.iterdir(), self._directory):
@@ -138,6 +139,14 @@ class Resumed(Mounting):
             _sync(self._directory)
         log.info("%s is left to the next process", self._place.mountpoint)
         _exit(0)
+
+    async def _return_leases(self) -> None:
+        """Otherwise whoever needs one has the session ended, and its locks with it."""
+        if self._waiter is not None and not self._waiter.ended.is_set():
+            trust_s = max(self._config.kernel_trust_s, self._config.kernel_trust_names_s)
+            await self._env.clock.sleep(trust_s)
+            with suppress(Failure):
+                await self._client.shared.leader.converse(self._client.shared.leases.return_all)
 
     async def _end_session(self) -> None:
         if mountpoints.has_ended(self._descriptor):

@@ -59,6 +59,18 @@ def this_boot() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
+def waiting_writes(directory: Path) -> Wanted | None:
+    """Return the mount whose writes are here; None if there are none that count.
+
+    After a crash of the machine, any part of any file may be missing.
+    """
+    if not any(directory.glob("*.writes")):
+        return None
+    if (directory / SYNCED).exists() or this_boot().encode() in (directory / WANTED).read_bytes():
+        return Wanted.read(directory)
+    return None
+
+
 def write_whole(path: Path, data: bytes) -> None:
     (new := path.with_suffix(".new")).write_bytes(data)
     new.rename(path)

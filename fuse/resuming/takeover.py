@@ -11,6 +11,7 @@ import errno
 import logging
 import os
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 from dfs.client import Client, OpenFile
@@ -20,7 +21,7 @@ from dfs.messages.locks import FileLocks
 from dfs.upgrade.levels import OFFICE
 from fuse.resuming import journal
 from fuse.resuming.operations import HeldLocks, ResumableOperations
-from fuse.resuming.state import SYNCED, Facts, Wanted, this_boot
+from fuse.resuming.state import Facts
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +39,10 @@ async def take_over(
             held.append(inode)
     lost = await _inherit_locks(client, facts, operations)
     lost |= await replay(client, directory, facts, lambda inode: _forget(facts, handles, inode))
+    for (inode,) in facts.keys("failed"):
+        lost.add(inode)
+        _forget(facts, handles, inode)
+        facts.put(("failed", inode), None)
     for number, (inode, flags) in ((n, one) for n, one in handles.items() if one):
         if inode not in lost and inode in held:
             file = await client.open_file(inode, ROOT, write=bool(flags & os.O_ACCMODE))
@@ -77,49 +82,66 @@ async def _inherit_locks(client: Client, facts: Facts, operations: ResumableOper
 
 
 async def replay(
-    client: Client, directory: Path, facts: Facts, on_loss: Callable[[int], None] = lambda _: None
+    client: Client, directory: Path, facts: Facts, on_loss: Callable[[int], None] | None = None
 ) -> set[int]:
-    """Write what the journal has, durably, and empty it. Returns the files that lost writes."""
-    # After a crash of the machine, a segment may be there whose successors are not.
-    counts = Wanted.read(directory).boot == this_boot() or (directory / SYNCED).exists()
-    valid_ns, lost = facts.get(int, *journal.VALID) or 0, set[int]()
+    """Write what the journal has, durably, and empty it. Returns the files that lost writes.
+
+    Without `on_loss` no program can learn of a loss. Then a lack of space is raised.
+    """
+    lost = set[int]()
     for inode, paths in journal.segments(directory).items():
         is_whole = False
-        with ignoring(Code.ERRNO):
+        with ignoring(*(Code.ERRNO,) if on_loss else (errno.ENOENT, errno.ESTALE, errno.EPERM)):
             file = await client.open_file(inode, ROOT, write=True)
             try:
                 writes = (write for path in paths for write in journal.writes_in(path))
-                is_whole = counts and await _write_again(client, file, writes, valid_ns)
+                is_whole = await _write_again(client, file, writes, facts)
             finally:
                 await file.close()
         if not is_whole:
             log.error("inode %d: writes are lost that the last process had not passed on", inode)
             lost.add(inode)
-            on_loss(inode)
+            if on_loss:
+                on_loss(inode)
         for path in paths:
             path.unlink()
+        for kind in ("valid", "shifted"):
+            facts.put((kind, inode), None)
     return lost
 
 
 async def _write_again(
-    client: Client, file: OpenFile, writes: Iterable[journal.Write], valid_ns: int
+    client: Client, file: OpenFile, writes: Iterable[journal.Write], facts: Facts
 ) -> bool:
     """Returns whether the file has all of them now.
 
     If others have changed the file since, nothing of theirs is overwritten. Appends are then
-    appended again, unless they are there.
+    appended again, unless they are there. Two facts let a later process repeat this:
+
+        ("valid", INODE)     until when the file has no changes but these
+        ("shifted", INODE)   from which offset on appends have moved, and how far
     """
     leases, inode, is_whole, has_gap = client.shared.leases, file.inode, True, False
     await client.shared.rows.begin_write(inode)
     grant = leases.grant(inode)
     leases.end_write(inode)
-    is_untouched = (await client.attributes(inode)).ctime_ns < valid_ns
+    valid_ns = facts.get(int, "valid", inode) or facts.get(int, *journal.VALID) or 0
+    shifts = dict(facts.get(list[tuple[int, int]], "shifted", inode) or ())
+    is_untouched = not shifts and (await client.attributes(inode)).ctime_ns < valid_ns
+
+    def goes_to(offset: int, expected: int, place: int) -> None:
+        if place != expected:
+            shifts[offset] = shifts.get(offset, 0) + place - expected
+            facts.put(("shifted", inode), list(shifts.items()))
+
     for offset, data, uid, appends in writes:
+        place = offset + sum(by for start, by in shifts.items() if appends and start <= offset)
         if is_untouched and grant is not None and leases.grant(inode) is grant:
+            facts.put(("valid", inode), max(valid_ns, journal.valid_until_ns(client)))
             await file.write(offset, data, Credentials(uid, 0))
-        elif has_gap or await file.read(offset, len(data)) != data:
+        elif has_gap or await file.read(place, len(data)) != data:
             has_gap, is_whole = appends, is_whole and appends
             if appends:
-                await file.append(data, Credentials(uid, 0))
+                await file.append(data, Credentials(uid, 0), partial(goes_to, offset, place))
     await file.sync()
     return is_whole

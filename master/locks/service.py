@@ -239,8 +239,12 @@ class LockService:
         if before is None or before.dropped:
             raise os_failure(errno.ENOLCK, f"session {message.predecessor:#x} is over")
         concerned = self._table.end(message.predecessor)
+        self._notify_all_next([*concerned, *self._table.end(message.session)])
+        for one in message.locks:
+            file = self._table.files.get(one.inode)
+            if file and (file.delegate or any(self._is_taken(file, lock) for lock in one.held)):
+                raise os_failure(errno.ENOLCK, f"another session has locks of inode {one.inode}")
         self._introduced(message.session, message.locks)
-        self._notify_all_next(concerned)
         return Done()
 
     def _is_taken(self, file: LockedFile, lock: Lock) -> bool:

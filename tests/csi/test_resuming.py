@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import mmap
 import os
@@ -67,6 +68,24 @@ def test_a_killed_process_leaves_files_locks_and_unwritten_data(driver: Driver) 
             fcntl.lockf(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
     os.close(folder)
     assert pid_of(volume) != pid
+    driver.unpublish(id)
+
+
+@long
+def test_a_call_in_progress_is_repeated_or_refused_and_never_hangs(driver: Driver) -> None:
+    volume, data = driver.publish(id := driver.create("progress")), os.urandom(MIB)
+    with ThreadPoolExecutor() as pool, (volume / "data").open("wb", 0) as file:
+        pid = pid_of(volume)
+        with stopped(driver, "chunkserver"):
+            file.write(data)
+            syncing = pool.submit(os.fsync, file.fileno())
+            pause(1)
+            assert not syncing.done()
+            os.kill(pid, signal.SIGKILL)
+        error = syncing.exception(120)
+        assert (error and error.errno) == (None if is_at_least((6, 9)) else errno.ESTALE)
+        file.write(b"!")
+    assert (outside(driver, id) / "data").read_bytes() == data + b"!"
     driver.unpublish(id)
 
 
@@ -174,7 +193,7 @@ def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
         file.write(data)
         for role in ("mounts", "node"):
             driver.stop(role)
-    [wanted] = driver.base.glob("state/mounts/*/mount.json")
+    [wanted] = (one.with_name("mount.json") for one in driver.base.glob("state/mounts/*/synced"))
     wanted.write_text(wanted.read_text().replace('"boot":"', '"boot":"earlier-'))
     with pytest.raises(OSError, match="not connected"):
         file.close()
@@ -183,4 +202,30 @@ def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
     until(lambda: not wanted.exists())
     assert (outside(driver, id) / "last").read_bytes() == data
     assert (driver.publish(id) / "last").read_bytes() == data
+    driver.unpublish(id)
+
+
+@long
+def test_a_lock_stays_while_others_only_look(driver: Driver) -> None:
+    volume = driver.publish(id := driver.create("looked-at"))
+    with (volume / "file").open("wb", 0) as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        file.write(b"one")
+        driver.stop("mounts")
+        assert (outside(driver, id) / "file").read_bytes() == b"one"
+        driver.start("mounts")
+        file.write(b"two")
+        with (outside(driver, id) / "file").open("rb") as other, pytest.raises(BlockingIOError):
+            fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    driver.unpublish(id)
+
+
+@long
+def test_what_a_power_loss_has_left_stops_no_other_volume(driver: Driver) -> None:
+    (left := driver.base / "state/mounts/.left").mkdir()
+    for name in ("mount.json", "facts", "7.1.writes"):
+        (left / name).write_bytes(bytes(4096))
+    left = left.rename(left.with_name("999-left"))
+    until(lambda: not left.exists())
+    (driver.publish(id := driver.create("after")) / "file").touch()
     driver.unpublish(id)

@@ -131,13 +131,13 @@ class Story:
         group, missing, *space = self.k.kubectl("exec", "one", "--", "sh", "-c", seen).split()
         assert (group, missing, "1.0G" in space) == ("4711", "2", True), space
 
-    def static(self, name: str) -> None:
+    def static(self, name: str, mode: str = "ReadWriteMany") -> None:
         self.dfs("mkdir", f"/{name}")
         self.dfs("quota", "set", f"/{name}", "--bytes", "1G")
-        spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteMany"]}
+        spec = {"capacity": {"storage": "1Gi"}, "accessModes": [mode]}
         spec |= {"csi": {"driver": "csi.dfs", "volumeHandle": f"/{name}"}}
         self.k.apply("PersistentVolume", name, spec=spec)
-        self.claim(name, storageClassName="", volumeName=name)
+        self.claim(name, storageClassName="", volumeName=name, accessModes=[mode])
 
     def settled(self) -> None:
         for kind in ("daemonsets", "statefulsets", "deployments"):
@@ -178,8 +178,9 @@ class Story:
         self.k.kubectl("uncordon", "machine-2")
 
     def volumes_grow_and_are_copied_and_deleted(self) -> None:
-        self.static("by-hand")
+        self.static("by-hand", "ReadOnlyMany")
         self.pod("by-hand", 1, "by-hand", "sleep", "infinity")
+        assert "Read-only" in self.k.attempt("exec", "by-hand", "--", "touch", "/data/a").stderr
         if not self.sidecars:
             return
         self.claim("shared", "2Gi")
@@ -233,7 +234,7 @@ STEPS = (
 
 
 def main(archives: str, sidecars: str = "") -> None:
-    with machines.made((1, 2)) as on:
+    with machines.made((1, 2), keeps="mknod") as on:
         story = Story(on, Path(archives), Path(sidecars) if sidecars else None)
         try:
             for step in STEPS:

@@ -35,7 +35,6 @@ CGROUP, PACKAGES = "DFS_TEST_CGROUP", "DFS_TEST_PACKAGES"  # variables that `pla
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LOG = "/var/log/typed"
 DROPPED = "sys_boot sys_time sys_module sys_rawio mknod syslog wake_alarm audit_control audit_read"
-CONFINED = ("setpriv", "--bounding-set", ",".join(f"-{name}" for name in DROPPED.split()))
 EMPTIED = (
     *("root", "home", "tmp", "srv", "mnt", "var/tmp", "var/log", "var/lib/dpkg/updates"),
     *("etc/systemd/system", "etc/systemd/network", "etc/init.d", "etc/network/interfaces.d"),
@@ -73,7 +72,7 @@ for other in machines/*; do mount --bind {LAYERS}/${{other#*/}}/root $other; don
 pivot_root . mnt
 umount -l /mnt
 mount --make-rshared / # systemd does this on a real machine, and not in a container
-exec env -i container=other {" ".join(CONFINED)} {SYSTEMD}
+exec env -i container=other "$@" {SYSTEMD}
 """
 
 
@@ -85,7 +84,9 @@ def run(*command: object) -> str:
 class Machine:
     """One machine and its root shell."""
 
-    def __init__(self, number: int, networking: str) -> None:
+    def __init__(self, number: int, networking: str, keeps: str = "") -> None:
+        dropped = ",".join(f"-{name}" for name in DROPPED.split() if name != keeps)
+        self._confined = "setpriv", "--bounding-set", dropped
         self.number, self.root = number, LAYERS / str(number) / "root"
         self.network, self._networking = "10.0.0", networking
         self._cgroup = Path(os.environ[CGROUP], str(number))
@@ -159,7 +160,8 @@ class Machine:
             "--fork",
             "--kill-child",
         )
-        command = ["sh", "-c", IN_CGROUP, str(self._cgroup), *network, *apart, "sh", "-ec", BOOT]
+        command = ["sh", "-c", IN_CGROUP, str(self._cgroup), *network, *apart]
+        command += ["sh", "-ec", BOOT, "boot", *self._confined]
         self._power = subprocess.Popen(command, cwd=self.root, stdin=subprocess.DEVNULL)
         self._shell: subprocess.Popen[str] | None = None
         self.is_on = True
@@ -233,7 +235,7 @@ class Machine:
             session = "--scope", "--quiet", "-p", "After=systemd-user-sessions.service"
             shell = "systemd-run", *session, "-p", "SendSIGHUP=yes", "bash", "-e"
             self._shell = subprocess.Popen(
-                ["sh", "-c", IN_CGROUP, cgroup, *enter, *CONFINED, *shell],
+                ["sh", "-c", IN_CGROUP, cgroup, *enter, *self._confined, *shell],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
@@ -282,14 +284,19 @@ class Machine:
 
 
 @contextmanager
-def made(numbers: Iterable[int], networking: str = NETWORKD) -> Iterator[dict[int, Machine]]:
-    """Running machines with these numbers. After a failure they tell what they have logged."""
+def made(
+    numbers: Iterable[int], networking: str = NETWORKD, keeps: str = ""
+) -> Iterator[dict[int, Machine]]:
+    """Running machines with these numbers. After a failure they tell what they have logged.
+
+    `keeps` is a capability that they need, as containerd needs mknod.
+    """
     assert os.getpid() == 1, "machines are made only within `play`"
     numbers = list(numbers)
     _make_roots(numbers)
     run("ip", "link", "add", "bridge", "type", "bridge")
     run("ip", "link", "set", "bridge", "up")
-    on = {number: Machine(number, networking) for number in numbers}
+    on = {number: Machine(number, networking, keeps) for number in numbers}
     for machine in on.values():
         machine.switch_on()
     try:

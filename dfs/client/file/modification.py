@@ -125,12 +125,16 @@ class ChangingFile(KnownFile):
         start_max = FILE_MAX_BYTES if self._tail_is_clean else size
         return start_max, size if self._shared.sizes.is_needed(self.inode) else FILE_MAX_BYTES
 
-    async def append(self, data: Buffer, caller: Credentials) -> int:
+    async def append(
+        self, data: Buffer, caller: Credentials, before: Callable[[int], None] | None = None
+    ) -> int:
         """See `OpenFile.append`."""
         await self._until_answered(partial(self._begin_write, caller))
         try:
             async with self._appending:
                 offset = await self._until_answered(self.size)
+                if before:
+                    before(offset)
                 await self._write(offset, data, caller)
         finally:
             self._shared.leases.end_write(self.inode)

@@ -7,6 +7,7 @@ Owns what is the handle's own: how far it has reported write errors (the rules a
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable
 
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
@@ -99,10 +100,23 @@ class OpenFile:
         if not self.write_at_once(offset, data, caller):
             await self._state.write(offset, data, caller or self._caller)
 
-    async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
-        """As `write`, at the file's end, whichever clients append to it. Returns the offset."""
+    async def append(
+        self,
+        data: Buffer,
+        caller: Credentials | None = None,
+        before: Callable[[int], None] | None = None,
+    ) -> int:
+        """As `write`, at the file's end, whichever clients append to it. Returns the offset.
+
+        `before` gets the offset before anything is written.
+        """
         self._must_take_changes()
-        return await self._state.append(data, caller or self._caller)
+        return await self._state.append(data, caller or self._caller, before)
+
+    @property
+    def fails_sync(self) -> bool:
+        """Whether data is lost, which the next sync of this handle has to report."""
+        return self._errors.fails_sync
 
     async def clear(
         self,

@@ -61,6 +61,10 @@ class ErrorCursor:
         """Whether the next write has to report an error."""
         return self._by_write < self._errors.count
 
+    @property
+    def fails_sync(self) -> bool:
+        return self._by_sync < self._errors.count
+
     def before_write(self) -> None:
         if self._by_write < self._errors.count:
             self._by_write = self._errors.count
@@ -71,7 +75,7 @@ class ErrorCursor:
             self._raise()
 
     def after_sync(self) -> None:
-        if self._by_sync < self._errors.count:
+        if self.fails_sync:
             self._by_sync = self._by_write = self._errors.count
             self._report()
 

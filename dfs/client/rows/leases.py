@@ -155,6 +155,19 @@ class Leases:
         if not oldest:
             return False
         unused = [i for i in oldest if not (self._is_in_use(i) or self.caches.holds(i))]
+        await self._return(connection, unused)
+        return len(unused) > RETURNED_AT_ONCE // 2
+
+    async def return_all(self, connection: Connection) -> None:
+        """For a client that leaves its session to a successor, and uses no cache any more."""
+        held = self.held.oldest(len(self.held))
+        for at in range(0, len(held), RETURNED_AT_ONCE):
+            some = held[at : at + RETURNED_AT_ONCE]
+            await self._return(
+                connection, [i for i in some if not self._states.get(i, NO_STATE).is_awaited]
+            )
+
+    async def _return(self, connection: Connection, unused: list[int]) -> None:
         for inode in unused:
             self._drop(inode)
             self._others_may_write(inode)
@@ -164,7 +177,6 @@ class Leases:
             await connection.call(message, timeout_s=self._limits.metadata_timeout_s)
         finally:
             self._end_requests(unused)
-        return len(unused) > RETURNED_AT_ONCE // 2
 
     def _is_in_use(self, inode: int) -> bool:
         """Whether the inode is open here, or its changes have to be committed."""

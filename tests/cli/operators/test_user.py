@@ -200,6 +200,6 @@ def test_an_administrator_makes_a_team_folder_and_ends_its_link(dfs: Dfs) -> Non
     for words, is_allowed in ((["forbid"], False), ([], False), (["allow"], True)):
         assert dfs.json("web", "links", *words) == {"allowed": is_allowed}
     assert (
-        dfs("web", "run", "--url", "https://a.test/dfs", "--config", "/dev/null/no") == Exit.USAGE
+        dfs("web", "run", "--url", "https://a.test/?dfs", "--config", "/dev/null/no") == Exit.USAGE
     )
-    assert "without a path" in dfs.err
+    assert "scheme, host" in dfs.err

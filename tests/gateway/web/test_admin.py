@@ -48,6 +48,7 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path) -> None:
         for tab in (*TABS, "people/bob"):
             assert (await ann.ask("GET", f"/admin/{tab}".rstrip("/"))).status == 200, tab
         assert b"Your data is safe" in (await ann.ask("GET", "/admin")).data
+        await site.put(ANN, "/large", bytes(range(256)) * 400)
         site.scene.kill(site.scene.servers[:1])
         await site.scene.clock.sleep(10)
         assert b"Your data is safe" not in (page := (await ann.ask("GET", "/admin")).data)
@@ -114,4 +115,22 @@ def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
 def test_a_new_leaders_counters_make_no_negative_rate() -> None:
     samples = [Sample(0, 5, 0, 9000, 0), Sample(10, 7, 0, 19_240, 0), Sample(20, 6, 0, 5120, 0)]
     traffic = charts_of(samples)[2]
-    assert (traffic.now, traffic.about) == ("512B/s", "at most 1.0K/s in 10 s")
+    assert (traffic.now, traffic.about) == ("512 B/s", "at most 1.0 KiB/s in 10 s")
+
+
+def test_usual_mistakes_let_no_stranger_in(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, accounts = await browser(site, ANN), site.gateways[0].parts.accounts
+        sure = {"sure": "yes", "proof": PASSWORD}
+        for name, who in (("Sales", "bob"), ("SALES!", "ann")):
+            assert (await post(ann, "teams", "make", name=name, members=who, **sure)).status == 303
+        teams = (await (await site.user(BOB)).good("GET", "shares"))["teams"]
+        assert [one["path"] for one in teams] == ["/teams/Sales"]
+        assert (await post(ann, "teams", "make", name="Roots", group="root")).status == 400
+
+        await post(ann, "people", "invite", name="cem", role="user", email="cm@example.org")
+        assert (await accounts.by_name("cem")).invitation
+        await post(ann, "people/cem", "change", role="user", email="cem@example.org")
+        assert not (await accounts.by_name("cem")).invitation
+
+    on_site(tmp_path, work)
