@@ -26,16 +26,16 @@ from typing import Any, cast
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from dfs.chunk.redundancy import Redundancy
-from dfs.messages.cluster import GetClusterStatus, Heartbeat, ReportReplicas
+from dfs.messages.cluster import GetClusterStatus, Heartbeat, ReplicaReport, ReportReplicas
 from dfs.namespace.records import key
 from dfs.rpc import Request
 from dfs.rpc.codec import Message
 from master.state import records
-from master.tables import REPLICA_SETS, SERVERS
+from master.tables import CHUNKS, REPLICA_SETS, SERVERS
 from tests.master.chunks.fake_servers import FakeCluster
 from tests.simulation.world import World
 
-RACKS = 20
+RACKS, REPLICAS = 20, 10_000
 
 
 def main() -> None:
@@ -77,6 +77,11 @@ def measure(cluster: FakeCluster, count: int, sets: int) -> dict[str, float]:
         set_key = records.replica_set_key(Redundancy(3), tuple(chance.sample(ids, 3)))
         tables.put(REPLICA_SETS, set_key, records.encode_number(1))
 
+    replicas = tuple(ReplicaReport(handle, 1, 1 << 20) for handle in range(1, REPLICAS + 1))
+    for one in replicas:
+        chunk = records.Chunk(one.handle, 1, 1, 0, 1, 0, False, Redundancy(3), (1, 2, 3))
+        tables.put(CHUNKS, key(one.handle), chunk.encode())
+
     def ask(message: Message) -> Any:
         return leadership.answer(asked(message))
 
@@ -90,10 +95,15 @@ def measure(cluster: FakeCluster, count: int, sets: int) -> dict[str, float]:
             with suppress(StopIteration):
                 ask(ReportReplicas(id, (), True)).send(None)
 
+    def report_replicas() -> None:
+        with suppress(StopIteration):
+            ask(ReportReplicas(1, replicas, False)).send(None)
+
     status = master._operators.handlers()[GetClusterStatus]
     return {
         "the heartbeats of a second": spent(beat),
         "the reports after a failover": spent(report),
+        f"{REPLICAS:,} replicas in a report": spent(report_replicas),
         "`dfs status`": spent(lambda: status(asked(GetClusterStatus()))),
         "places for 64 chunks": spent(lambda: servers.place(64, ())),
         "repair's look at all servers": spent(leadership.repair.views),

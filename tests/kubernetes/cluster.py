@@ -35,7 +35,6 @@ KUBELET = {
     "resolvConf": "",
     "enforceNodeAllocatable": [],
     "imageGCHighThresholdPercent": 100,
-    "volumeStatsAggPeriod": "10s",
     **dict.fromkeys(("cgroupsPerQOS", "failSwapOn", "makeIPTablesUtilChains"), False),
     "localStorageCapacityIsolation": False,
 }
@@ -111,7 +110,7 @@ class Kubernetes:
         machine.do(f"""
             ip route add default via {HERE}
             for name in {" ".join(SETTINGS)}; do mount --bind settings/$name /proc/sys/$name; done
-            mkfifo /dev/kmsg
+            mkfifo /dev/kmsg; systemd-run sh -c 'exec sleep inf <>/dev/kmsg'
             mkdir -p /var/lib/containerd; mount -t tmpfs tmpfs /var/lib/containerd
             systemd-run -p Type=notify -p Delegate=yes -p KillMode=process containerd
             for image in images/*; do ctr -n k8s.io images import $image; done

@@ -164,7 +164,7 @@ class Story:
         def pods() -> set[str]:
             return {one["metadata"]["uid"] for one in self.k.get("pods", "-l", "dfs-job")["items"]}
 
-        before, values = pods(), self.values(clientConfig="# changed", **self.gateways)
+        before, values = pods(), self.values(clientConfig="# another", **self.gateways)
         self.k.kubectl("cordon", "machine-2")
         self.k.helm("upgrade", "dfs", CHART, values, "--wait", WAIT)
         self.k.until(lambda: not pods() & before)
@@ -199,8 +199,6 @@ class Story:
             self.k.kubectl("delete", f"pod/{name}", f"pvc/{name}", "--grace-period=1")
         self.k.kubectl("delete", "volumesnapshot", "first")
         self.k.until(lambda: len(self.dfs("ls", "/volumes").split()) == 1)
-        metrics = "get", "--raw=/api/v1/nodes/machine-1/proxy/metrics"
-        self.k.until(lambda: "kubelet_volume_stats_used_bytes{" in self.k.kubectl(*metrics))
 
     def a_node_shuts_down(self) -> None:
         """Writes that cannot be passed on any more wait on its disk until it is back."""

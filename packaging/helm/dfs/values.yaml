@@ -62,7 +62,7 @@ csi:
   storageClass:
     name: dfs # "" for none
     reclaimPolicy: Delete
-    parameters: {}
+    parameters: {} # Kubernetes refuses a change: delete the StorageClass before the upgrade
     mountOptions: []
 
 monitoring:

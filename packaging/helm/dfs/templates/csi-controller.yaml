@@ -18,11 +18,12 @@ provisioner: {{ $csi.name }}
 reclaimPolicy: {{ .reclaimPolicy }}
 allowVolumeExpansion: true
 mountOptions: {{ toJson .mountOptions }}
+{{- with .parameters }}
 parameters:
-  {{- range $name, $value := .parameters }}
+  {{- range $name, $value := . }}
   {{ $name }}: {{ quote $value }}
-  {{- else }} {}
   {{- end }}
+{{- end }}
 {{- if $hasSnapshots }}
 ---
 apiVersion: snapshot.storage.k8s.io/v1
