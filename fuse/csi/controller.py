@@ -206,6 +206,9 @@ async def _make(volumes: Volumes, id: str, *how: Any) -> None:
     except (Failure, ExceptionGroup, RefusedError) as error:
         if (refusal := refusal_of(error)) and refusal.status not in ("UNAVAILABLE", "ABORTED"):
             await volumes.tidy(id)
+        if refusal and refusal.status == "RESOURCE_EXHAUSTED":
+            text = f"{id} does not fit: check its size, the parameter `files`, and the free space"
+            raise RefusedError(refusal.status, text) from error
         raise
 
 

@@ -58,7 +58,7 @@ class Story:
             self.k.kubectl("apply", "--dry-run=server", "--validate=strict", "-f-", text=text)
 
     def helm_install_gives_a_safe_cluster(self) -> None:
-        for number in range(6):
+        for number in range(7):
             self.on[1].do(f"mkdir /srv/disk-{number}")
             node = {"matchExpressions": [{"key": HOST, "operator": "In", "values": ["machine-1"]}]}
             spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
@@ -160,14 +160,14 @@ class Story:
         self.on[2].do("kill -9 $(ps -eo pid,args | awk '/dfs [m]ount of the volume/ {print $1}')")
         self.all_go_on()
 
-    def an_upgrade_replaces_every_pod(self) -> None:
-        def pods() -> set[str]:
-            return {one["metadata"]["uid"] for one in self.k.get("pods", "-l", "dfs-job")["items"]}
+    def uids(self) -> set[str]:
+        return {one["metadata"]["uid"] for one in self.k.get("pods", "-l", "dfs-job")["items"]}
 
-        before, values = pods(), self.values(clientConfig="# another", **self.gateways)
+    def an_upgrade_replaces_every_pod(self) -> None:
+        before, values = self.uids(), self.values(clientConfig="# another", **self.gateways)
         self.k.kubectl("cordon", "machine-2")
         self.k.helm("upgrade", "dfs", CHART, values, "--wait", WAIT)
-        self.k.until(lambda: not pods() & before)
+        self.k.until(lambda: not self.uids() & before)
         self.settled()
         self.k.kubectl("uncordon", "machine-2")
         self.dfs("status", "--check")
@@ -176,6 +176,8 @@ class Story:
         self.k.kubectl("drain", "machine-2", "--ignore-daemonsets", "--force", WAIT)
         self.has_lost_nothing("two")
         self.k.kubectl("uncordon", "machine-2")
+        self.k.kubectl("delete", "pod", "one")
+        self.has_lost_nothing("one")
 
     def volumes_grow_and_are_copied_and_deleted(self) -> None:
         self.static("by-hand", "ReadOnlyMany")
@@ -200,6 +202,16 @@ class Story:
         self.k.kubectl("delete", "volumesnapshot", "first")
         self.k.until(lambda: len(self.dfs("ls", "/volumes").split()) == 1)
 
+    def a_master_gets_a_new_disk(self) -> None:
+        before, address = self.uids(), "dfs-master-1.dfs-master.default.svc.cluster.local:7001"
+        self.dfs("master", "remove", 2)
+        self.k.helm("upgrade", "dfs", CHART, "--reuse-values", "--set=masters.ids={1,4,3}")
+        self.k.kubectl("delete", "pvc/data-dfs-master-1", "pod/dfs-master-1")
+        add = "exec", "deploy/dfs-admin", "--", "dfs", "master", "add", 4, address
+        self.k.until(lambda: self.k.attempt(*add).returncode == 0)
+        self.settled()
+        assert len(before - self.uids()) == 1
+
     def a_node_shuts_down(self) -> None:
         """Writes that cannot be passed on any more wait on its disk until it is back."""
         self.writer("three", 2)
@@ -213,8 +225,6 @@ class Story:
         check = "exec", "reader", "--", "python3", "/code/writer.py", "three", rounds, "--at-least"
         self.k.until(lambda: self.k.attempt(*check).returncode == 0)
         del self.writers["three"]
-        self.k.kubectl("delete", "pod", "one")
-        self.has_lost_nothing("one")
         self.dfs("fsck")
 
 
@@ -227,6 +237,7 @@ STEPS = (
     Story.an_upgrade_replaces_every_pod,
     Story.a_node_is_drained,
     Story.volumes_grow_and_are_copied_and_deleted,
+    Story.a_master_gets_a_new_disk,
     Story.a_node_shuts_down,
 )
 

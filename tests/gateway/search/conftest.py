@@ -29,6 +29,7 @@ def opensearch() -> Iterator[str]:
     if not PROGRAM:
         pytest.skip("OpenSearch is not installed")
     home, port = Path(PROGRAM).resolve().parents[1], free_port()
+    (home / "plugins").mkdir(exist_ok=True)  # it needs one, and the package has no empty directory
     with tempfile.TemporaryDirectory() as work:
         shutil.copytree(home / "config", f"{work}/config")
         Path(f"{work}/config/jvm.options").write_text(

@@ -30,13 +30,16 @@ image: {{ required "set image.repository: see docs/operate/kubernetes.md" .Value
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 
-{{/* Pods are replaced when the configuration changes. */}}
+{{/* Pods are replaced when their configuration changes, but not for a master's new id: the other
+masters are needed then. */}}
 {{- define "dfs.podMetadata" -}}
 labels:
   {{- include "dfs.selector" . | nindent 2 }}
   dfs-job: dfs-{{ index . 1 }}{{ if has (index . 1) (list "master" "chunkserver") }}s{{ end }}
 annotations:
-  checksum/config: {{ include (print (first .).Template.BasePath "/config.yaml") (first .) | sha256sum }}
+  {{- $values := (first .).Values }}
+  {{- $own := get (dict "master" $values.masters.config "chunkserver" $values.chunkservers.config) (index . 1) }}
+  checksum/config: {{ list $own $values.clientConfig $values.cluster (include "dfs.masters" (first .)) | toJson | sha256sum }}
   kubectl.kubernetes.io/default-container: dfs
 {{- end }}
 

@@ -17,6 +17,8 @@ data:
     masters.{{ index $.Values.masters.ids $at }} = {{ quote $address }}
     {{- end }}
     {{- .Values.masters.config | nindent 4 }}
+  ids: |
+    {{ join " " .Values.masters.ids }}
   chunkserver.toml: |
     {{- $common | nindent 4 }}
     listen = "0.0.0.0:7002"

@@ -76,7 +76,7 @@ spec:
               at=${POD##*-}
               {
                 {{- if $isMaster }}
-                ids=({{ join " " $own.ids }})
+                read -ra ids </etc/dfs/ids
                 echo "id = ${ids[at]}"
                 {{- else }}
                 echo "id = $((at + 1))"
