@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -13,6 +14,7 @@ from dfs.errors import Code, Failure
 from fuse import options
 from fuse.csi.messages import MODES, VolumeCapability
 
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 Methods = dict[str, tuple[type, Callable[[Any], Awaitable[object]]]]  # by `SERVICE/METHOD`
 
@@ -69,7 +71,7 @@ def unsupported(capabilities: Iterable[VolumeCapability]) -> str:
             return "a volume of dfs is a directory: use the volumeMode Filesystem"
         if one.access_mode is None or one.access_mode.value not in MODES:
             return "the access mode is not known"
-        for flag in set(flags_of(one)) - MOUNT_OPTIONS:
+        for flag in sorted(set(flags_of(one)) - MOUNT_OPTIONS):
             return f"there is no mount option {flag!r}: use {', '.join(sorted(MOUNT_OPTIONS))}"
     return ""
 
@@ -115,6 +117,7 @@ class Jobs:
         except Exception as error:  # noqa: BLE001 -- those who wait for it report it
             (job := self._running[key]).error = error
             if not job.done.statistics().tasks_waiting:
+                log.info("%s has failed: %s", key, error)
                 self._unreported[key] = job
         finally:
             self._running.pop(key).done.set()

@@ -79,7 +79,7 @@ class Devices:
                     if name not in names or mountpoints.has_ended(device):
                         os.close(self.held.pop(name))
                         self.ended.add(name)
-            answers = [self._fetch(name) for name in names - self.held.keys() - self.ended]
+            answers = [self._fetch(name) for name in sorted(names - self.held.keys() - self.ended)]
             self.ended, self.is_complete = self.ended & names, all(answers)
 
     def _fetch(self, name: str) -> bool:

@@ -60,7 +60,7 @@ async def _answer(name: str, methods: Methods, data: bytes, left_s: float) -> by
         with trio.move_on_after(MARGIN * left_s):
             return protobuf.encode(await method(request))
         raise RefusedError("ABORTED", "that is still in progress: ask again")
-    except Exception as error:
+    except Exception as error:  # the caller gets a status, and the driver goes on
         if (refusal := refusal_of(error)) is None:
             log.exception("%s: an error in this program", name)
             return RefusedError("INTERNAL", f"an error in the driver: {error!r}")

@@ -121,7 +121,7 @@ class Volumes:
 
     async def get(self, id: str) -> Found:
         if (found := await self.find(id)) is None:
-            text = f"there is no directory {id!r} in the cluster: a volume's handle is its path, from /"
+            text = f"there is no directory {id!r} in dfs: a handle is an absolute path"
             raise RefusedError("NOT_FOUND", text)
         return found
 

@@ -176,8 +176,8 @@ class JournaledFile:
         self.read, self.read_at_once = file.read, file.read_at_once
         self.leave, self.flush = file.leave, file.flush
         journal.open.setdefault(self.inode, []).append(file)
-        # By the id of its data, who is told where an append will go, and then DONE.
-        self.announce: dict[int, Callable[[int], None]] = {}
+        # By request, the data of an append, and who is told where it will go, and then DONE.
+        self.announce: dict[int, tuple[Buffer, Callable[[int], None]]] = {}
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         return False
@@ -190,7 +190,8 @@ class JournaledFile:
         await self._journal.add(self.inode, offset, data, _uid(caller), appends=False)
 
     async def append(self, data: Buffer, caller: Credentials | None = None) -> int:
-        announce = self.announce.get(id(data), lambda _: None)
+        found = (tell for own, tell in self.announce.values() if own is data)
+        announce = next(found, lambda _: None)
         offset = await self._file.append(data, caller, announce)
         await self._journal.add(self.inode, offset, data, _uid(caller), appends=True)
         announce(DONE)

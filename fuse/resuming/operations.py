@@ -146,14 +146,14 @@ class ResumableOperations(Operations):
             return await self.writes.write(fh, handle, off, buf)
         file, key = handle.file, ("appended", handle.file.inode)
         assert isinstance(file, JournaledFile)
-        file.announce[id(buf)] = lambda offset: self._facts.put(key, (number, offset))
+        file.announce[number] = buf, lambda offset: self._facts.put(key, (number, offset))
         try:
             if not is_resent:
                 await self.writes.write(fh, handle, off, buf)
             elif await self._lacks(file, number, buf):
                 await self._pages.write(handle, off, buf, writer, appends=True)
         finally:
-            file.announce.pop(id(buf), None)
+            del file.announce[number]
         if is_resent:
             await file.sync()  # which its flags may ask for
         return len(buf)

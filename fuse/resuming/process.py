@@ -85,7 +85,7 @@ class Resumed(Mounting):
                 nursery.start_soon(self._journal.run)
                 await self.serve(trio.Event(), lambda: None)
                 nursery.cancel_scope.cancel()
-        except Exception:
+        except Exception:  # an orderly end would answer the waiting requests with errors
             log.exception("%s: another process has to take over", self._place.mountpoint)
             _exit(1)
 

@@ -33,7 +33,7 @@ async def take_over(
     handles = {key[0]: facts.get(tuple[int, int], "handle", *key) for key in facts.keys("handle")}
     inodes = {one[0] for one in handles.values() if one} | journal.segments(directory).keys()
     sessions, held = client.shared.sessions, list[int]()
-    for inode in inodes:
+    for inode in sorted(inodes):
         with ignoring(errno.ENOENT):
             await sessions.open_inode(inode)
             held.append(inode)

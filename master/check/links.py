@@ -79,6 +79,17 @@ class Links:
             yield from _check(tables, number, value, counts[number - first], misplaced)
 
 
+def check_links(
+    tables: Tables, top: int, window: int, misplaced: Mapping[int, Misplaced]
+) -> Iterator[Event]:
+    """Check the windows of all inodes below `top`, for a caller that does not read them itself."""
+    links = Links(tables, window)
+    for inode_key, _ in tables.scan(names.INODES, b"", key(top) if top < END else None):
+        if inode := find_inode(tables, key_number(inode_key)):
+            links.expect(inode)
+    yield from links.check(misplaced)
+
+
 def _hashed(number: int) -> int:
     return xxh3_64_intdigest(key(number))
 

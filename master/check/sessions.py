@@ -14,7 +14,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key2, key_number
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.table_reader import END, Rows
+from master.check.table_reader import Rows
 from master.state import trash
 from master.state.commands import RecordChange
 from master.state.records import Orphan, OrphanKind, SessionRecord
@@ -67,7 +67,7 @@ def _note_again(tables: Tables, number: int, damaged: bytes) -> RecordChange | N
 def check_answers(tables: Tables, left: Leftovers) -> Iterator[Event]:
     """Check that every answer belongs to a session that may still need it, or is to be deleted."""
     rows = Rows(tables, names.ANSWERS)
-    while (number := rows.number) != END:
+    while (number := rows.number) is not None:
         session = _session(tables, number)
         ranges = left.answers.get(number, [])
         if session is not None:

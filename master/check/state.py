@@ -49,7 +49,7 @@ _OF_INODES = (
     names.EXTENTS,
     names.CONTENTS,
 )
-_NUMBER, _NOTHING = attrgetter("number"), new_inode(0, 0, 0, 0, 0)
+_AT, _NOTHING = attrgetter("at"), new_inode(0, 0, 0, 0, 0)
 
 
 def check_state(tables: Tables, window: int = WINDOW_INODES) -> Iterator[Event]:
@@ -108,9 +108,9 @@ class _Pass:
 
     def _inodes(self, directories: Names, extents: Extents) -> Iterator[Event]:
         rows = [Rows(self.tables, table) for table in _OF_INODES]
-        if rows[0].number != ROOT_INODE:
+        if rows[0].at != ROOT_INODE:
             yield Found(Kind.NO_ROOT, "there is no root directory")
-        while (number := min(map(_NUMBER, rows))) != END:
+        while (number := min(map(_AT, rows))) != END:
             inode: Inode | None = None
             readable = True
             for _, value in rows[0].take(number):
@@ -135,15 +135,15 @@ class _Pass:
         """
         _, entries, index, xattrs, targets, chunks, inline = rows
         own = inode or _NOTHING
-        if stat.S_ISDIR(own.mode) or number in (entries.number, index.number):
+        if stat.S_ISDIR(own.mode) or number in (entries.at, index.at):
             yield from directories.check(number, inode, entries.take(number), index.take(number))
-        if own.xattr_names_bytes or own.xattr_values_bytes or xattrs.number == number:
+        if own.xattr_names_bytes or own.xattr_values_bytes or xattrs.at == number:
             yield from contents.check_xattrs(number, inode, xattrs.take(number))
-        if stat.S_ISLNK(own.mode) or targets.number == number:
+        if stat.S_ISLNK(own.mode) or targets.at == number:
             yield from contents.check_target(number, inode, targets.take(number))
-        if own.extents or own.blocks or chunks.number == number:
+        if own.extents or own.blocks or chunks.at == number:
             yield from extents.check(number, inode, chunks.take(number))
-        if own.contents or inline.number == number:
+        if own.contents or inline.at == number:
             yield from contents.check_contents(number, inode, self._measured(inline.take(number)))
 
     def _measured(self, rows: Iterator[Record]) -> Iterator[Record]:

@@ -19,24 +19,29 @@ END = 2**64
 class Rows:
     """The records of one table whose keys begin with a number. They are taken number by number.
 
-    `number` is that of the next record, or `END`.
+    `at` is the number of the next record, or `END`.
     """
 
     def __init__(self, tables: Tables, table: str) -> None:
         self.table = table
         self._scan = tables.scan(table)
-        self._next, self.number = (b"", b""), END
+        self._next, self.at = (b"", b""), END
         self._advance()
+
+    @property
+    def number(self) -> int | None:
+        """Like `at`, but None at the end."""
+        return None if self.at == END else self.at
 
     def _advance(self) -> None:
         if (found := next(self._scan, None)) is None:
-            self.number = END
+            self.at = END
         else:
-            self._next, self.number = found, key_number(found[0].ljust(NUMBER_BYTES, b"\0"))
+            self._next, self.at = found, key_number(found[0].ljust(NUMBER_BYTES, b"\0"))
 
     def take(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the records of that number, if they are next: (rest of the key, value)."""
-        while self.number == number:
+        while self.at == number:
             key_bytes, value = self._next
             yield key_bytes[NUMBER_BYTES:], value
             self._advance()

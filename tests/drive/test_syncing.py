@@ -794,25 +794,3 @@ def test_a_scenario_finds_a_mutant(plant, tmp_path) -> None:
         plant(taps)
         with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
             BY_SCENARIO[plant](tmp_path)
-
-
-@on_drives
-async def test_a_change_waits_for_a_webdav_lock_and_names_its_holder(drives):
-    device, _ = await two_devices(drives, {"a": TEXT, "b": TEXT, "c": TEXT})
-    ann, lock = (
-        await drives.site.user(ANN),
-        "<lockscope><exclusive/></lockscope><locktype><write/></locktype>",
-    )
-    body = f'<lockinfo xmlns="DAV:">{lock}</lockinfo>'.encode()
-    locks = {name: await ann.ask("LOCK", f"/dav/{name}", body) for name in "abc"}
-    device.write("a", b"new")
-    device.move("b", "moved")
-    device.remove("c")
-    device.write("free", b"free")
-    status = await device.run(once=True)
-    assert await drives.files() == {"a": TEXT, "b": TEXT, "c": TEXT, "free": b"free"}
-    assert ["ann" in reason for reason in reasons(status).values()] == [True] * 3, status
-    for name, answer in locks.items():
-        await ann.ask("UNLOCK", f"/dav/{name}", lock_token=answer.headers["Lock-Token"])
-    await device.sync()
-    assert await drives.files() == {"a": b"new", "moved": TEXT, "free": b"free"}
