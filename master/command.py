@@ -83,14 +83,16 @@ async def add(session: CommandSession, id: int, address: str) -> None:
     If master ID is a member already, ADDRESS becomes the one at which it is registered. It keeps
     its data.
     """
-    clock, announced = session.env.clock, False
-    until = clock.monotonic() + session.settings.limits.retry_for_s
+    clock, announced, patience_s = session.env.clock, False, session.settings.limits.retry_for_s
+    until = clock.monotonic() + patience_s
     while True:
         try:
             await session.client.cluster_call(AddMaster(id, address), retry_for_s=ASK_AGAIN_S)
         except Failure as failure:
             catches_up = failure.detail == CATCHING_UP
-            if not catches_up and not (failure.retryable and clock.monotonic() < until):
+            if catches_up:  # which may take hours
+                until = clock.monotonic() + patience_s
+            elif not (failure.retryable and clock.monotonic() < until):
                 raise
             if catches_up and not announced:
                 output.remark(f"master {id} is fetching the state; it is added once it has it")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What grows with the number of files: a cluster is filled step by step, and measured at each.
 
-    namespace.py [--files 10000,100000,1000000] [--work DIR] [--json FILE]
+    namespace.py [--files 10000,100000,1000000] [--work DIR] [--json FILE] [--keep]
 
 Files are made by one client through the client library, 1,000 in a directory. One of these has a
 chunk, and the others are empty. Scheduled dumps are off. Where work grows
@@ -9,7 +9,7 @@ with the files, the table has the cost of one: all rows but the memory and the s
 stay as they are. `cpu` is processor time, which hardly depends on what else the machine does: of
 the masters, or of the one that starts.
 
-A million files take about five minutes on two cores. Ten million take an hour, and 20 GB.
+A million files take about five minutes on two cores. Ten million take up to two hours, and 20 GB.
 """
 
 from __future__ import annotations
@@ -81,7 +81,8 @@ class Figures:
         unit, factor = ("s", 1.0) if count == 1 else ("µs for one", 1e6 / count)
         self.found[f"{what}, {unit}"] = took_s * factor
         self.found[f"{what}, {unit}, cpu"] = processor_s * factor
-        print(f"  {self.files} files: {what}, {took_s:.1f} s", file=sys.stderr, flush=True)
+        text = f"  {self.files} files: {what}, {took_s:.1f} s, cpu {processor_s:.2f} s"
+        print(text, file=sys.stderr, flush=True)
 
 
 def main() -> None:
@@ -91,19 +92,23 @@ def main() -> None:
     parser.add_argument("--files", default="10000,100000", help="default: %(default)s")
     parser.add_argument("--work", type=Path, help="where the cluster keeps its data")
     parser.add_argument("--json", type=Path, metavar="FILE")
+    parser.add_argument("--keep", action="store_true", help="leave the cluster's data at the end")
     chosen = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # and take all down
-    with tempfile.TemporaryDirectory(prefix="dfs-namespace-", dir=chosen.work) as work:
-        root = Path(work).resolve() / "root"
-        try:
-            local(root, "up")
-            local(root, "down")
-            for path in root.glob("master-*.toml"):
-                path.write_text(f"{path.read_text()}\n[limits]\nsnapshot_interval_s = 0\n")
-            local(root, "up")
-            steps = list(measure(root, [int(files) for files in chosen.files.split(",")]))
-        finally:
-            local(root, "down", "--force", "--purge", "--yes")
+    root = Path(tempfile.mkdtemp(prefix="dfs-namespace-", dir=chosen.work)).resolve() / "root"
+    try:
+        local(root, "up")
+        local(root, "down")
+        for path in root.glob("master-*.toml"):
+            path.write_text(f"{path.read_text()}\n[limits]\nsnapshot_interval_s = 0\n")
+        local(root, "up")
+        steps = list(measure(root, [int(files) for files in chosen.files.split(",")]))
+    finally:
+        local(root, "down", "--force")
+        if chosen.keep:
+            print(f"the cluster is kept in {root}", file=sys.stderr)
+        else:
+            shutil.rmtree(root.parent)
     print(table(steps))
     if chosen.json:
         chosen.json.write_text(json.dumps({one.files: one.found for one in steps}, indent=2) + "\n")
@@ -119,12 +124,13 @@ def measure(root: Path, steps: list[int]) -> Iterator[Figures]:
         dump_and_check(figures)
         snapshot_and_pack(figures, before)
         figures.found["memory of the leader after all that, MiB"] = resident_mib(leader_pid(root))
+        print(table([figures]), file=sys.stderr, flush=True)
         add_master(figures, 4 + steps.index(files))
         restart(figures)
         trio.run(fail_over, figures)
         local(root, "up")
-        yield figures
         print(table([figures]), file=sys.stderr, flush=True)
+        yield figures
 
 
 def serving(root: Path) -> Serving:

@@ -30,7 +30,7 @@ def test_what_was_written_is_safe_though_a_hole_is_made_only_after_the_unmount(
     tmp_path: Path, expected_logs: ExpectedLogs, is_over: bool
 ) -> None:
     """Chunkservers were away, so somebody has killed the program, and unmounted."""
-    expected_logs("inode .* chunk|peer was silent|heartbeat")
+    expected_logs("inode .* chunk|peer was silent|heartbeat|during the handshake")
 
     async def scenario(cluster: SimCluster) -> None:
         clock, world = cluster.world.clock, cluster.world

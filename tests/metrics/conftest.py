@@ -9,6 +9,8 @@ from prometheus_client import generate_latest
 
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.s3.meter import GatewayMeter
+from dfs.gateway.search.embedded import Embedded
+from dfs.gateway.search.service import Service
 from dfs.gateway.web.gateway import METRICS
 from tests.metrics.cluster import WatchedCluster, watch
 from tests.metrics.scraping import Scrape
@@ -22,7 +24,7 @@ def stage(request: pytest.FixtureRequest) -> Stage:
 
 @pytest.fixture(scope="package")
 def scrapes(tmp_path_factory: pytest.TempPathFactory) -> list[Scrape]:
-    """What a leader, a chunkserver and a client tell."""
+    """What a leader, a chunkserver, a client and a search process tell."""
     made: list[Scrape] = []
 
     async def scenario(cluster: WatchedCluster) -> None:
@@ -30,6 +32,7 @@ def scrapes(tmp_path_factory: pytest.TempPathFactory) -> list[Scrape]:
             await cluster.until_registered(client, 3)
             for node in (cluster.leader(), "chunkserver-1", "client"):
                 made.append(await cluster.scrape(node))
+            made.append(Scrape(generate_latest(Service(client, Embedded("unopened"))).decode()))
 
     watch(Path(tmp_path_factory.mktemp("cluster")), scenario)
     return made

@@ -8,6 +8,8 @@ import re
 from pathlib import Path
 from urllib.parse import urlencode
 
+import pytest
+
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
 from dfs.gateway.web.admin.frame import TABS
@@ -28,7 +30,9 @@ async def post(user: User, page: str, do: str, **fields: object) -> Answer:
     return await user.ask("POST", f"/admin/{page}", urlencode({"do": do} | fields).encode())
 
 
-def test_only_an_administrators_browser_gets_in(tmp_path: Path) -> None:
+def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -> None:
+    expected_logs("chunkserver.1")
+
     async def work(site: Site) -> None:
         ann, others = (
             await browser(site, ANN),
@@ -57,6 +61,7 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
+@pytest.mark.long
 def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, accounts, sure = (

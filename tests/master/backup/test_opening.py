@@ -131,7 +131,7 @@ def test_a_large_state_is_not_read_at_every_start(config: Master) -> None:
 @pytest.mark.parametrize(
     ("stored", "told"),
     [
-        (b"DFSM\0\x09", r"has format b'DFSM\\x00\\t', this version knows b'DFSM"),
+        (b"DFSM\0z", r"has format b'DFSM\\x00z', this version knows b'DFSM"),
         (None, "was not made by this program"),
     ],
 )
@@ -147,7 +147,7 @@ def test_another_format_is_refused(config: Master, stored: bytes | None, told: s
 @pytest.mark.parametrize(
     ("table", "key", "change", "told"),
     [
-        (names.SETTINGS, FORMAT_KEY, lambda _: b"\x09", "its state has format 9"),
+        (names.SETTINGS, FORMAT_KEY, lambda _: b"\x63", "its state has format 99"),
         (names.COUNTERS, COUNTERS_KEY, lambda old: old + bytes(8), "records have other fields"),
     ],
 )

@@ -179,8 +179,11 @@ async def m3_only_changed_blocks_travel(sites: Sites) -> None:
         for is_replaced in (False, True):
             before = sites.link_bytes
             if is_replaced:  # as editors and rsync do
+                sites.a.crash(sites.a.link)  # a round that saw the temporary name would copy it all
                 await write(client, b"new", (await read(client, b"file"))[:-1] + b"!")
                 await client.perform(ops.Rename(1, b"new", 1, b"file", 0, ROOT))
+                await client.commit()
+                sites.a.restart_link()
             else:
                 await write(client, b"file", content(2, 4096), 200_000)
             await client.commit()
