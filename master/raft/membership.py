@@ -83,7 +83,8 @@ def refusal(known: dict[int, Member], id: int, nonce: bytes) -> str | None:
         return None
     return (
         f"the disk of master {id} is not the one the cluster knows. If the disk is not mounted, "
-        "mount it and start the master again. If it is lost, the master must come back under a new "
+        "mount it and start the master again. If this master had another id before, give it that "
+        "one again. Only if the disk is lost, the master must come back under a new "
         f"id: `dfs master remove {id}`, give it a new id in its configuration, empty its data_dir "
         "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operate/metadata.md)"
     )

@@ -61,6 +61,22 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -
     on_site(tmp_path, work)
 
 
+def test_a_schedule_is_set_and_ended(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, sure = await browser(site, ANN), {"sure": "yes", "proof": PASSWORD}
+        for do, keep, status, is_listed in (
+            ("schedule", 5, 303, True),
+            ("schedule", 0, 400, True),
+            ("end", "", 303, False),
+        ):
+            assert (
+                await post(ann, "snapshots", do, every="2h", keep=keep, **sure)
+            ).status == status
+            assert (b"the last 5" in (await ann.ask("GET", "/admin/snapshots")).data) == is_listed
+
+    on_site(tmp_path, work)
+
+
 @pytest.mark.long
 def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
     async def work(site: Site) -> None:

@@ -10,6 +10,7 @@ from dfs.client.tree import naming
 from dfs.config import units
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
 from dfs.gateway.web.call import Call
+from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.pages import Form
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
@@ -35,9 +36,13 @@ async def _remove(call: Call, form: Form) -> None:
 
 
 async def _schedule(call: Call, form: Form) -> None:
-    await snapshots.schedule(
-        call.parts.client, parsed(units.seconds, form["every"]), number(form, "keep")
-    )
+    if not (keep := number(form, "keep")):
+        raise invalid("A schedule keeps at least one snapshot.", "To stop it, choose “End”.")
+    await snapshots.schedule(call.parts.client, parsed(units.seconds, form["every"]), keep)
+
+
+async def _end_schedule(call: Call, form: Form) -> None:
+    await snapshots.schedule(call.parts.client, parsed(units.seconds, form["every"]), 0)
 
 
 async def _classes(call: Call) -> Values:
@@ -92,6 +97,9 @@ _OF_SNAPSHOTS = {
         _remove, "The snapshot is removed.", question="Remove the snapshot {name} for good?"
     ),
     "schedule": Action(_schedule, "The schedule is set.", question=_FEWER),
+    "end": Action(
+        _end_schedule, "The schedule has ended.", question="End this schedule? Its snapshots stay."
+    ),
 }
 _OF_CLASSES = {
     "make": Action(_make_class, "The class is made."),
