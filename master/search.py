@@ -49,7 +49,7 @@ class SearchDirectory:
 
     async def _expect(self, request: Request) -> Done:
         if self.status().reports:
-            raise Failure(Code.CONFIG, "a search process still runs: stop it, and wait 10 seconds")
+            raise Failure(Code.CONFIG, "a search process still runs: stop it first")
         if search.is_expected(self._tables):
             await self._leases.propose(ExpectSearch(False))
         return Done()

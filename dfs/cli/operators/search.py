@@ -23,7 +23,7 @@ from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Right
 from dfs.gateway.search.finding import KINDS, Searcher, Wanted
 from dfs.messages.operations import RemoveXattr, SetXattr
-from dfs.messages.search import ExpectSearch, GetSearch, SearchStatus
+from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchStatus
 from dfs.upgrade.levels import OFFICE
 
 if TYPE_CHECKING:
@@ -189,4 +189,7 @@ async def ignore_command(session: CommandSession, directory: str, undo: bool) ->
 @in_session
 async def forget_command(session: CommandSession) -> None:
     """Have `dfs status` no longer miss a search process that was stopped for good."""
+    if (await _ask(session, GetSearch())).reports:
+        output.remark(f"waiting {SILENT_S:.0f} s, to see whether the search process has stopped")
+        await session.env.clock.sleep(SILENT_S)
     await _ask(session, ExpectSearch(False))
