@@ -9,7 +9,7 @@ with the files, the table has the cost of one: all rows but the memory and the s
 stay as they are. `cpu` is processor time, which hardly depends on what else the machine does: of
 the masters, or of the one that starts.
 
-A million files take about five minutes on two cores. Ten million take up to two hours, and 20 GB.
+A million files take about five minutes on two cores. Ten million take an hour, and 20 GB.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from dfs.runtime.real import RealEnv
 DFS = (sys.executable, "-m", "dfs.cli.main")
 A_DIRECTORY = 1000
 TASKS = 8
-LOOKUPS = 2000
+LOOKUPS = 10_000
 LISTED = 20  # directories
 PAGE = 1000
 CHUNK_BYTES = 32 << 10
@@ -115,8 +115,9 @@ def main() -> None:
 
 
 def measure(root: Path, steps: list[int]) -> Iterator[Figures]:
+    idle = idle_shares({"": serving(root)})[""]  # while empty: idle work that grows is to count
     for before, files in zip([0, *steps], steps, strict=False):
-        figures = Figures(root, files, idle_shares({"": serving(root)})[""])
+        figures = Figures(root, files, idle)
         trio.run(fill, figures, before)
         trio.run(look, figures)
         figures.found["state of a master, MiB"] = size_mib(root / "master-1")
@@ -176,11 +177,13 @@ async def look(figures: Figures) -> None:
     """Ask for names here and there, then for whole directories: each time by a new client."""
     directories = figures.files // A_DIRECTORY
     chance = random.Random(figures.files)
+    load_page_cache(figures.root)
     async with connected(figures.root) as client:
+        known = [await found(client, number) for number in range(directories)]
         with figures.measured("look up", LOOKUPS):
-            for _ in range(LOOKUPS):
-                directory = await found(client, chance.randrange(directories))
-                await client.lookup(directory, b"file-%d" % chance.randrange(A_DIRECTORY))
+            for file in chance.sample(range(figures.files), LOOKUPS):
+                directory, number = divmod(file, A_DIRECTORY)
+                await client.lookup(known[directory], b"file-%d" % number)
     async with connected(figures.root) as client:
         listed = chance.sample(range(directories), min(directories, LISTED))
         with figures.measured("list", len(listed) * A_DIRECTORY):
@@ -189,6 +192,15 @@ async def look(figures: Figures) -> None:
                 page = await client.read_directory(directory, 0, PAGE)
                 while not page.complete:
                     page = await client.read_directory(directory, page.entries[-1].cookie, PAGE)
+
+
+def load_page_cache(root: Path) -> None:
+    """Read the leader's state, so that every step begins alike."""
+    leader = next(one["id"] for one in masters(root) if one["leader"])
+    for path in (root / f"master-{leader}").rglob("*.mdb"):
+        with path.open("rb") as file:
+            while file.read(1 << 20):
+                pass
 
 
 async def found(client: Client, number: int) -> int:

@@ -406,3 +406,15 @@ os.kill(os.getpid(), signal.SIGKILL)
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=False)
     store = RealDisk().open_key_value(f"{tmp_path}/store", ["table"], 1 << 30)
     assert len(list(store.scan("table"))) == 20
+
+
+@pytest.mark.parametrize(("memory_pages", "reads_ahead"), [(2, False), (1 << 20, True)])
+def test_a_store_reads_ahead_only_if_it_fits_in_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_pages: int, reads_ahead: bool
+) -> None:
+    path = str(tmp_path / "store")
+    RealKeyValue(path, ["table"], 1 << 20, lambda: None).close()
+    monkeypatch.setattr(os, "sysconf", {"SC_PHYS_PAGES": memory_pages, "SC_PAGE_SIZE": 4096}.get)
+    store = RealKeyValue(path, ["table"], 1 << 20, lambda: None)
+    assert store._environment.flags()["readahead"] == reads_ahead
+    store.close()

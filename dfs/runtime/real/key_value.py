@@ -69,6 +69,7 @@ class RealKeyValue:
                 max_dbs=len(self._names),
                 mode=_FILE_MODE,
                 max_spare_txns=1,
+                readahead=fresh or _fits_in_memory(self._path),
             )
             self._tables = {n: self._environment.open_db(n.encode()) for n in self._names}
         except lmdb.Error as error:
@@ -243,6 +244,11 @@ def _check_tables(path: str, names: Sequence[str]) -> None:
     unknown = [name for name in found if name not in names]
     if unknown:
         raise unknown_format(path, f"it has the table {unknown[0]!r}")
+
+
+def _fits_in_memory(path: str) -> bool:
+    """If so, read-ahead fills the page cache quickly. If not, it evicts what look-ups need."""
+    return os.path.getsize(path) < os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
 
 
 def _read_meta(page: bytes, path: str) -> _MetaPage:
