@@ -71,7 +71,8 @@ class WebDav:
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
 
     def listed(self, name: str) -> int:
-        return self.whole("PROPFIND", f"/{name}/", Depth="1").count(b"<D:response>") - 1
+        listing = self.whole("PROPFIND", f"{self._prefix}/{name}/", Depth="1")
+        return listing.count(b"<D:response>") - 1
 
     def put(self, names: list[str], piece: bytes, count: int) -> None:
         headers = {**self._headers, "Content-Length": str(len(piece) * count)}
