@@ -254,6 +254,8 @@ def add_master(figures: Figures, id: int) -> None:
         try:
             with figures.measured("a new master catches up", figures.files):
                 figures.dfs("master", "add", id, address)
+            own_us = processor_s(new.pid) * 1e6 / figures.files
+            figures.found["a new master catches up, µs for one, cpu"] += own_us
             figures.found["memory of the new master, MiB"] = resident_mib(new.pid)
             figures.dfs("master", "remove", id)
         finally:
