@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from trio.testing import MockClock
 
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import CATCHING_UP
@@ -22,17 +21,16 @@ def add(refusals: list[Failure]) -> None:
     """Each refusal takes a second, and then the leader agrees."""
 
     async def cluster_call(*_: object, **__: object) -> None:
-        await trio.sleep(1)
         if refusals:
             raise refusals.pop(0)
 
     session = SimpleNamespace(
-        env=SimpleNamespace(clock=SimpleNamespace(monotonic=trio.current_time)),
+        env=SimpleNamespace(clock=SimpleNamespace(monotonic=lambda: -len(refusals))),
         settings=SimpleNamespace(limits=SimpleNamespace(retry_for_s=PATIENCE_S)),
         client=SimpleNamespace(cluster_call=cluster_call),
     )
     work = inspect.unwrap(command.add.callback)
-    trio.run(work, session, 4, "new:7000", clock=MockClock(autojump_threshold=0))
+    trio.run(work, session, 4, "new:7000")
 
 
 def test_one_timeout_does_not_end_a_long_transfer(capsys: pytest.CaptureFixture[str]) -> None:
