@@ -7,6 +7,7 @@ The facts:
     ("appended", INODE)           the number of the last request that appends, and where, or DONE
     ("failed", INODE)             data of an open file is lost, and no sync has reported that
     ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
+    ("creating", SLOT)            the last request with XATTR_CREATE for an inode of that slot
     ("begun", KIND, PARENT, NAME) a change of names that is in progress, and cannot be refused any
                                   more; the inode that had the name, or 0
 """
@@ -18,6 +19,7 @@ import os
 import time
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any, NamedTuple, NoReturn
 
@@ -38,6 +40,7 @@ from dfs.messages.operations import (
     Rename,
     SetAttributes,
     Unlink,
+    XattrFlags,
 )
 from fuse.backend import BackendFile
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
@@ -50,6 +53,8 @@ from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
 from fuse.resuming.state import Facts, Key
 
 SEARCHED_BYTES = 16 << 20  # for an append of which it is not known whether it was done
+CREATING_MAX = 1021  # facts of that kind
+_last_probe = ContextVar[tuple[Ctx, int, bool] | None]("last_probe", default=None)
 Making = Create | MakeNode | MakeDirectory | MakeSymlink | MakeLink
 OfName = Making | Unlink | RemoveDirectory | Rename
 
@@ -218,11 +223,29 @@ class ResumableOperations(Operations):
         await super().rename(parent, name, *rest)
 
     @handler
+    async def getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
+        """pyfuse3 also asks this before a `setxattr` with flags, and refuses that by itself."""
+        number, is_resent = this_request()
+        _last_probe.set((ctx, number, is_resent))
+        value = await super().getxattr(inode, name, ctx)
+        if is_resent and self._facts.get(int, *_creating(inode)) == number:
+            raise refusal(errno.ENODATA)
+        return value
+
+    @handler
     async def setxattr(self, inode: InodeT, name: XAttrNameT, value: bytes, ctx: Ctx) -> None:
-        if this_request()[1]:
+        probe = _last_probe.get()
+        number, is_resent = probe[1:] if probe and probe[0] is ctx else this_request()
+        found = None
+        if is_resent:
             with ignoring(Code.ERRNO):
-                if await self._client.get_xattr(inode, name, ROOT) == value:
-                    return
+                found = await self._client.get_xattr(inode, name, ROOT)
+        if found == value:
+            return
+        if found is not None and self._facts.get(int, *_creating(inode)) == number:
+            raise refusal(errno.EEXIST)
+        if self._xattrs.flags_of(ctx) == XattrFlags.CREATE:
+            self._facts.put(_creating(inode), number)
         await super().setxattr(inode, name, value, ctx)
 
     @handler
@@ -280,6 +303,10 @@ class ResumableOperations(Operations):
         if isinstance(operation, Making):
             return found if found and found.btime_ns < self._valid_ns else None
         return None if found else Done()
+
+
+def _creating(inode: int) -> Key:
+    return "creating", inode % CREATING_MAX
 
 
 def _key(operation: OfName) -> Key:

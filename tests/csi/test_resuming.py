@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -142,18 +143,43 @@ def test_no_call_fails_while_the_drivers_processes_are_replaced(driver: Driver) 
     while_working(driver, "replaced", *(replacing(driver, *event) for event in events))
 
 
+def kill_at_some_moment(chance: Random, volume: Path) -> None:
+    pid = pid_of(volume)
+    pause(chance.uniform(0, 0.1))
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: pid_of(volume) != pid)
+
+
+@long
+@resends
+def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Driver) -> None:
+    volume, chance = driver.publish(id := driver.create("attributes")), Random(1)
+    (file := volume / "file").touch()
+    stop, rounds = threading.Event(), list[None]()
+
+    def change() -> None:
+        while not stop.is_set():
+            os.setxattr(file, "user.a", b"1", os.XATTR_CREATE)
+            os.setxattr(file, "user.a", b"2", os.XATTR_REPLACE)
+            os.removexattr(file, "user.a")
+            rounds.append(None)
+
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(change)
+        for _ in range(12):
+            rounds.clear()
+            until(lambda: len(rounds) > 3 or worker.done())
+            kill_at_some_moment(chance, volume)
+        stop.set()
+        worker.result()
+    driver.unpublish(id)
+
+
 @long
 @resends
 @pytest.mark.timeout(900)
 def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) -> None:
-    chance = Random(1)
-
-    def kill(volume: Path) -> None:
-        pid = pid_of(volume)
-        pause(chance.uniform(0, 0.1))
-        os.kill(pid, signal.SIGKILL)
-        until(lambda: pid_of(volume) != pid)
-
+    kill = partial(kill_at_some_moment, Random(1))
     while_working(driver, "kills", *[kill] * 25, replacing(driver, "mounts", signal.SIGKILL))
 
 
