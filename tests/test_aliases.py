@@ -27,6 +27,7 @@ FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # Releases, and how many of their names are missing: internals that later ones have redesigned.
 MISSING = {
     "3c32ec70": 0,
+    "2d3aa8b7": 0,
     "7e270b2d": 0,
     "5ecd03a9": 0,
     "af3eaa97": 0,
