@@ -293,6 +293,7 @@ dfs.gateway.web.zip_format Entry=ZipEntry
 dfs.http.connection Connection.answer_at_once=dfs.retired:
 dfs.http.proxies Proxies.shown=dfs.retired:client_in_head
 dfs.http.tls RECORD_BYTES,TlsStream=dfs.runtime.tls:
+dfs.http.webhook NoRedirects=dfs.retired: problem_of=dfs.http.outgoing:
 dfs.library.access require=dfs.client.tree:
 dfs.library.cluster_side TOKEN_BYTES=dfs.files.user_files:
     CAPABILITY,inherit,ClusterTarget.share,ClusterTarget.know=dfs.retired:

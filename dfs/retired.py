@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import re
 import sys
+import urllib.request
 from collections import namedtuple
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -44,6 +45,11 @@ UMASK = 0o022
 
 
 # -- `ClusterSource` and `ClusterTarget`
+
+
+class NoRedirects(urllib.request.HTTPRedirectHandler):
+    def redirect_request(self, *_: object) -> None:
+        return None
 
 
 def _files(session: Any) -> Files:

@@ -3,6 +3,7 @@
 Each request is sent once, and every wait has a limit. A connection is kept only after a complete
 exchange. A body is sent from the caller's buffer in slices, between which other tasks run. It is
 announced first ("Expect: 100-continue"), so that most refusals arrive before it is sent.
+The environment may name a proxy: TLS passes it in a tunnel, and plain requests name their server.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from typing import NamedTuple
 import h11
 import trio
 
+from dfs.http import authorities
+from dfs.http.forward_proxy import ForwardProxy, proxy_for
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import send_all
 from dfs.runtime.tls import TlsStream
@@ -92,23 +95,44 @@ class HttpClient:
     async def _connect(self) -> _Connection:
         if self._trusted is not None and self._context is None:
             self._context = await self._env.run_blocking(self._trusted, "bucket")
+        proxy = proxy_for("https" if self._context else "http", self._host, self._port)
+        address = f"{self._host}:{self._port}"
         with self._env.clock.fail_after(CONNECT_S):
-            stream = await self._env.network.connect(f"{self._host}:{self._port}")
-            if self._context is not None:
-                try:
-                    host = self._host.strip("[]")
-                    secured = TlsStream(stream, self._context, accepts=False, host=host)
-                    await secured.begin()
-                except BaseException:
-                    stream.close()
-                    raise
-                stream = secured
-        return _Connection(self._env, stream)
+            stream = await (self._reach(proxy) if proxy else self._env.network.connect(address))
+            if self._context is None:
+                return _Connection(self._env, stream, proxy)
+            if proxy is not None:
+                await _Connection(self._env, stream).open_tunnel(proxy, address)
+            return _Connection(self._env, await _secured(stream, self._context, self._host))
+
+    async def _reach(self, proxy: ForwardProxy) -> Stream:
+        try:
+            if proxy.scheme == "http":
+                return await self._env.network.connect(proxy.address)
+            context = await self._env.run_blocking(authorities.client_context, "bucket")
+            stream = await self._env.network.connect(proxy.address)
+            return await _secured(stream, context, proxy.host)
+        except OSError as error:
+            raise proxy.error(error.strerror or str(error)) from None
+
+
+async def _secured(stream: Stream, context: ssl.SSLContext, host: str) -> Stream:
+    """Begin TLS. The stream is closed if that fails."""
+    try:
+        secured = TlsStream(stream, context, accepts=False, host=host.strip("[]"))
+        await secured.begin()
+    except BaseException:
+        stream.close()
+        raise
+    return secured
 
 
 class _Connection:
-    def __init__(self, env: Env, stream: Stream) -> None:
+    """With `proxy`, the stream leads to that proxy, which reads and forwards each request."""
+
+    def __init__(self, env: Env, stream: Stream, proxy: ForwardProxy | None = None) -> None:
         self._clock, self.stream = env.clock, stream
+        self._proxy = proxy
         self._http = h11.Connection(h11.CLIENT)
         self._received = memoryview(bytearray(SLICE_BYTES))
         self._until_s = env.clock.monotonic() + REUSE_S
@@ -125,12 +149,30 @@ class _Connection:
             return is_young and self.stream.recv_nowait(self._received) is None
         return False
 
+    async def open_tunnel(self, proxy: ForwardProxy, address: str) -> None:
+        """Let the proxy connect the stream to a server. The stream is closed if that fails."""
+        try:
+            headers = {"host": address, **proxy.headers}
+            head = await self._request("CONNECT", address, headers, memoryview(b""))
+            while not isinstance(head, h11.Response):
+                head = await self._event()
+            if head.status_code >= 300:
+                raise proxy.refusal(head.status_code)
+        except BaseException:
+            self.stream.close()
+            raise
+
     async def ask(
         self, method: str, target: str, headers: Mapping[str, str], body: Buffer, most_bytes: int
     ) -> Answer:
+        if self._proxy is not None:
+            target = f"http://{headers['host']}{target}"
+            headers = {**headers, **self._proxy.headers}
         head = await self._request(method, target, headers, memoryview(body))
         while not isinstance(head, h11.Response):
             head = await self._event()
+        if self._proxy is not None and head.status_code == 407:
+            raise self._proxy.refusal(head.status_code)
         pieces: list[Buffer] = []
         while most_bytes >= 0 and isinstance(event := await self._event(), h11.Data):
             pieces.append(event.data)

@@ -15,7 +15,7 @@ import types
 import typing
 from typing import Any, TypeVar
 
-from dfs.config import toml_text, units, unknown_keys
+from dfs.config import text_file, toml_text, units, unknown_keys
 from dfs.errors import Code, Failure
 
 log = logging.getLogger(__name__)
@@ -79,10 +79,7 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
     Failure(CONFIG).
     """
     try:
-        with open(path, "rb") as file:
-            table = toml_text.parse(file.read())
-    except OSError as error:
-        raise Failure(Code.CONFIG, f"{path}: {error.strerror}", errno=error.errno or 0) from None
+        table = toml_text.parse(text_file.read(path))
     except ValueError as error:
         raise Failure(Code.CONFIG, f"{path}: not valid TOML: {error}") from None
     for note in unknown_keys.rename(cls.__name__, table):
@@ -95,7 +92,7 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
     made = typing.cast(C, dataclasses.replace(typing.cast(Any, made), **said))
     _check_addresses(made, path)
     _check_choices(made, path)
-    made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(path)))
+    made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(os.path.expanduser(path))))
     _check_directories(getattr(made, "data_dirs", ()), path)
     return made
 

@@ -1,5 +1,8 @@
 """HTTP/1.1 for both gateways, on the network seam.
 
 `server` accepts connections (`tls`, `proxies`) and writes the `access_log`. `connection` reads
-requests and sends responses. `forms` and `ranges` parse; `webhook` sends POST requests.
+requests and sends responses. `forms` and `ranges` parse.
+
+`webhook` and `json_client` ask other servers through `outgoing`. `forward_proxy` and `authorities`
+apply to all outgoing connections.
 """

@@ -1,22 +1,18 @@
 """Asks other HTTP servers for JSON: identity providers and OpenSearch. It blocks.
 
-Certificates are checked against the system's, or `SSL_CERT_FILE`. A redirect is an answer like any
-other, so no secret follows it. Plain HTTP is only for this machine.
+Plain HTTP is only for this machine, and never passes a proxy.
 """
 
 from __future__ import annotations
 
-import http.client
 import json
-import urllib.error
-import urllib.request
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any
 from urllib.parse import urlsplit
 
 from dfs.errors import Code, Failure
-from dfs.http.webhook import NoRedirects, problem_of
+from dfs.http import outgoing
 
 
 def is_private(url: str) -> bool:
@@ -43,18 +39,22 @@ def ask(
     """Return the status and the JSON object; {} for another body. Raises Failure(UNAVAILABLE)."""
     if not is_private(url):
         raise Failure(Code.UNAVAILABLE, f"{url[:200]!r} is no HTTPS address")
-    direct = [urllib.request.ProxyHandler({})] if url.startswith("http:") else []
-    opener = urllib.request.build_opener(NoRedirects, *direct)
+    parts = urlsplit(url)
+    headers = dict(headers or {})
+    if body is not None and "content-type" not in map(str.lower, headers):
+        headers["Content-Type"] = "application/x-www-form-urlencoded"
     try:
-        request = urllib.request.Request(url, body, dict(headers or {}), method=method)
-        try:
-            answer = opener.open(request, timeout=timeout_s)
-        except urllib.error.HTTPError as refusal:
-            answer = refusal
-        with answer:
-            status, data = answer.status, answer.read(most_bytes)
-    except (OSError, http.client.HTTPException, ValueError) as error:
-        raise Failure(Code.UNAVAILABLE, f"{urlsplit(url).netloc}: {problem_of(error)}") from None
+        status, data = outgoing.request(
+            method,
+            url,
+            body,
+            headers,
+            timeout_s=timeout_s,
+            most_bytes=most_bytes,
+            direct=parts.scheme == "http",
+        )
+    except OSError as error:
+        raise Failure(Code.UNAVAILABLE, f"{parts.netloc}: {outgoing.problem_of(error)}") from None
     try:
         found = json.loads(data)
     except (ValueError, RecursionError):

@@ -9,12 +9,16 @@ from __future__ import annotations
 import logging
 import smtplib
 import ssl
+from base64 import b64encode
+from email import policy
+from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, parseaddr
 from functools import partial
 from typing import NoReturn
 from urllib.parse import urlsplit
 
+import idna
 from msgspec.structs import replace
 
 from dfs.client import Client
@@ -24,6 +28,7 @@ from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.notices import Notice, Notices
 from dfs.gateway.accounts.outbox import Letter, MailServer
 from dfs.gateway.common.election import Turn
+from dfs.http import authorities
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -32,30 +37,58 @@ PORTS = {"smtp": 587, "smtps": 465, "smtp+plain": 25}
 LOOK_S, TERM_S, TIMEOUT_S = 1.0, 120.0, 15.0
 AGAIN_NS, TRIED_FOR_NS = 60 * 10**9, 86_400 * 10**9
 PAUSE_NS = 300 * 10**9  # between two mails of notices to one person
+_AUTHENTICATED = 235
 
 
 def send(server: MailServer, to: str, subject: str, text: str, now_s: float) -> str:
     """Send one mail. Blocks. Returns why that failed; "" if the server has taken it."""
-    where, message = urlsplit(server.server), EmailMessage()
+    where = urlsplit(server.server)
+    message = EmailMessage(policy.SMTP.clone(cte_type="7bit"))  # not every relay takes 8 bits
     host, port = where.hostname or "", where.port or PORTS[where.scheme]
     try:
-        message["From"], message["To"], message["Subject"] = server.sender, to, printable(subject)
+        name, sender = parseaddr(server.sender)
+        sender = _with_ascii_domain(sender)
+        to = _with_ascii_domain(to)
+        local_part, _, domain = sender.rpartition("@")
+        message["From"] = Address(name, local_part, domain)
+        message["To"], message["Subject"] = to, printable(subject)
         message["Date"], message["Auto-Submitted"] = formatdate(now_s), "auto-generated"
-        domain = parseaddr(server.sender)[1].rpartition("@")[2]
         message["Message-ID"] = f"<{now_s:.6f}@{domain}>"
         message.set_content(text)
-        context = ssl.create_default_context()
+        context = authorities.client_context()
         secured = partial(smtplib.SMTP_SSL, context=context)
         connect = secured if where.scheme == "smtps" else smtplib.SMTP
         with connect(host, port, timeout=TIMEOUT_S) as connection:
             if where.scheme == "smtp":
                 connection.starttls(context=context)
             if server.user:
-                connection.login(server.user, server.password)
+                _log_in(connection, server)
             connection.send_message(message, to_addrs=[to])
+    except ssl.SSLCertVerificationError as error:
+        return printable(f"{host}:{port}: {authorities.refusal(error)}")
     except (OSError, ValueError) as error:
         return printable(f"{host}:{port}: {getattr(error, 'strerror', None) or error}")[:300]
     return ""
+
+
+def _with_ascii_domain(address: str) -> str:
+    """Return the address in the form that relays without SMTPUTF8 take."""
+    local_part, at, domain = address.rpartition("@")
+    if domain.isascii():
+        return address
+    return local_part + at + idna.encode(domain, uts46=True).decode()
+
+
+def _log_in(connection: smtplib.SMTP, server: MailServer) -> None:
+    if (server.user + server.password).isascii():
+        connection.login(server.user, server.password)
+        return
+    # smtplib sends only ASCII, though AUTH PLAIN is in UTF-8 (RFC 4616).
+    credentials = b64encode(f"\0{server.user}\0{server.password}".encode())
+    connection.ehlo_or_helo_if_needed()
+    code, answer = connection.docmd("AUTH", f"PLAIN {credentials.decode()}")
+    if code != _AUTHENTICATED:
+        raise smtplib.SMTPAuthenticationError(code, answer)
 
 
 class MailSender:

@@ -1,0 +1,84 @@
+"""Reads the small text files of settings and secrets, as editors and shells save them.
+
+It accepts UTF-8, UTF-16 and UTF-32, with or without a byte order mark, and the line ends of all
+systems. Other encodings are refused: a guess could turn a password or a path into another one.
+No error shows the contents.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+from typing import IO
+
+from dfs.errors import Code, Failure
+
+FILE_MAX_BYTES = 16 << 20
+SECRET_MAX_BYTES = 64 << 10
+_MARKS = (
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark it begins with
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+
+
+def absolute_path(path: str, base: str = "") -> str:
+    """Expand `~`, and resolve a relative path against `base` or the working directory."""
+    expanded = os.path.expanduser(path)
+    if os.path.isabs(expanded):
+        return expanded
+    return os.path.join(base or os.getcwd(), expanded)
+
+
+def read(path: str, about: str = "") -> bytes:
+    """Return a file's bytes. Raises Failure(CONFIG), whose text begins with `about`."""
+    name = f"{about} {path}".lstrip()
+    try:
+        with open(os.path.expanduser(path), "rb") as file:
+            data = file.read(FILE_MAX_BYTES + 1)
+    except OSError as error:
+        raise Failure(Code.CONFIG, f"{name}: {error.strerror}", errno=error.errno or 0) from None
+    if len(data) > FILE_MAX_BYTES:
+        raise Failure(Code.CONFIG, f"{name}: it is too large for a file of settings")
+    return data
+
+
+def decode(data: bytes) -> str:
+    """Return the text with plain line feeds. Raises ValueError with one line for the user."""
+    encoding = _encoding_of(data)
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        name = encoding.upper()[:6]
+        problem = f"line {line} has a character that is not valid {name}"
+        raise ValueError(f"{problem}: save the file as UTF-8") from None
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    text = text.replace("\n\ufeff", "\n")  # files that were joined have a mark each
+    return text.lstrip("\ufeff").rstrip("\0\x1a")
+
+
+def _encoding_of(data: bytes) -> str:
+    for mark, encoding in _MARKS:
+        if data.startswith(mark):
+            return encoding
+    if b"\0" in data[:2]:  # no UTF-8 text begins like this
+        return "utf-16-be" if data[0] == 0 else "utf-16-le"
+    return "utf-8"
+
+
+def secret_in(data: bytes, about: str) -> str:
+    """Return the first line that is not empty, with its spaces. Raises Failure(CONFIG)."""
+    try:
+        return decode(data).lstrip("\n").partition("\n")[0]
+    except ValueError as error:
+        raise Failure(Code.CONFIG, f"{about}: {error}") from None
+
+
+def read_secret(stream: IO[bytes], about: str = "standard input") -> str:
+    """Read a password or token from one line of a pipe. Raises Failure(CONFIG)."""
+    data = stream.readline(SECRET_MAX_BYTES)
+    if _encoding_of(data) != "utf-8":  # there, the byte of a line feed is only a part of a letter
+        data += stream.read(SECRET_MAX_BYTES)
+    return secret_in(data, about)
