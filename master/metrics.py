@@ -256,7 +256,8 @@ class MasterMetrics:
         yield counter("dfs_master_rebuilt_pieces", "Pieces made anew.", meter.rebuilt_pieces)
         states = {one: getattr(status, one) for one in ("lacking", "endangered", "unreadable")}
         yield _of_leader("degraded_packs", "coded packs that lack pieces.", states, "state")
-        problems = {(one.name, one.kind): 1 + one.is_unreadable for one in status.problems}
+        worst_last = sorted(status.problems, key=lambda one: one.is_unreadable)
+        problems = {(one.name, one.kind): 1 + one.is_unreadable for one in worst_last}
         about = "1 for a missing key, a failing bucket or failing jobs; 2 if files are unreadable."
         yield _of_leader("class_problem", about, problems, "class", "kind")
 

@@ -55,6 +55,14 @@ class BodyAccess:
 
     async def read(self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]) -> T:
         """Return what `check` makes of a range of the body. It raises CORRUPT for wrong bytes."""
+        try:
+            return await self._read(place, start, stop, check)
+        except Failure as failure:
+            if place.body.bucket or not failure.retryable:
+                self._storage.note_failed_read(place.body.pack)
+            raise
+
+    async def _read(self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]) -> T:
         body = place.body
         if body.bucket:
             return check(await self._from_bucket(place, start, stop))
@@ -99,11 +107,14 @@ class BodyAccess:
         bucket, name = place.body.bucket, self._storage.object_name(place.body.number)
         self._storage.must_not_be_lost(bucket)
         try:
-            return await self._storage.get(bucket, name, start, stop - start)
+            data = await self._storage.get(bucket, name, start, stop - start)
         except Failure as failure:
             if failure.retryable:
                 raise
             raise Failure(Code.DISK, failure.message) from None
+        if len(data) < stop - start:
+            raise Failure(Code.CORRUPT, f"bucket {bucket}: its object {name} is too short")
+        return data
 
     async def _from_copies(
         self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]

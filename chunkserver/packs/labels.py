@@ -36,10 +36,17 @@ async def list_bodies(storage: PackStorage, order: ListBodies) -> BodyPage:
     """See `ListBodies`."""
     prefix = storage.prefix()
     keys, token = await storage.bucket(order.bucket).list(prefix, order.token)
-    names = filter(None, (_NAME.fullmatch(name.removeprefix(prefix)) for name, _ in keys))
-    found = [(int(name[1], 16), name[2]) for name in names if 0 < int(name[1], 16) < FILES_END]
-    bodies = tuple(number for number, label in found if not label)
-    return BodyPage(bodies, tuple(number for number, label in found if label), token)
+    sizes: dict[int, int] = {}
+    labels = []
+    for key, size_bytes in keys:
+        name = _NAME.fullmatch(key.removeprefix(prefix))
+        if name is None or not 0 < (number := int(name[1], 16)) < FILES_END:
+            continue
+        if name[2]:
+            labels.append(number)
+        else:
+            sizes[number] = size_bytes
+    return BodyPage(tuple(sizes), tuple(labels), token, tuple(sizes.values()))
 
 
 async def in_bucket(storage: PackStorage, order: ReadLabels) -> Labels:

@@ -46,6 +46,7 @@ from dfs.messages.common import Done
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import (
     CheckBody,
+    CheckItems,
     CheckRecipes,
     DeleteBodies,
     InspectStorage,
@@ -156,6 +157,7 @@ class PackService:
             ReadLabels: self._labels,
             ReadContents: lambda request: labels.contents(self.access, request.message),
             CheckBody: lambda request: verifying.check_body(self.access, request.message.place),
+            CheckItems: lambda request: verifying.check_items(self._parts, request.message),
             CheckRecipes: lambda r: verifying.check_recipes(self._sources()[1], r.message),
         }
         return {kind: partial(self._at_work, handler) for kind, handler in handlers.items()}

@@ -35,6 +35,7 @@ log = logging.getLogger(__name__)
 GET_S = 10.0  # for one read from a bucket, with its retries
 OUTAGE_S = 45.0  # from then on reads fail at once, until a probe reaches the bucket
 LABEL = ".label"
+FAILED_S, FAILED_MAX = 30.0, 64  # for how long packs with a failed read are reported, and how many
 _MARKER = b"This prefix has packs of a dfs cluster. Do not change or delete anything in it.\n"
 _KEY = re.compile(rb"[0-9a-fA-F]{64}")
 
@@ -52,12 +53,20 @@ class PackStorage:
         self._buckets: dict[str, tuple[BucketSettings, Bucket]] = {}
         self._problems: dict[str, str] = {}  # of every bucket with a file; "" if it works
         self._away_since: dict[str, float] = {}  # by bucket; monotonic
+        self._failed: dict[int, float] = {}  # by pack: until when it is reported
         self.born_ns = 0
         self.on_key_removed: Callable[[], None] = lambda: None
 
     def report(self) -> Storage:
         buckets = tuple(BucketState(*one) for one in sorted(self._problems.items()))
-        return Storage(self._config.tier, self._names, buckets)
+        now = self._env.clock.monotonic()
+        self._failed = {pack: until for pack, until in self._failed.items() if until > now}
+        return Storage(self._config.tier, self._names, buckets, tuple(self._failed))
+
+    def note_failed_read(self, pack: int) -> None:
+        """Have the leader check a pack (`master.packs.read_checks`)."""
+        if pack in self._failed or len(self._failed) < FAILED_MAX:
+            self._failed[pack] = self._env.clock.monotonic() + FAILED_S
 
     def key(self, digest: bytes) -> bytes:
         """Return the key with that digest; b"" for none. Raises Failure DISK if it is missing."""

@@ -25,13 +25,22 @@ from msgspec.structs import replace
 
 from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
-from chunkserver.packs.reader import PackReader, read_run, runs
+from chunkserver.packs.reader import PackReader, Parts, read_run, runs
 from chunkserver.packs.sources import Sources
 from dfs.chunk import bodies, codes, item_sets
 from dfs.chunk.bodies import Index
 from dfs.chunk.recipes import Recipe, Shape
 from dfs.errors import Code, Failure
-from dfs.messages.packs import CheckRecipes, LeftOut, Place, Verified, VerifyBodies, WrongParts
+from dfs.messages.packs import (
+    CheckItems,
+    CheckRecipes,
+    ItemsChecked,
+    LeftOut,
+    Place,
+    Verified,
+    VerifyBodies,
+    WrongParts,
+)
 
 READ_BYTES = 4 * STEP_BYTES  # of a chunk, at a time
 
@@ -121,6 +130,29 @@ async def _read_all(reader: PackReader, handle: int, at: tuple[int, int]) -> Rec
     for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
         await reader.read(recipe, offset, READ_BYTES)
     return recipe
+
+
+async def check_items(parts: Parts, order: CheckItems) -> ItemsChecked:
+    """See `CheckItems`. It needs no key."""
+    place = order.place
+    wanted = item_sets.decode(order.items)
+    item = order.first_item
+    try:
+        index = await parts.access.index(place)
+        positions = [at for at, number in enumerate(index.numbers) if wanted >> number & 1]
+        earlier = sum(index.numbers[at] < order.first_item for at in positions)
+        for first, stop in (*runs(index, positions[earlier:]), *runs(index, positions[:earlier])):
+            item = index.numbers[first]
+            await read_run(parts.access, place, index, first, stop)
+    except Failure as failure:
+        if bucket := place.body.bucket:
+            await parts.storage.probe(bucket)
+            if parts.storage.report().bucket_problem(bucket):
+                raise
+        elif failure.retryable:
+            raise
+        return ItemsChecked(failure.message, item)
+    return ItemsChecked()
 
 
 # -- for `dfs fsck --deep`

@@ -15,6 +15,7 @@ from dfs.messages.classes import PackStatus
 _PROBLEMS = {
     "key": ("CLASS_KEY_MISSING", "; put its file back into `keys_dir`"),
     "bucket": ("BUCKET_FAILING", ""),
+    "data": ("UNREADABLE", "; `dfs fsck` names the files"),
     "jobs": ("PACKING_FAILS", ""),
 }
 
@@ -31,10 +32,17 @@ def of_pieces(packs: PackStatus) -> Iterator[Finding]:
 
 
 def of_classes(packs: PackStatus) -> Iterator[Finding]:
+    if packs.is_counting:
+        yield Finding(State.DEGRADED, "GATHERING", "a new leader has not judged its packs yet")
+    for note in packs.notes:
+        yield Finding(State.SAFE, "NOT_ENCRYPTED", f"class {note.name}: {note.text}")
     for problem in packs.problems:
         code, remedy = _PROBLEMS.get(problem.kind, _PROBLEMS["jobs"])
-        if problem.is_unreadable:
+        if problem.kind == "data":
+            state, effect = State.ENDANGERED, "some of its files cannot be read: "
+        elif problem.is_unreadable:
             state, effect = State.ENDANGERED, "its packed files cannot be read: "
         else:
             state, effect = State.DEGRADED, "its jobs keep failing: " * (code == "PACKING_FAILS")
-        yield Finding(state, code, f"class {problem.name}: {effect}{problem.text}{remedy}")
+        about = f"class {problem.name}: " if problem.name else ""
+        yield Finding(state, code, f"{about}{effect}{problem.text}{remedy}")

@@ -139,6 +139,7 @@ class Storage(Message, tag=520):
     tier: str = ""
     keys: tuple[tuple[str, bytes], ...] = ()
     buckets: tuple[BucketState, ...] = ()
+    failed_packs: tuple[int, ...] = ()  # some that it could not read lately
 
     def bucket_problem(self, name: str) -> str:
         """Return why the server cannot use that bucket, or ""."""
@@ -147,12 +148,13 @@ class Storage(Message, tag=520):
 
 
 class ClassProblem(Message, tag=521):
-    """Something that an operator has to mend. `kind`: "key", "bucket" or "jobs".
+    """Something that an operator has to mend, or to know.
 
-    `is_unreadable`: the class has packs, and no server can read them.
+    `kind`: "key", "bucket", "jobs", "data" (packs lack what files need), or "exposed" (data is not
+    under its class's key). `is_unreadable`: files cannot be read because of it.
     """
 
-    name: str  # of the class
+    name: str  # of the class; "" for a bucket that no class names any more
     kind: str
     text: str
     is_unreadable: bool = False
@@ -168,6 +170,8 @@ class PackStatus(Message, tag=522):
     endangered: int = 0
     unreadable: int = 0
     problems: tuple[ClassProblem, ...] = ()
+    is_counting: bool = False  # a new leader has not judged its packs yet
+    notes: tuple[ClassProblem, ...] = ()  # they do not change the cluster's state
 
 
 class ReportUse(Message, tag=600):

@@ -285,6 +285,25 @@ class CheckRecipes(Message, tag=562):
     chunks: tuple[PackedChunk, ...]
 
 
+class CheckItems(Message, tag=546):
+    """Read these items of a pack, from `first_item` on and then the others. From level 9 on.
+
+    Answers ItemsChecked. It fails if servers or the whole bucket are away, since that says nothing
+    about the pack.
+    """
+
+    place: Place
+    items: bytes
+    first_item: int = 0
+
+
+class ItemsChecked(Message, tag=547):
+    """Why the read that began at that `item` has failed; "" if all could be read."""
+
+    problem: str = ""
+    item: int = 0
+
+
 # -- from a recovering leader to chunkservers
 
 
@@ -331,6 +350,7 @@ class BodyPage(Message, tag=568):
     bodies: tuple[int, ...]
     labels: tuple[int, ...]
     token: str
+    sizes: tuple[int, ...] = ()  # of the `bodies`; 0 for one that the service has archived
 
 
 class ReadContents(Message, tag=569):

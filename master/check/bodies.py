@@ -27,7 +27,7 @@ from master.check.replicas import Row, Servers, lost_blocks, serving
 from master.chunks.servers import Chunkservers
 from master.packs.placing import Placing
 from master.shared import Shared
-from master.state import packs, storage_classes
+from master.state import packs, storage_classes, unreadable_packs
 from master.state.chunkmap import find_chunk
 from master.state.packs import Pack
 from master.tables import SETTINGS, Tables
@@ -77,6 +77,11 @@ class Bodies:
             self.lost_classes[pack.storage_class] = why
         if pack.body.bucket and not self._readers(0, (pack.body.bucket,)):
             self.lost[pack.number] = f"is in bucket {pack.body.bucket}: no chunkserver can use that"
+        check = readable(
+            lambda tables, _: unreadable_packs.find(tables, pack.body), self._tables, 0
+        )
+        if check is not None and not deep:  # a deep check finds out which chunks are concerned
+            self.lost.setdefault(pack.number, f"cannot be read: {check.problem}")
         self._check_zones(pack.body)
         if self._bad[pack.number] >= max(1, pack.body.m):
             await self._judge(pack.body)

@@ -108,6 +108,7 @@ class Repair:
         self._wake = trio.Event()
         # Pieces of coded packs are left to `master.packs.rebuilding`, which sets these.
         self.move_piece: Callable[[int, int], bool] = lambda _handle, _target: False
+        self.cancel_piece_moves: Callable[[int], None] = lambda _server: None
         self.pieces = Counter[WorkKind]()
         self.stranded_pieces = 0
         resync.on_changed = self.look_at
@@ -144,6 +145,7 @@ class Repair:
     def cancel_moves(self, server: int) -> None:
         """Cancel the moves off that server, whose disks are no longer drained."""
         self._leaving.cancel_moves(server)
+        self.cancel_piece_moves(server)
 
     def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
         """Whether a server without a replica of the chunk could replace these.

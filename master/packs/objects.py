@@ -29,6 +29,7 @@ class ObjectDeletions:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
         self._jobs = jobs
         self._seen: dict[str, dict[int, float]] = {}  # by bucket and body: since when
+        self.problems: dict[str, str] = {}  # by bucket: why its last deletion has failed
 
     async def run(self) -> None:
         """Look at each bucket in turn, until cancelled."""
@@ -37,12 +38,15 @@ class ObjectDeletions:
             await self._env.clock.sleep(
                 max(limits.reap_interval_s, limits.deletion_grace_s / LOOK_TIMES)
             )
+            problems = {}
             while bucket := packs.next_bucket(self._tables, bucket):
                 try:
                     await self._delete_due(bucket)
                 except Failure as error:
                     text = "%s: deletions in bucket %s wait: %s"
                     log.info(text, self._env.name, bucket, error.message)
+                    problems[bucket] = error.message
+            self.problems = problems
 
     async def _delete_due(self, bucket: str) -> None:
         jobs, now, before = self._jobs, self._env.clock.monotonic(), self._seen.get(bucket, {})

@@ -75,6 +75,7 @@ class Packer:
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
         self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
+        self._given_up: set[int] = set()  # classes with a chunk that is left to the next walk
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
         self._unpacking = jobs.queue.owner(self._turn_to_unpack)
         self._similar = Similar(shared.tables, jobs, self._is_alone)
@@ -115,13 +116,13 @@ class Packer:
         return lacking
 
     async def _find(self) -> None:
-        rules, to_unpack = Rules(self._shared), set[int]()
+        rules = Rules(self._shared)
+        wanted: set[tuple[int, Goal | None]] = set()  # with the number of a class
 
         async def visit(value: bytes) -> None:
             chunk = Chunk.decode(value)
             goal = self._consider(rules, chunk, is_asked=chunk.handle < self.asked_below())
-            if goal is Goal.UNPACK:
-                to_unpack.add(chunk.storage_class)
+            wanted.add((chunk.storage_class, goal))
             while goal and self._is_full(goal, chunk.storage_class):
                 self._queue_jobs()
                 await self._env.clock.sleep(WAIT_S)
@@ -131,8 +132,10 @@ class Packer:
             await walk(self._env, partial(chunks_after, self._tables), visit)
             self._queue_jobs()
         for number in rules.classes:
-            if number not in to_unpack:  # a chunk that has failed is gone, or stays packed
-                self._jobs.succeeded(number, Goal.UNPACK.name)
+            for goal in Goal:  # a chunk that has failed may be gone, or stay as it is
+                if (number, goal) not in wanted and not self._due.get(number):
+                    self._jobs.succeeded(number, goal.name)
+                    self._given_up.discard(number)
 
     def _consider(self, rules: Rules, chunk: Chunk, *, is_asked: bool) -> Goal | None:
         goal = rules.goal(chunk, is_asked=is_asked)
@@ -212,7 +215,7 @@ class Packer:
         """Plan the next turn of a class's first job. `_queue_jobs` adds the others."""
         due = self._due.get(key[0], {})
         times = [one.at for one in due.values() if not one.is_running]
-        if not due:
+        if not due and key[0] not in self._given_up:
             self._jobs.succeeded(key[0], Goal.PACK.name)
         if times and not key[1]:
             self._packing.schedule(WorkKind.PACKING, key, min(times) - self._now())
@@ -303,6 +306,7 @@ class Packer:
         due.at = self._now() + self._jobs.queue.backoff_s(WorkKind.PACKING, due.failures)
         if due.failures >= GIVEN_UP_AFTER:
             del self._due[number][why.handle]
+            self._given_up.add(number)
         if why.code == Code.STALE_VERSION:
             self._resync.suspect(why.handle, version)
 

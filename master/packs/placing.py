@@ -13,6 +13,8 @@ import errno
 from collections import Counter
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from dfs.admin.formatting import counted
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
@@ -23,8 +25,9 @@ from master.chunks import placement
 from master.chunks.servers import STALLED_S, UNGROUPED_MAX, Chunkservers, LiveServer, by_machine
 from master.packs import layouts
 from master.packs.layouts import Form
+from master.packs.readability import Storages, has_key
 from master.shared import Shared
-from master.state import packs, queries
+from master.state import packs, queries, unreadable_packs
 
 FILE_BYTES = 128 << 10  # that a server needs for a body besides its bytes
 
@@ -48,7 +51,7 @@ class Placing:
     def is_whole(self, number: int) -> bool:
         """Whether the pack exists, with all its copies or pieces in order and on live servers."""
         pack, known = packs.find(self._tables, number), self._chunkservers
-        if pack is None:
+        if pack is None or unreadable_packs.find(self._tables, pack.body):
             return False
         if pack.body.bucket:
             return any(not live.bucket_problem(pack.body.bucket) for live in self.ready())
@@ -147,10 +150,12 @@ class Placing:
 
     def lacking_key(self, one: StorageClass) -> list[int]:
         """Return the live servers that do not have the class's key."""
-        if not one.key:
-            return []
-        keys = ((live.id, [digest for _, digest in live.storage.keys]) for live in self.ready())
-        return [server for server, digests in keys if one.key_digest not in digests]
+        return [live.id for live in self.ready() if not has_key(live.storage, one)]
+
+    def storages(self) -> Storages:
+        """Return the keys and buckets of the live servers."""
+        alive = self._chunkservers.alive()
+        return {live.id: replace(live.storage, failed_packs=()) for live in alive if live.setup}
 
     def workers(self, buckets: Collection[str], load: Counter[int]) -> list[int]:
         """Return the servers that can use these buckets, the least busy first. Raises Failure."""

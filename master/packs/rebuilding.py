@@ -32,6 +32,8 @@ from master.state.pack_commands import PlanReplicas, ReplacePiece
 
 log = logging.getLogger(__name__)
 
+REBUILD = "rebuild"  # a kind of job
+
 
 class Piece(NamedTuple):
     """A piece's server, if that is registered, and what is wrong with it there."""
@@ -118,6 +120,13 @@ class Rebuilding:
         self.work.add(kind, pack.number)
         return True
 
+    def cancel_moves(self, server: int) -> None:
+        """Let the pieces stay that were to leave that server."""
+        for handle, (target, _) in list(self._moves.items()):
+            piece = queries.readable_chunk(self._tables, handle)
+            if piece is None or (not target and server in piece.servers):
+                del self._moves[handle]
+
     def _move_of(self, handle: int) -> int | None:
         target, until = self._moves.get(handle, (None, 0.0))
         return target if self._env.clock.monotonic() < until else None
@@ -193,10 +202,13 @@ class Rebuilding:
                 level = logging.WARNING if failure.code is Code.CORRUPT else logging.INFO
                 text = "%s: piece %d of pack %x is not rebuilt: %s"
                 log.log(level, text, self._env.name, piece, pack.number, failure.message)
+                why = f"pack {pack.number:x} is not rebuilt: {failure.message}"
+                jobs.failed(pack.storage_class, REBUILD, why)
                 self.work.back_off(pack.number, avoid=target)
                 return
         text = "%s: piece %d of pack %x rebuilt on chunkserver %d (%s)"
         log.info(text, self._env.name, piece, pack.number, target, kind.label)
+        jobs.succeeded(pack.storage_class, REBUILD)
         self._notes.drop_chunk(old)
         self._moves.pop(old, None)
         self._meter.rebuilt_pieces += 1

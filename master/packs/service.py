@@ -35,18 +35,19 @@ from dfs.upgrade.levels import AT_REST
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.packs import census
+from master.packs import census, readability
 from master.packs.classes import ClassDefinitions
 from master.packs.following import follow
 from master.packs.jobs import LASTING_FAILURES, Jobs
 from master.packs.objects import ObjectDeletions
 from master.packs.packer import Packer
 from master.packs.placing import Placing
+from master.packs.read_checks import ReadChecks
 from master.packs.search import PackSearch
 from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
 from master.packs.walks import Repeated
 from master.shared import Shared
-from master.state import queries, snapshots, storage_classes
+from master.state import packs, queries, snapshots, storage_classes
 from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.recovery import recovering
@@ -69,8 +70,11 @@ class PackService:
         self.search = PackSearch(shared, chunkservers, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
         self._census = Repeated(shared.env, self._take_census, self._census_interval_s)
+        self._deletions = ObjectDeletions(shared, self.jobs)
+        self._checks = ReadChecks(shared, self.jobs, self._buckets, self.upkeep.surveys.wake)
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
+        repair.cancel_piece_moves = self.upkeep.rebuilding.cancel_moves
         self.on_defined: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
@@ -91,7 +95,27 @@ class PackService:
             nursery.start_soon(self.upkeep.watch)
             nursery.start_soon(self._census.run)
             nursery.start_soon(self.search.run)
-            nursery.start_soon(ObjectDeletions(self._shared, self.jobs).run)
+            nursery.start_soon(self._deletions.run)
+            nursery.start_soon(self._checks.run)
+            nursery.start_soon(self._watch_storages)
+
+    async def _watch_storages(self) -> None:
+        """When keys or buckets change, find out whether classes need them, and list the buckets."""
+        before = None
+        while True:
+            await self._shared.env.clock.sleep(self._shared.limits.repair_interval_s)
+            storages = self.placing.storages()
+            now = [one for one in storages.values() if one.keys or one.buckets], self._buckets()
+            if before is not None and now != before:
+                self._census.wake()
+                self._checks.listings.wake()
+            before = now
+
+    def _buckets(self) -> list[str]:
+        """Return the buckets that have packs."""
+        last = self.upkeep.surveys.last
+        tallies = last.classes.values() if last else ()
+        return sorted({bucket for tally in tallies for bucket in tally.readability.buckets})
 
     def wake(self) -> None:
         """Look for work soon: chunks were frozen, classes have changed, or a server is back."""
@@ -215,7 +239,7 @@ class PackService:
             self.upkeep.ask_to_compact(one.number, below)
         await self.upkeep.surveys.fresh()
         found = [self._packs_of(one) for one in filter(None, classes)]
-        if any(packs.below < below for packs in found):
+        if any(tally.below < below for tally in found):
             return Remaining(1, 0, below)
         problem = next(filter(None, (self.jobs.problem(n, REWRITE) for n in message.numbers)), "")
         return Remaining(
@@ -234,27 +258,40 @@ class PackService:
             classes = storage_classes.by_number(self._tables).values()
         except Failure:  # a record is damaged, which fsck reports
             return PackStatus()
-        problems = tuple(problem for one in classes for problem in self._problems(one))
+        storages = self.placing.storages()
+        problems = [problem for one in classes for problem in self._problems(one, storages)]
+        problems += self._bucket_problems(list(classes), problems)
         last = self.upkeep.surveys.last
         counts = (last.lacking, last.endangered, last.unreadable) if last else (0, 0, 0)
-        return PackStatus(*counts, problems)
+        is_counting = last is None and next(packs.after(self._tables), None) is not None
+        return PackStatus(*counts, tuple(problems), is_counting)
 
-    def _problems(self, one: StorageClass) -> Iterator[ClassProblem]:
-        ready, has_packs = self.placing.ready(), bool(self._packs_of(one).packs)
-        lacking = self.placing.lacking_key(one)
-        if lacking:
-            text = f"the key {one.key} is missing on chunkserver {_listed(lacking)}"
-            if any(one.key in dict(live.storage.keys) for live in ready if live.id in lacking):
-                text += f" ({one.key}.key there is another key than the class was made with)"
-            yield ClassProblem(one.name, "key", text, has_packs and len(lacking) == len(ready))
-        failing = {s.id: why for s in ready if one.bucket and (why := s.bucket_problem(one.bucket))}
-        if failing:
-            text = f"chunkserver {_listed(list(failing))}: {next(iter(failing.values()))}"
-            yield ClassProblem(one.name, "bucket", text, has_packs and len(failing) == len(ready))
+    def _problems(self, one: StorageClass, storages: readability.Storages) -> list[ClassProblem]:
+        """A class without data needs neither its key nor its bucket."""
+        tally = self._packs_of(one)
+        has_packs = tally.packs > 0
+        counted = self._census.last
+        is_waiting = counted is not None and counted.waiting[one.number] > 0
+        found = list(readability.losses(one, tally.readability))
+        if has_packs or is_waiting or self.jobs.problem(one.number):
+            found += readability.obstacles(one, tally.readability, storages, has_packs=has_packs)
         why = self.jobs.problem(one.number, least=LASTING_FAILURES)
-        if why and not (lacking or failing):
-            yield ClassProblem(one.name, "jobs", why)
+        if why and not found:
+            found.append(ClassProblem(one.name, "jobs", why))
+        return found
 
-
-def _listed(servers: list[int]) -> str:
-    return ", ".join(map(str, servers[:8])) + " and others" * (len(servers) > 8)
+    def _bucket_problems(
+        self, classes: list[StorageClass], known: list[ClassProblem]
+    ) -> list[ClassProblem]:
+        """Return what fails in buckets, for the classes whose bucket is not `known` to fail."""
+        failing = [problem.name for problem in known if problem.kind == "bucket"]
+        found = []
+        for effect, problems in (
+            ("dead data cannot be deleted", self._deletions.problems),
+            ("its objects cannot be listed", self._checks.listings.last or {}),
+        ):
+            for bucket, why in problems.items():
+                name = next((one.name for one in classes if one.bucket == bucket), "")
+                if name not in failing:
+                    found.append(ClassProblem(name, "bucket", f"{effect}: {why}"))
+        return found

@@ -23,9 +23,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 
-import trio
 from msgspec.structs import replace
 
 from dfs.chunk import item_sets
@@ -40,10 +38,11 @@ from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.packs.jobs import Jobs
 from master.packs.layouts import Form
-from master.packs.rebuilding import Rebuilding, judge
-from master.packs.walks import PAGE, Repeated, interval_s, walk
+from master.packs.readability import Readability, Storages
+from master.packs.rebuilding import REBUILD, Rebuilding, judge
+from master.packs.walks import PAGE, Repeated, interval_s, used_items, walk
 from master.shared import Shared
-from master.state import leftovers, packs, queries, storage_classes
+from master.state import chunkmap, leftovers, packs, queries, storage_classes, unreadable_packs
 from master.state.pack_commands import CountDead, ReplaceBody
 from master.state.packs import NS, Pack
 
@@ -68,6 +67,8 @@ class ClassPacks:
     left_bytes: int = 0
     is_due: bool = False  # whether any has to be rewritten
     worst: list[tuple[float, int, int]] = field(default_factory=list)  # share, dead bytes, pack
+    readability: Readability = field(default_factory=Readability)
+    needs_pieces: bool = False  # whether any has a piece to rebuild
 
 
 @dataclass(slots=True)
@@ -86,6 +87,9 @@ class Survey:
     freeable_bytes: int = 0  # of the disks, by compaction when space is short
     counts: list[tuple[int, int, int]] = field(default_factory=list)  # for `CountDead`
     forms: dict[tuple[int, bool], Form] = field(default_factory=dict)  # by class, and if small
+    storages: Storages = field(default_factory=dict)
+    incomplete: set[int] = field(default_factory=set)  # packs that lack items which are in use
+    is_early: bool = False  # servers were still registering with a new leader
 
 
 class Upkeep:
@@ -146,6 +150,11 @@ class Upkeep:
             else:
                 self.rebuilding.work.add(WorkKind.UNDER_REPLICATED, piece.inode)
                 missing.packs = missing.packs if missing.packs.lacking else Lacks(1, 0, 0)
+        last = self.surveys.last
+        if last is None or last.is_early or last.stranded or last.incomplete:
+            return True
+        if last.storages != self._jobs.placing.storages():
+            return True
         views = self._repair.views().values()
         return bool(noted) or any(v.draining or not v.alive for v in views) or self.lacks_space()
 
@@ -162,12 +171,16 @@ class Upkeep:
         rules = storage_classes.by_number(self._tables)
         classes = {number: ClassPacks(self._asked_below(number)) for number in rules}
         survey = Survey(rules, self._repair.views(), is_short, classes)
+        survey.storages = self._jobs.placing.storages()
+        survey.is_early = self._chunkservers.gathering()
         await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
         await self._commit_counts(survey)
         for number, tally in classes.items():
             self._queue_worst(tally)
             if not tally.is_due:
                 self._jobs.succeeded(number, REWRITE)
+            if not tally.needs_pieces:
+                self._jobs.succeeded(number, REBUILD)
         counts = survey.lacking, survey.endangered, survey.unreadable
         self._chunkservers.missing_replicas.packs = Lacks(*counts)
         self._repair.pieces, self._repair.stranded_pieces = survey.repairs, survey.stranded
@@ -190,6 +203,7 @@ class Upkeep:
         tally.packed_bytes += body.length_bytes
         tally.stored_bytes += stored
         tally.dead_bytes += int(stored * share)
+        self._judge_reading(survey, pack, tally.readability)
         is_stranded = bool(body.m) and self._judge(survey, pack)
         is_asked = body.number < tally.below
         form = self._form(survey, one, body.length_bytes) if one.k or is_asked else None
@@ -206,6 +220,18 @@ class Upkeep:
             heapq.heappush(tally.worst, (share, int(stored * share), pack.number))
             if len(tally.worst) > WORST:
                 heapq.heappop(tally.worst)
+
+    def _judge_reading(self, survey: Survey, pack: Pack, found: Readability) -> None:
+        one = survey.rules[pack.storage_class]
+        readers = chunkmap.readers_of(self._tables, pack) if one.key else ()
+        live = [survey.storages[server] for server in readers if server in survey.storages]
+        found.add(one, pack.body.bucket, live)
+        if check := unreadable_packs.find(self._tables, pack.body):
+            found.add_lost(check.problem)
+        elif pack.number in survey.incomplete:
+            found.add_lost(f"pack {pack.number:x} lacks data that was erased after the loaded dump")
+        elif pack.body.bucket and not live and not survey.is_early:
+            found.add_lost(f"no chunkserver that serves pack {pack.number:x} is up")
 
     def _form(self, survey: Survey, one: StorageClass, length_bytes: int) -> Form:
         key = one.number, length_bytes < self._limits.coded_pack_bytes
@@ -224,6 +250,7 @@ class Upkeep:
             return False
         kind = verdict.work[0][0]
         survey.repairs[kind] += 1
+        survey.classes[pack.storage_class].needs_pieces = True
         if self._jobs.queue.is_full(kind):
             return False
         if step := self.rebuilding.next_step(pack, pieces, verdict, survey.fleet):
@@ -255,10 +282,21 @@ class Upkeep:
         self._work.add(WorkKind.REWRITING, (body.pack, body.number))
 
     async def _counted(self, survey: Survey, pack: Pack) -> Pack:
-        """Return the pack with its dead items counted. The count is committed soon."""
+        """Return the pack with its dead items counted. The count is committed soon.
+
+        This also finds items that are in use and missing, which only a recovery brings about. The
+        state does not record that, so each leader compares all packs once.
+        """
+        last = self.surveys.last
+        if pack.is_counted and last is not None and pack.number not in last.incomplete:
+            return pack
+        present = item_sets.decode(pack.items)
+        used = await used_items(self._tables, pack.number)
+        if used & ~present:
+            survey.incomplete.add(pack.number)
         if pack.is_counted:
             return pack
-        dead = (item_sets.decode(pack.items) & ~await self._used(pack.number)).bit_count()
+        dead = (present & ~used).bit_count()
         survey.counts.append((pack.number, pack.changes, dead))
         if len(survey.counts) >= PAGE:
             await self._commit_counts(survey)
@@ -268,16 +306,6 @@ class Upkeep:
         counts, survey.counts = tuple(survey.counts), []
         if counts and self._jobs.queue.may_work():
             await self._jobs.propose(CountDead(counts))
-
-    async def _used(self, number: int) -> int:
-        """Return the items of a pack that chunks use. It is exact if `changes` stays the same."""
-        used, after = 0, 0
-        while page := list(islice(packs.users(self._tables, number, after), PAGE)):
-            after = page[-1][0]
-            for _, items in page:
-                used |= items
-            await trio.lowlevel.checkpoint()
-        return used
 
     # -- rewriting
 
@@ -296,7 +324,7 @@ class Upkeep:
         jobs, old = self._jobs, self._jobs.placing.place_of(pack.body)
         present = kept = item_sets.decode(pack.items)  # after a recovery, uses may name others
         if pack.number >= leftovers.held_below(self._tables):
-            kept &= await self._used(pack.number)
+            kept &= await used_items(self._tables, pack.number)
         if not kept:
             return
         with jobs.noting(one.number, REWRITE), jobs.begin(one) as job:
@@ -307,7 +335,7 @@ class Upkeep:
             now = packs.find(self._tables, pack.number)
             if now is None:
                 return
-            if await self._used(pack.number) & present & ~kept:
+            if await used_items(self._tables, pack.number) & present & ~kept:
                 raise Failure(Code.STALE_VERSION, f"pack {pack.number:x} got new uses meanwhile")
             await jobs.commit(
                 job, ReplaceBody(NewBody(new.place, order.items), pack.body.number, now.changes)

@@ -18,6 +18,8 @@ import trio
 from dfs.errors import Failure
 from dfs.runtime import Env
 from master.shared import Shared
+from master.state import packs
+from master.tables import Tables
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +55,17 @@ async def walk(
                 await env.clock.sleep(SLICE_S)
                 began = env.clock.monotonic()
         await env.clock.sleep(env.clock.monotonic() - began)
+
+
+async def used_items(tables: Tables, pack: int) -> int:
+    """Return the items of a pack that chunks use. It is exact if `changes` stays the same."""
+    used, after = 0, 0
+    while page := list(islice(packs.users(tables, pack, after), PAGE)):
+        after = page[-1][0]
+        for _, items in page:
+            used |= items
+        await trio.lowlevel.checkpoint()
+    return used
 
 
 class Repeated(Generic[T]):

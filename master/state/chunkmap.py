@@ -120,8 +120,13 @@ def _readers(tables: Readable, number: int) -> tuple[int, ...]:
     pack = packs.find(tables, number)
     if pack is None:
         raise refusal(errno.EIO, f"pack {number:x} is not in the chunk map")
+    return readers_of(tables, pack)
+
+
+def readers_of(tables: Readable, pack: packs.Pack) -> tuple[int, ...]:
+    """Return the servers that have the pack, or some of all if it is in a bucket."""
     if not pack.body.bucket:
         return tuple(dict.fromkeys(chain(*packs.servers_of(tables, pack.body))))
     everybody = [key_number(at) for at, _ in tables.scan(names.SERVERS)]
-    first = number % max(1, len(everybody))
+    first = pack.number % max(1, len(everybody))
     return tuple((everybody[first:] + everybody[:first])[:READERS_MAX])

@@ -56,6 +56,7 @@ from master.state import (
     snapshots,
     storage_classes,
     trash,
+    unreadable_packs,
 )
 from master.state.commands import (
     AdjustCounts,
@@ -244,6 +245,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.BeginUnpacking: packing.begin_unpacking,
     pack_commands.CommitUnpacked: packing.commit_unpacked,
     pack_commands.FollowClasses: inode_classes.follow_classes,
+    pack_commands.NoteReadCheck: unreadable_packs.note_read_check,
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
     pack_commands.PassOnIdle: idleness.pass_on,

@@ -179,3 +179,15 @@ class FollowClasses(Message, tag=602):
     """The chunks at these inodes and indexes take their file's class if they may. Answers Done."""
 
     extents: tuple[tuple[int, int], ...]
+
+
+class NoteReadCheck(Message, tag=587):
+    """The result of reading a body of a pack (`ItemsChecked`). Answers Done. From level 9 on.
+
+    Without a `problem`, the pack's record is removed.
+    """
+
+    pack: int
+    body: int = 0
+    problem: str = ""
+    item: int = 0

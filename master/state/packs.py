@@ -12,6 +12,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "pack h", u32 class, hook, # 2^63 - chunk     nothing; the newest chunk comes first
     "pack x", bucket, NUL, # body         i64 time in ns since when that body is to be deleted
     "pack f", "pack s"                    see `master.state.leftovers`
+    "pack l"                              see `master.state.unreadable_packs`
     "pack c"                              see `master.state.storage_classes`
 """
 
