@@ -34,7 +34,7 @@ def remote_of(node: messages.Node, problem: str = "") -> Remote:
     problem = problem or _NOT_SYNCED.get(node.kind, "")
     problem = problem or ("" if node.is_readable else "you may not read it")
     facts = node.id, node.version, node.size_bytes, node.mtime_ns, node.permissions
-    return Remote(node.id if node.kind == "folder" else 0, *facts, problem)
+    return Remote(node.id if node.kind == "folder" else 0, *facts, problem, node.has_usual_acl)
 
 
 def nonsense(what: object) -> Failure:

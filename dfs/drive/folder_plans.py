@@ -28,7 +28,7 @@ from dfs.drive.nodes import (
 from dfs.drive.state import MADE, State
 from dfs.drive.steps import At, KeepBoth, MakeFolder, MoveFolder, RemoveFolder, SetPair, Step, Wait
 
-ASIDE = b".dfs-moving-%d-%d"  # the name of a folder that had to make way before it could move
+ASIDE = b".dfs-moving-%d-%d"  # the name of what had to make way before it could move
 
 
 class Presence(enum.Enum):
@@ -90,6 +90,11 @@ class FolderPlans:
             return Presence.RETURNING
         is_replaced = node is not None and node.key and node.key not in self._state.paired[side]
         return Presence.REPLACED if is_replaced else GONE
+
+    def is_known(self, at: At, side: int) -> bool:
+        """Whether the tree of that side can be believed there."""
+        is_settled = self.presence(at.pair, side) in (HERE, GONE, Presence.EXCLUDED)
+        return is_settled and at.on(side) not in self._trees[side].unsure
 
     def _was_moved_out(self, key: int) -> bool:
         """Whether the user has moved a folder, or one above it, that is excluded at the cluster."""
@@ -185,6 +190,8 @@ class FolderPlans:
         if side is None:
             permissions = self._trees[REMOTE].folders[pair.keys[REMOTE]].permissions
             now = replace(pair, home=self._spot(key, LOCAL), permissions=permissions, moving=None)
+            local = self._trees[LOCAL].folders[pair.keys[LOCAL]]
+            now = replace(now, identity=local.identity)
             return [] if now == pair else [SetPair(self._own(key, LOCAL), key, now)]
         at, target = self._own(key, side), self._spot(key, 1 - side)
         if side == REMOTE and pair.keys[REMOTE] in self._unmovable:  # it is uploaded anew
@@ -287,6 +294,10 @@ class FolderPlans:
             return [Wait(at)]
         synced = None if local.key else self._state.synced(at.spot)
         return [KeepBoth(at, local, synced.remote.permissions if synced else None)]
+
+    def will_leave(self, side: int, at: At, node: Local | Remote) -> bool:
+        """Whether something frees its name without a conflict."""
+        return self._leaving(side, at, node) is not None
 
     def _leaving(self, side: int, at: At, node: Local | Remote) -> list[int] | None:
         """None if a node stays. Else return the folders, it or in it, that cannot move yet."""

@@ -11,7 +11,7 @@ import errno
 import hashlib
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from functools import partial
+from functools import partial, reduce
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from dfs.drive.executable_bit import after_chmod, as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
 from dfs.drive.names import conflict_name, folded
-from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Synced
+from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Synced, stricter
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Name, Stat
@@ -28,7 +28,7 @@ from dfs.drive.state import State
 from dfs.drive.steps import At, Step
 from dfs.drive.transfers import Staged, Transfers, with_bit
 from dfs.drive.trash import Trash, Trashed
-from dfs.sync.messages import SMALL_BYTES
+from dfs.sync.messages import SMALL_BYTES, Permissions
 
 NOTED_MAX = 4  # versions of one name
 COPIES_MAX = 1000  # conflict copies of one name on one day
@@ -40,7 +40,11 @@ def agree(state: State, at: At, synced: Synced | None, data: bytes | None = None
     if synced is None:
         old, now = state.synced(at.spot), state.local.get(at.local)
         permissions = old.remote.permissions if old and now and not now.key else None
+        if permissions and (noted := state.note(at.local).permissions):
+            permissions = stricter(permissions, noted)
         state.set_note(at.local, Note(permissions=permissions))
+        if old is not None:
+            state.set_departed(old.local.identity, old.remote.permissions)
     else:
         state.set_note(at.local)
     state.set_synced(at.spot, synced)
@@ -238,7 +242,7 @@ class LocalSteps:
                     self._note_fetched(at.local, step.local.sum, after_chmod(step.synced, bit))
                 return partial(self._touch, step)
             case steps.KeepBoth():
-                note = Note(permissions=step.permissions)
+                note = Note(permissions=self._of_copy(at, step.permissions))
                 state.set_note(self._free_place(at.local, is_folder=bool(step.local.key)), note)
                 return partial(self._keep_both, step, note)
             case steps.MoveFolder():
@@ -316,6 +320,13 @@ class LocalSteps:
         self._state.forget_pair(step.key)
 
     # -- conflict copies
+
+    def _of_copy(self, at: At, permissions: Permissions | None) -> Permissions | None:
+        """Return these permissions, less what the local file's own did not allow (D11)."""
+        synced, local = self._state.synced(at.spot), self._state.local.get(at.local)
+        last = synced.remote.permissions if synced and local and not local.key else None
+        known = [one for one in (permissions, last, self._state.permissions(at.local)) if one]
+        return reduce(stricter, known) if known else None
 
     def _keep_both(self, step: steps.KeepBoth, note: Note) -> None:
         at, state = step.at, self._state

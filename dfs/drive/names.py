@@ -26,6 +26,11 @@ _BY_DEFAULT = re.compile(
     rb"|.*\.(?:crdownload|part)|\.DS_Store|Thumbs\.db|desktop\.ini",
     re.DOTALL,
 )
+CONFLICT_MARK = b" (conflict, "
+_CONFLICT = re.compile(rb" \(conflict, [^,/]*, \d{4}-\d\d-\d\d(?:, \d+)?\)")
+# What programs call a file that they are about to rename over another, or the old version.
+_TEMPORARY = re.compile(rb".*\.te?mp(?:[._-]?\w+)?|\.?te?mp(?:[._-].*|\w{6,8})?|sed\w{6}", re.I)
+_SCRATCH_ENDING = re.compile(rb"~|\.(?:bak|backup|orig|new|lock|partial|sb-.+)|___jb_\w+", re.I)
 
 
 class Rules:
@@ -88,3 +93,25 @@ def conflict_name(name: bytes, device: str, now_ns: int, number: int, *, is_fold
     if len(stem + ending) > NAME_MAX_BYTES:
         stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
     return stem + ending
+
+
+def is_conflict_copy(name: bytes) -> bool:
+    return _CONFLICT.search(name) is not None
+
+
+def is_conflict_copy_of(name: bytes, original: bytes) -> bool:
+    """The original may be a conflict copy itself."""
+    return any(
+        name[: one.start()] + name[one.end() :] == original for one in _CONFLICT.finditer(name)
+    )
+
+
+def is_scratch_name_of(name: bytes, original: bytes) -> bool:
+    """Whether the old or the new version of a file has such a name while the file is saved."""
+    if name == original:
+        return False
+    if _TEMPORARY.fullmatch(name) or name.startswith(b"." + original + b"."):
+        return True
+    stems = original, os.path.splitext(original)[0]
+    endings = (name.removeprefix(stem) for stem in stems if name.startswith(stem))
+    return any(map(_SCRATCH_ENDING.fullmatch, endings)) or is_conflict_copy_of(name, original)

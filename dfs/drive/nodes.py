@@ -45,12 +45,24 @@ class Local(Record, frozen=True):
     sum: bytes = b""
     is_racy: bool = False
     problem: str = ""
+    birth: int = 0
 
     @classmethod
     def of(cls, found: Stat, sum: bytes = b"", *, is_racy: bool = False) -> Local:
         """Return the node of a file."""
         times, is_executable = (found.mtime_ns, found.ctime_ns), bool(found.mode & stat.S_IXUSR)
-        return cls(0, found.inode, found.size_bytes, *times, is_executable, sum, is_racy)
+        return cls(
+            0, found.inode, found.size_bytes, *times, is_executable, sum, is_racy, birth=found.birth
+        )
+
+    @property
+    def identity(self) -> tuple[int, int]:
+        return self.inode, self.birth
+
+    def may_be(self, other: Local | Stat) -> bool:
+        """Whether neither the inode nor the birth time says that it is another file (D8)."""
+        is_reused = self.birth and other.birth and self.birth != other.birth
+        return self.inode == other.inode and not is_reused
 
     def is_as(self, found: Stat | None) -> bool:
         """Whether that is the file's stat, unchanged."""
@@ -68,6 +80,7 @@ class Remote(Record, frozen=True):
     mtime_ns: int = 0
     permissions: Permissions = (0o644, 0)
     problem: str = ""
+    has_usual_acl: bool = False
 
     @property
     def version(self) -> tuple[int, int]:
@@ -94,12 +107,14 @@ class Pair(Record, frozen=True):
     """A synced folder: its keys on both sides, and where both last were.
 
     `moving`: the side on which the client has begun to move it, and where to (D4).
+    `identity`: inode and birth time of the local folder.
     """
 
     keys: tuple[int, int]
     home: Spot
     permissions: Permissions | None = None
     moving: tuple[int, Spot] | None = None
+    identity: tuple[int, int] = (0, 0)
 
 
 class Note(Record, frozen=True):
@@ -113,3 +128,12 @@ class Note(Record, frozen=True):
     sent: tuple[Local, ...] = ()
     fetched: tuple[tuple[bytes, Synced], ...] = ()
     permissions: Permissions | None = None
+
+
+def stricter(one: Permissions, other: Permissions) -> Permissions:
+    """Return permissions that give group and others no more than either does."""
+    mode = one[0] & (other[0] | 0o700)
+    if one[1] != other[1]:  # each group's members are mere others to the second file
+        everybody = mode & mode >> 3 & 0o007
+        mode = mode & 0o700 | everybody << 3 | everybody
+    return mode, one[1]

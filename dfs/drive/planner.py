@@ -1,9 +1,8 @@
 """Decides what has to be done, from the dirty spots of the three trees. Pure.
 
 The steps of one plan are independent: any of them may be carried out or fail, in any order. What
-depends on another step waits for a later plan. Files are known by their names first: a file has
-moved only if its old name is free and its new one was not synced (D8), or if the client itself
-has moved it (D4).
+depends on another step waits for a later plan. `dfs.drive.file_moves` decides about renamed files,
+and `dfs.drive.folder_plans` about folders.
 
     one side has changed a file              the other side gets it
     both have, to the same bytes             nothing travels
@@ -16,13 +15,15 @@ has moved it (D4).
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Mapping
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
 from dfs.drive import steps
 from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
-from dfs.drive.folder_plans import GONE, HERE, FolderPlans, Presence, is_unchanged
+from dfs.drive.file_moves import FileMoves, Seen, file_or_none
+from dfs.drive.folder_plans import HERE, FolderPlans, Presence, is_unchanged
+from dfs.drive.inheritance import inherited
 from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
 from dfs.drive.state import State
@@ -42,18 +43,6 @@ class Plan(NamedTuple):
     clean_pairs: list[int]
 
 
-class _Seen(NamedTuple):
-    """One dirty spot."""
-
-    at: At
-    local: Local | None
-    remote: Remote | None
-    synced: Synced | None
-
-    def on(self, side: int) -> Node | None:
-        return self.remote if side else self.local
-
-
 def plan(state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]) -> Plan:
     """`sums` has those of remote versions, and `unmovable` the ids that cannot be moved."""
     return _Planner(state, sums, unmovable).plan()
@@ -65,17 +54,24 @@ class _Planner:
     ) -> None:
         self._state, self._trees, self._sums, self._unmovable = state, state.trees, sums, unmovable
         self._folders = FolderPlans(state, unmovable)
-        self._seen = [self._look(spot) for spot in state.dirty()]
-        self._decided: dict[Spot, list[Step]] = {}  # the old and new names of moved files
+        self._seen = [Seen.of(state, self._folders.at(spot)) for spot in state.dirty()]
 
     def plan(self) -> Plan:
-        for seen in (*self._seen, *self._in_detached()):
-            _, local, remote, synced = seen
-            if synced and not (is_unchanged(local, synced) and is_unchanged(remote, synced)):
-                self._find_move(seen, synced)
-        found, spots, pairs = dict[Step, None](), [], []
+        moves = FileMoves(
+            self._state,
+            self._folders,
+            self._seen,
+            self._unmovable,
+            own_work=self._own_work,
+            for_files=self._for_files,
+        )
+        decided = moves.decide()
+        found: dict[Step, None] = dict.fromkeys(inherited(self._state, self._seen, moves))
+        spots, pairs = [], []
         for seen in self._seen:
-            some = self._for_moved(seen) if seen.at.spot in self._decided else self._for_spot(seen)
+            some = decided.get(seen.at.spot) or self._for_spot(seen)
+            if seen.at.spot in decided and not moves.is_leaving(seen.at.spot):
+                some = some + self._for_folder_at_new_name(seen)
             found |= dict.fromkeys(some)
             if not some:
                 spots.append(seen.at.spot)
@@ -86,22 +82,13 @@ class _Planner:
                 pairs.append(key)
         return Plan(list(found), spots, pairs)
 
-    def _look(self, spot: Spot) -> _Seen:
-        at, state = self._folders.at(spot), self._state
-        return _Seen(at, state.local.get(at.local), state.remote.get(at.remote), state.synced(spot))
-
-    def _is_known(self, at: At, side: int) -> bool:
-        """Whether the tree of that side can be believed there."""
-        is_settled = self._folders.presence(at.pair, side) in (HERE, GONE, Presence.EXCLUDED)
-        return is_settled and at.on(side) not in self._trees[side].unsure
-
     # -- one spot
 
-    def _for_spot(self, seen: _Seen) -> list[Step]:
+    def _for_spot(self, seen: Seen) -> list[Step]:
         at, local, remote, synced = seen
         if local is not None and local.problem == IGNORED and remote is None and synced is None:
             return []
-        if not (self._is_known(at, LOCAL) and self._is_known(at, REMOTE)):
+        if not (self._folders.is_known(at, LOCAL) and self._folders.is_known(at, REMOTE)):
             gone = [side for side in SIDES if synced and seen.on(side) is None]
             is_passing = len(gone) == 1 and self._folders.presence(at.pair, gone[0]) is HERE
             return [Wait(at, removes=1 - gone[0] if is_passing else None)]
@@ -112,14 +99,16 @@ class _Planner:
             if any(node and node.problem not in (IGNORED, EXCLUDED) for node in (local, remote)):
                 return [Wait(at, problem)]
             return [] if synced is None else [Agree(at, None)]  # or its removal would count later
-        return self._for_files(at, _file(local), _file(remote), synced) + self._for_folders(seen)
+        return self._for_files(
+            at, file_or_none(local), file_or_none(remote), synced
+        ) + self._for_folders(seen)
 
-    def _for_moved(self, seen: _Seen) -> list[Step]:
+    def _for_folder_at_new_name(self, seen: Seen) -> list[Step]:
         """A move may wait for a new folder that has the very name that the file gets."""
-        is_known = all(self._is_known(seen.at, side) for side in SIDES)
-        return self._decided[seen.at.spot] + (self._for_folders(seen) if is_known else [])
+        is_known = all(self._folders.is_known(seen.at, side) for side in SIDES)
+        return self._for_folders(seen) if is_known else []
 
-    def _for_folders(self, seen: _Seen) -> list[Step]:
+    def _for_folders(self, seen: Seen) -> list[Step]:
         found = list[Step]()
         for side in SIDES:
             node = seen.on(side)
@@ -127,7 +116,7 @@ class _Planner:
                 found += self._folders.for_new(side, seen.at, node.key)
         return found
 
-    def _is_excluded(self, seen: _Seen) -> bool:
+    def _is_excluded(self, seen: Seen) -> bool:
         node = seen.remote or seen.local
         is_inside = self._folders.presence(seen.at.pair, REMOTE) is Presence.EXCLUDED
         return is_inside or (node is not None and node.problem == EXCLUDED)
@@ -140,7 +129,7 @@ class _Planner:
             if seen.local and self._is_excluded(seen)
         )
 
-    def _for_excluded(self, seen: _Seen) -> list[Step]:
+    def _for_excluded(self, seen: Seen) -> list[Step]:
         at, local, _, synced = seen
         if local is None or local.key in self._state.paired[LOCAL] or local.problem == IGNORED:
             return [] if synced is None else [Agree(at, None)]
@@ -213,16 +202,6 @@ class _Planner:
             return [steps.Merge(at, local, remote, synced)]
         return [steps.KeepBoth(at, local, remote.permissions)]
 
-    # -- moved files
-
-    def _in_detached(self) -> Iterator[_Seen]:
-        """Yield the files of folders that have just vanished. Some may have been moved out."""
-        for side, tree in enumerate(self._trees):
-            for folder in (one for key in tree.detached for one in tree.below(key)):
-                key = self._state.paired[side].get(folder, 0)
-                for name, synced in self._state.synced_in(key).items():
-                    yield _Seen(self._folders.at((key, name)), None, None, synced)
-
     @cached_property
     def _moved_away(self) -> set[tuple[int, bytes]]:
         """Inode and sum of the local files that have left a name which the cluster still has."""
@@ -230,134 +209,6 @@ class _Planner:
         files = [seen.synced.local for seen in left if seen.synced is not None]
         files += [sent for seen in left for sent in self._state.note(seen.at.local).sent]
         return {(one.inode, one.sum) for one in files}
-
-    @cached_property
-    def _new_files(self) -> tuple[dict[int, tuple[At, Node]], ...]:
-        """For each side, the files whose names were not synced, by inode."""
-        found = dict[int, tuple[At, Node]](), dict[int, tuple[At, Node]]()
-        for seen in self._seen:
-            for side in SIDES:
-                node = seen.on(side)
-                is_new = node is not None and (node.key or seen.synced is None)
-                if node and is_new and self._folders.presence(seen.at.pair, side) is HERE:
-                    self._index(side, seen.at, node, found[side])
-        return found
-
-    def _index(self, side: int, at: At, top: Node, found: dict[int, tuple[At, Node]]) -> None:
-        waiting = [(at, top)]
-        for at, node in waiting:
-            if node.problem or node.key in self._state.paired[side]:
-                continue
-            if node.key:
-                keys, children = (node.key, node.key), self._trees[side].children(node.key)
-                waiting += [(At(0, keys, name), child) for name, child in children.items()]
-            else:
-                found[node.inode if isinstance(node, Local) else node.id] = at, node
-
-    def _new_name(self, side: int, synced: Synced) -> tuple[At, Node] | None:
-        inode = synced.remote.id if side else synced.local.inode
-        found = self._new_files[side].get(inode)
-        if found is None or found[0].spot in self._decided:
-            return None
-        is_other = isinstance(found[1], Local) and found[1].sum not in (b"", synced.local.sum)
-        return None if is_other else found
-
-    def _find_move(self, seen: _Seen, synced: Synced) -> None:
-        at, new = seen.at, [self._new_name(side, synced) for side in SIDES]
-        own = [one and self._is_own_move(side, one[0], synced) for side, one in enumerate(new)]
-        new = [new[side] if own[side] or seen.on(side) is None else None for side in SIDES]
-        targets = [one[0] for one in new if one is not None]
-        ours = targets[0] if len(set(targets)) == 2 else None  # it has to move on from there
-        if not targets or synced.removing is not None or self._is_in_the_way(seen, ours):
-            return
-        is_summed = not any(one and isinstance(one[1], Local) and not one[1].sum for one in new)
-        places = (at, *targets)
-        is_known = all(one.pair and self._is_known(one, side) for one in places for side in SIDES)
-        aside = self._make_way(ours, synced) if ours and is_summed else []
-        found = aside or [Wait(at)]
-        if is_summed and is_known:
-            before = self._before_move(seen, synced, new)
-            found = before or aside or self._for_move(seen, synced, new)
-        if found:
-            self._decided[at.spot] = found
-        if found and synced.remote.id not in self._unmovable:
-            self._decided |= {one.spot: found for one in targets if one.pair}
-
-    def _is_in_the_way(self, seen: _Seen, moved_to: At | None) -> bool:
-        """Whether a local file might wait for something whose name it takes in another spelling.
-
-        A folder makes way by itself, unless a file in it was edited or has moved there.
-        """
-        tree, names = self._state.local, self._state.in_the_way
-        if not names:
-            return False
-        is_edited = seen.local is not None and not is_unchanged(seen.local, seen.synced)
-        keeping = filter(None, (seen.at if is_edited else None, moved_to))
-        above = (tree.where.get(key) for at in keeping for key in tree.above(at.keys[LOCAL]))
-        return (seen.local is not None and seen.at.local in names) or not names.isdisjoint(above)
-
-    def _make_way(self, at: At, synced: Synced) -> list[Step]:
-        """A file that both sides have moved frees its name if another spelling waits for that."""
-        file = self._state.local.get(at.local)
-        if file and at.local in self._state.in_the_way and at.pair and self._is_known(at, LOCAL):
-            return [steps.KeepBoth(at, file, synced.remote.permissions)]
-        return []
-
-    def _is_own_move(self, side: int, to: At, synced: Synced) -> bool:
-        note = self._state.note(to.local)
-        return synced.local in note.sent if side else (synced.local.sum, synced) in note.fetched
-
-    def _before_move(
-        self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]
-    ) -> list[Step]:
-        """Record first what the client itself has done to a file that seems to have moved (D4).
-
-        Taken for a user's, its own move would undo later ones, or rename the next file with the
-        old name. Its own transfer to the old name would replace the bytes of the moved file.
-        """
-        at, local = seen.at, _file(seen.local)
-        for side, one in enumerate(new):
-            if one and self._is_own_move(side, one[0], synced):
-                return [Agree(at, synced, one[0])]
-        if any(node and node.problem for node in (local, seen.remote)):
-            return []
-        if local and not local.sum and self._state.note(at.local).fetched:
-            return [Wait(at)]
-        return self._own_work(at, local, _file(seen.remote), synced)
-
-    def _for_move(
-        self, seen: _Seen, synced: Synced, new: list[tuple[At, Node] | None]
-    ) -> list[Step]:
-        """Return no steps if it has to be handled as a removal and a new file."""
-        at, (here, there) = seen.at, new
-        if here is not None and there is not None:
-            if here[0] == there[0]:
-                return [Agree(at, synced, here[0])]
-            return self._move(LOCAL, here[0], here[1], there[0], at, synced)
-        side, moved = (REMOTE, here) if here is not None else (LOCAL, there)
-        assert moved is not None
-        node, to = _file(seen.on(side)), moved[0]
-        if side == REMOTE and (node is None or synced.remote.id in self._unmovable):
-            permissions = synced.remote.permissions
-            if self._state.note(to.local).permissions != permissions:
-                return [steps.Inherit(to, permissions)]
-            return [] if node is None else [Wait(at)]  # removed once the upload is done
-        if node is None or node.problem:
-            return []
-        return self._move(side, at, node, to, at, synced)
-
-    def _move(self, side: int, at: At, node: Node, to: At, home: At, synced: Synced) -> list[Step]:
-        is_taken = self._trees[side].get(to.on(side)) is not None
-        presences = [self._folders.presence(one.pair, REMOTE) for one in (home, to)]
-        if is_taken or Presence.EXCLUDED in presences:
-            return []
-        inode = node.inode if isinstance(node, Local) else node.id
-        move = steps.MoveFile(at, side, inode, to, home.spot, synced)
-        return self._folders.obstacles(side, to) or [move]
-
-
-def _file(node: N | None) -> N | None:
-    return None if node is None or node.key else node
 
 
 def _for_attributes(at: At, local: Local, remote: Remote, synced: Synced) -> list[Step]:
@@ -367,6 +218,7 @@ def _for_attributes(at: At, local: Local, remote: Remote, synced: Synced) -> lis
         is_executable = None if now.is_executable == then.is_executable else now.is_executable
         if mtime_ns is not None or is_executable is not None:
             return [steps.Touch(at, side, local, remote, synced, mtime_ns, is_executable)]
-    if (local.inode, remote) != (synced.local.inode, synced.remote) or synced.removing is not None:
+    is_same_file = local.identity == synced.local.identity
+    if not is_same_file or remote != synced.remote or synced.removing is not None:
         return [Agree(at, Synced(local, remote))]
     return []

@@ -3,8 +3,11 @@
 Events are only hints (D9): they say where to look, once the name has been quiet for a moment. A
 file is summed after an event and whenever its stat differs. One that was changed just before is
 summed again later, since a second write may leave its times as they are. A name is gone when two
-listings, `CONFIRM_S` apart, lack it (D5). A folder has moved if its inode and a file in it agree
-(D8); any other folder gets a new key.
+listings, `CONFIRM_S` apart, lack it (D5).
+
+A folder is known by inode and birth time. Without a birth time its inode and a file in it have to
+agree (D8). Any other folder gets a new key. Both names of a renamed file are looked at in one scan,
+even if one is not quiet yet.
 """
 
 from __future__ import annotations
@@ -59,6 +62,8 @@ class Scanner:
         self._attempts: dict[Place, int] = {}  # to sum a file, in vain
         self._unsure: dict[int, list[bytes]] = {}  # by folder, when this scan began
         self._retry_s = math.inf
+        self._hinted_inodes: set[int] = set()  # of the files whose names have events
+        self._suspects_rename = False  # in this scan
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
 
     def hint(self, paths: Iterable[bytes]) -> None:
@@ -72,6 +77,8 @@ class Scanner:
             if node is not None and node.problem == IGNORED:  # a build must not keep it busy
                 self._due.setdefault(place, now + QUIET_MAX_S)
                 continue
+            if node is not None:
+                self._hinted_inodes.add(node.inode)
             self._counted += 1
             for one in (path, b"") if self._counted >= EVENTS_MAX else (path,):
                 self._events[one] = self._events.get(one, (now,))[0], now
@@ -113,17 +120,14 @@ class Scanner:
         failed, self._unsure = set[int](), {}
         for key, name in tree.unsure:
             self._unsure.setdefault(key, []).append(name)
-        while keys := [
-            key
-            for key in (*wanted, *filter(tree.is_attached, tree.incomplete))
-            if key not in failed
-        ]:
-            for key in dict.fromkeys(keys):
-                names = wanted.pop(key, {})
-                if key in tree.folders and not await self._scan(key, names, wanted):
-                    failed.add(key)
-                    self._retry_s = self._env.clock.monotonic() + RETRY_S
-                    self._due |= {(key, name): self._retry_s for name in names}
+        self._suspects_rename = False
+        await self._scan_all(wanted, failed)
+        if self._suspects_rename:
+            for key, name in map(self._nearest, filter(None, self._events)):
+                wanted.setdefault(key, {})[name] = None
+            await self._scan_all(wanted, failed)
+        if not self._events:
+            self._hinted_inodes.clear()
         for key, since in list(tree.detached.items()):
             if since == NOT_LOOKED:  # in an earlier process
                 tree.detached[key] = now
@@ -136,6 +140,21 @@ class Scanner:
             self._everything_s += max(
                 0.0, min(took_s / SCAN_SHARE, 6 * EVERYTHING_S) - EVERYTHING_S
             )
+
+    async def _scan_all(self, wanted: dict[int, dict[bytes, None]], failed: set[int]) -> None:
+        """Scan these names, and all incomplete folders. `failed` gets those that have moved."""
+        tree = self._tree
+        while keys := [
+            key
+            for key in (*wanted, *filter(tree.is_attached, tree.incomplete))
+            if key not in failed
+        ]:
+            for key in dict.fromkeys(keys):
+                names = wanted.pop(key, {})
+                if key in tree.folders and not await self._scan(key, names, wanted):
+                    failed.add(key)
+                    self._retry_s = self._env.clock.monotonic() + RETRY_S
+                    self._due |= {(key, name): self._retry_s for name in names}
 
     def _take_due(self, now: float, has_backlog: bool) -> dict[int, dict[bytes, None]]:
         wanted = dict[int, dict[bytes, None]]()
@@ -207,7 +226,7 @@ class Scanner:
                     self._take_folder((key, name), prefix + name, found, is_whole)
                 elif name not in hinted and self._is_settled((key, name), prefix, known, found):
                     continue
-                elif prefix + name not in self._events or name not in known:
+                elif prefix + name not in self._events or self._is_other((key, name), found):
                     self._take_file((key, name), Name(directory, name), found, name in hinted)
             await trio.lowlevel.checkpoint()
         unsure = self._unsure.get(key, ()) if is_whole else ()
@@ -217,8 +236,8 @@ class Scanner:
         tree.set_incomplete(key, False)
 
     def _take_absence(self, place: Place, listed_s: float) -> None:
-        tree, now = self._tree, self._env.clock.monotonic()
-        tree.put(place, None, now)
+        tree = self._tree
+        self._put(place, None)
         self._attempts.pop(place, None)
         if place in tree.unsure and listed_s - tree.unsure[place] >= CONFIRM_S:
             del tree.unsure[place]
@@ -240,12 +259,15 @@ class Scanner:
         tree, old = self._tree, self._tree.get(place)
         problem = self._problem(place, path, is_folder=True)
         is_same = old is not None and old.key and old.inode == found.inode
+        if old is not None and is_same and not old.may_be(found):
+            # macOS lowers a birth time with the mtime, and overlayfs renews it at the first change.
+            is_same = self._has_same_file(old.key, Directory(path, found.inode))
         key = old.key if old is not None and is_same else 0
         if not key and problem in ("", EXCLUDED) and (key := self._moved(place, path, found)):
             problem = self._rules.problem(path, is_folder=True)  # the cluster's has to follow first
         key = key or self._state.new_key()
         self._by_inode[found.inode] = key
-        tree.put(place, Local(key, found.inode, problem=problem), self._env.clock.monotonic())
+        self._put(place, Local(key, found.inode, problem=problem, birth=found.birth))
         if problem or is_whole or not is_same or (old is not None and old.problem):
             tree.set_incomplete(key, not problem)
 
@@ -261,13 +283,15 @@ class Scanner:
             there = self._stats(directory, [name])[0] if self._tree.is_attached(key) else None
             if there is not None and there.inode == found.inode and self._lists(directory, name):
                 return 0
+        if found.birth and (birth := self._tree.folders[key].birth):
+            return key if birth == found.birth else 0
         return key if self._has_same_file(key, Directory(path, found.inode)) else 0
 
     def _has_same_file(self, key: int, directory: Directory) -> bool:
         children = self._tree.children(key)
         found = self._stats(directory, list(children))
         for (name, old), now in zip(children.items(), found, strict=True):
-            if now is None or now.inode != old.inode:
+            if now is None or not old.may_be(now):
                 continue
             if now.kind == "folder" and old.key:
                 inner = Directory(directory.path + b"/" + name, now.inode)
@@ -298,6 +322,8 @@ class Scanner:
         old = known.get(place[1])
         if old is None or not old.sum or old.is_racy or place in self._tree.unsure:
             return False
+        if old.birth != found.birth:
+            return False
         return old.is_as(found) and not self._problem(place, prefix + place[1], is_folder=False)
 
     def _take_file(self, place: Place, name: Name, found: Stat, is_hinted: bool) -> None:
@@ -308,7 +334,7 @@ class Scanner:
             return
         is_same = old is not None and _is_same(old, found) and bool(old.sum)
         if old is not None and is_same and not (old.is_racy or is_hinted):
-            self._put(place, old)
+            self._put(place, replace(old, birth=found.birth))
             return
         now_ns, times = self._env.clock.wall_ns(), (found.ctime_ns, found.mtime_ns)
         is_racy = any(abs(now_ns - time) < RACY_S * 1e9 for time in times)
@@ -316,7 +342,10 @@ class Scanner:
         if path in self._events:  # it is new, and still being written
             self._put(place, node)
         elif found.size_bytes >= SMALL_BYTES:
-            self._put(place, replace(old, is_racy=True) if old is not None and is_same else node)
+            self._put(
+                place,
+                replace(node, sum=old.sum, is_racy=True) if old is not None and is_same else node,
+            )
             if place not in self._summing or not _is_same(self._summing[place][0], found):
                 self._summing[place] = (
                     replace(node, sum=old.sum if old and is_same else b""),
@@ -354,18 +383,27 @@ class Scanner:
     def _not_summed(self, place: Place, node: Local, error: OSError) -> None:
         self._attempts[place] = attempts = self._attempts.get(place, 0) + 1
         if error.errno in _MOVED and attempts >= ATTEMPTS:
-            self._put(place, Local(0, 0, problem="it keeps changing"))
+            self._put(place, Local(0, node.inode, problem="it keeps changing", birth=node.birth))
             self._racy[place] = self._env.clock.monotonic() + POSTPONED_MAX_S
         elif error.errno in _MOVED:
             self._put(place, replace(node, sum=b""))
             self.hint([self._tree.path(place)])
             self._due[place] = self._env.clock.monotonic() + POSTPONED_MAX_S  # its path may change
         else:
-            self._put(place, Local(0, 0, problem=_unreadable(error)))
+            self._put(place, Local(0, node.inode, problem=_unreadable(error), birth=node.birth))
             if error.errno != errno.EACCES:  # such as another program's lock
                 self._racy[place] = self._env.clock.monotonic() + POSTPONED_MAX_S
 
-    def _put(self, place: Place, node: Local) -> None:
+    def _is_other(self, place: Place, found: Stat) -> bool:
+        """Whether a user has given the name to a file that did not have it."""
+        old = self._tree.get(place)
+        return old is None or not (old.may_be(found) or place in self._tree.unsure)
+
+    def _put(self, place: Place, node: Local | None) -> None:
+        old = self._tree.get(place)
+        if place not in self._tree.unsure and not (old and node and old.may_be(node)):
+            has_arrived = node is not None and node.inode in self._hinted_inodes
+            self._suspects_rename |= old is not None or has_arrived
         self._tree.put(place, node, self._env.clock.monotonic())
 
 

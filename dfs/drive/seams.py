@@ -56,7 +56,10 @@ class Transport(Protocol):
 
 
 class Stat(NamedTuple):
-    """What lstat says. The kind `mount` is a directory on another file system."""
+    """What lstat says. The kind `mount` is a directory on another file system.
+
+    `birth` differs between files that have had the same inode number. It is 0 if unknown.
+    """
 
     kind: Literal["file", "folder", "link", "special", "mount"]
     inode: int
@@ -64,6 +67,8 @@ class Stat(NamedTuple):
     mtime_ns: int
     ctime_ns: int
     mode: int
+    birth: int = 0
+    links: int = 1
 
 
 class Directory(NamedTuple):

@@ -20,7 +20,19 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from dfs.drive.merging import is_text_name
-from dfs.drive.nodes import LOCAL, REMOTE, TOP, Local, Note, Pair, Place, Remote, Spot, Synced
+from dfs.drive.nodes import (
+    LOCAL,
+    REMOTE,
+    TOP,
+    Local,
+    Note,
+    Pair,
+    Place,
+    Remote,
+    Spot,
+    Synced,
+    stricter,
+)
 from dfs.drive.seams import Directory, Name
 from dfs.drive.tables import Table
 from dfs.drive.tree import Tree
@@ -52,6 +64,10 @@ PRAGMA application_id = {MAGIC};
 PRAGMA user_version = {VERSION};
 COMMIT;
 """
+# The permissions of local files and folders that are no longer synced, in case they come back.
+# Older databases get the table when they are opened, and older clients ignore it.
+DEPARTED = "CREATE TABLE IF NOT EXISTS departed (inode, birth, mode, gid, UNIQUE (inode, birth))"
+DEPARTED_MAX = 100_000
 MADE = "made"  # a setting: the ids of the folders that the last unanswered batch has made
 _NO_NOTE = Note()
 
@@ -176,7 +192,17 @@ class State:
 
     def permissions(self, place: Place) -> Permissions | None:
         """Return those of the original of a local name that is new to the cluster."""
-        return self.note(place).permissions or self.note((0, self.local.path(place))).permissions
+        noted = self.note(place).permissions or self.note((0, self.local.path(place))).permissions
+        node = self.local.get(place)
+        query = "SELECT mode, gid FROM departed WHERE inode=? AND birth=?"
+        former = node and self.run(query, (node.inode, node.birth)).fetchone()
+        return stricter(noted or former, former) if former else noted
+
+    def set_departed(self, identity: tuple[int, int], permissions: Permissions | None) -> None:
+        """Remember the permissions for an inode and birth time, unless they let all read (D11)."""
+        if identity[1] and permissions and permissions[0] & 0o044 != 0o044:
+            row = self.run("REPLACE INTO departed VALUES (?, ?, ?, ?)", (*identity, *permissions))
+            self.run("DELETE FROM departed WHERE rowid <= ? - ?", (row.lastrowid, DEPARTED_MAX))
 
     def reset_local(self) -> None:
         """Forget the local tree. Its folders get new keys, so notes go by their paths now."""
@@ -227,6 +253,8 @@ class State:
 
     def set_pair(self, key: int, pair: Pair) -> None:
         old = self.pairs.get(key)
+        if local := self.local.folders.get(pair.keys[LOCAL]):
+            pair = replace(pair, identity=local.identity)
         self.pairs[key], self.dirty_pairs[key] = pair, None
         self.run("REPLACE INTO pairs VALUES (?, ?)", (key, encode(pair)))
         self.set_dirty(pair.home)
@@ -250,8 +278,11 @@ class State:
         pair = self.pairs.pop(key)
         self.dirty_pairs.pop(key, None)
         folder = pair.keys[LOCAL]
-        for name, synced in self.synced_in(key).items() if folder in self.local.folders else ():
-            self.set_note((folder, name), Note(permissions=synced.remote.permissions))
+        self.set_departed(pair.identity, pair.permissions)
+        for name, synced in self.synced_in(key).items():
+            self.set_departed(synced.local.identity, synced.remote.permissions)
+            if folder in self.local.folders:
+                self.set_note((folder, name), Note(permissions=synced.remote.permissions))
         self._synced.remove_folder(key)
         self._query("DELETE FROM dirty WHERE pair=?", key)
         self.run("DELETE FROM pairs WHERE key=?", (key,))
@@ -308,6 +339,7 @@ def _prepare(database: sqlite3.Connection) -> None:
         database.executescript(SCHEMA)
     elif found != [MAGIC, VERSION]:
         raise unknown_format("the folder's .dfs/state.db", f"its version is {found[1]}")
+    database.execute(DEPARTED)
 
 
 _HEADER = "application_id", "user_version"

@@ -44,7 +44,10 @@ class Stamp(Struct, frozen=True):
 
 
 class Node(Struct, frozen=True, array_like=True, gc=False):
-    """A file or folder. `permissions` are mode and group for a copy that is no less private."""
+    """A file or folder. `permissions` are mode and group for a copy that is no less private.
+
+    `has_usual_acl`: it has an ACL as its folder has, and no chmod has taken that out of effect.
+    """
 
     kind: Literal["file", "folder", "link", "special"]
     id: Number
@@ -53,6 +56,7 @@ class Node(Struct, frozen=True, array_like=True, gc=False):
     mtime_ns: Time
     permissions: Permissions
     is_readable: bool
+    has_usual_acl: bool = False
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):

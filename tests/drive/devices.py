@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import sqlite3
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -18,6 +19,7 @@ from dfs.errors import Code, Failure
 from dfs.gateway.web.gateway import Gateway
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from dfs.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.gateway.web.site import ANN, Site, User, on_site
@@ -307,3 +309,27 @@ def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **ho
     finally:
         for device in made:
             device.database.close()
+
+
+def on_drives(test):
+    """Run an async test with a `Drives` as its first argument."""
+
+    def run(tmp_path):
+        with_drives(tmp_path, test)
+
+    return run
+
+
+def plain(files: dict[str, bytes]) -> dict[str, bytes]:
+    return {re.sub(r", \d{4}-\d\d-\d\d", "", path): data for path, data in files.items()}
+
+
+def reasons(status) -> dict[str, str]:
+    return {one.path.decode(): one.reason for one in status.unsynced}
+
+
+async def chmod(drives: Drives, path: str, mode: int) -> None:
+    await drives.site.mount.perform(
+        SetAttributes((await drives.attributes(path)).inode, ROOT, mode=mode)
+    )
+    await drives.site.mount.commit()

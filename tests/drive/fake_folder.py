@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 import errno
+import itertools
 import os
 import unicodedata
 from collections.abc import Callable, Iterator
@@ -23,10 +24,12 @@ class Flavour(NamedTuple):
     exchanges: bool = True
     tick_ns: int = 4_000_000  # of its times
     refused: bytes = b""
+    has_births: bool = True
 
 
 FLAVOURS = {
     "ext4": Flavour(),
+    "ext3": Flavour(has_births=False),
     "apfs": Flavour(folds=True, tick_ns=1),
     "ntfs": Flavour(folds=True, exchanges=False, tick_ns=10**9, refused=b":"),
 }
@@ -47,9 +50,20 @@ class Inode:
     durable: bytes = b""
     entries: dict[bytes, Inode] = field(default_factory=dict)
     is_locked: bool = False
+    birth: int = 0
+    links: int = 1
 
     def stat(self) -> Stat:
-        return Stat(self.kind, self.number, len(self.data), self.mtime_ns, self.ctime_ns, self.mode)
+        return Stat(
+            self.kind,
+            self.number,
+            len(self.data),
+            self.mtime_ns,
+            self.ctime_ns,
+            self.mode,
+            self.birth,
+            self.links,
+        )
 
     def walk(self, path: bytes = b"") -> Iterator[tuple[bytes, Inode, Inode]]:
         """Yield path, directory and inode of all that is below."""
@@ -68,6 +82,7 @@ class FakeFolder:
         self.unreadable: Inode | None = None
         self.was_missed = False  # by a call, while it was unmounted
         self._opened: list[Inode] = []
+        self._births = itertools.count(1)
         self._journal: dict[Inode, tuple[dict[bytes, Inode], int, int, int]] = {}
         self.top = Inode(2, "folder", 0, 0)
         self.new_own_directory()
@@ -87,7 +102,8 @@ class FakeFolder:
     def new(self, kind: str) -> Inode:
         used = {one.number for _, _, one in self.top.walk()} | {o.number for o in self._opened}
         number = next(n for n in range(10, 20 + len(used)) if n not in used)
-        return Inode(number, kind, self.now(), self.now())
+        birth = next(self._births) if self.flavour.has_births else 0
+        return Inode(number, kind, self.now(), self.now(), birth=birth)
 
     def spelled(self, directory: Inode, name: bytes) -> bytes | None:
         """Return how a directory spells a name that it has."""

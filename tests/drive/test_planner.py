@@ -27,6 +27,7 @@ class Thing:
     data: int | None  # None: a folder
     version: int = 0
     children: dict[bytes, Thing] = field(default_factory=dict)
+    tag: object = field(default_factory=object)  # stands for links and modes; a transfer keeps it
 
     def walk(self):
         """Yield folder, name and thing of all that is below."""
@@ -83,7 +84,7 @@ class Model:
         if side == REMOTE:
             return Remote(key, thing.id, thing.version)
         sum = hashlib.sha256(b"%d" % thing.data).digest() if thing.data else b""
-        return Local(key, thing.id, sum=sum)
+        return Local(key, thing.id, sum=sum, birth=thing.id)
 
     def observe(self) -> None:
         for side, tree in enumerate(self.state.trees):
@@ -189,6 +190,8 @@ class Model:
         there = target.children.get(at.name)
         if source and target.id and (there and self.node(side, there)) == step.replaces:
             target.children[at.name] = Thing(next(self.numbers), source.data)
+            if there:
+                target.children[at.name].tag = there.tag
             both = (self.folder(one, at).children[at.name] for one in SIDES)
             self.state.set_synced(at.spot, Synced(*map(self.node, SIDES, both)))
             self.transfers += 1
@@ -224,7 +227,24 @@ def check_lone_writer(random: Random) -> None:
     assert [top.shape() for top in model.tops] == [wanted, wanted]
 
 
-@pytest.mark.parametrize("check", [check_two_edits, check_lone_writer])
+def check_identity(random: Random) -> None:
+    """What survives on the side that writes is still the same thing on the other."""
+    model, side = synced_model(random), random.choice(SIDES)
+
+    def tags(ours: Thing, theirs: Thing):
+        for name, child in ours.children.items():
+            yield child, theirs.children[name].tag
+            yield from tags(child, theirs.children[name])
+
+    before = dict(tags(model.tops[side], model.tops[1 - side]))
+    for _ in range(random.randrange(14)):
+        model.edit(side)
+    model.sync()
+    for thing, tag in tags(model.tops[side], model.tops[1 - side]):
+        assert before.get(thing, tag) is tag, model.story
+
+
+@pytest.mark.parametrize("check", [check_two_edits, check_lone_writer, check_identity])
 @settings(max_examples=300, deadline=None, derandomize=True)
 @given(st.integers(0, 2**32).map(Random))
 def test_planning_ends_with_equal_trees_and_every_edit(check, random) -> None:
@@ -233,7 +253,7 @@ def test_planning_ends_with_equal_trees_and_every_edit(check, random) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("check", [check_two_edits, check_lone_writer])
+@pytest.mark.parametrize("check", [check_two_edits, check_lone_writer, check_identity])
 def test_many_seeds(check) -> None:
     for seed in range(10_000):
         check(Random(seed))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from functools import partial
 from random import Random
@@ -20,7 +19,16 @@ from dfs.namespace.records import key
 from dfs.namespace.tables import DENTRIES
 from master.state import feed
 from master.state.commands import MendRecords, RecordChange
-from tests.drive.devices import Device, Drives, in_turn, two_devices, with_drives
+from tests.drive.devices import (
+    Device,
+    chmod,
+    in_turn,
+    on_drives,
+    plain,
+    reasons,
+    two_devices,
+    with_drives,
+)
 from tests.drive.fake_folder import FakeFolder
 from tests.drive.kills import kill_at_batch
 from tests.gateway.web.site import ANN, BOB
@@ -29,30 +37,6 @@ from tests.support import sim_recovery
 
 LARGE = Random(1).randbytes(6 << 20)
 TEXT = b"one\ntwo\nthree\nfour\nfive\n"
-
-
-def on_drives(test):
-    """Run an async test with a `Drives` as its first argument."""
-
-    def run(tmp_path):
-        with_drives(tmp_path, test)
-
-    return run
-
-
-def plain(files: dict[str, bytes]) -> dict[str, bytes]:
-    return {re.sub(r", \d{4}-\d\d-\d\d", "", path): data for path, data in files.items()}
-
-
-def reasons(status) -> dict[str, str]:
-    return {one.path.decode(): one.reason for one in status.unsynced}
-
-
-async def chmod(drives: Drives, path: str, mode: int) -> None:
-    await drives.site.mount.perform(
-        SetAttributes((await drives.attributes(path)).inode, ROOT, mode=mode)
-    )
-    await drives.site.mount.commit()
 
 
 @on_drives
@@ -760,7 +744,7 @@ def count_no_repair(taps: Taps) -> None:
 
 def go_by_inodes_alone(taps: Taps) -> None:
     """D8"""
-    taps.replace(scanner.Scanner, "_has_same_file", lambda *_: True)
+    taps.edit(scanner.Scanner._moved, "birth == found.birth", "True")
 
 
 def trust_the_times(taps: Taps) -> None:

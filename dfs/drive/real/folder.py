@@ -19,6 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 from dfs.drive.real import renames
+from dfs.drive.real.births import birth_of
 from dfs.drive.real.renames import Path
 from dfs.drive.seams import OWN, STAGING, TRASH, Directory, Name, Stat
 
@@ -119,11 +120,18 @@ class RealFolder:
             return "link"
         return "mount" if kind == "folder" and found.st_dev != self._own.st_dev else kind
 
-    def _stat(self, found: os.stat_result) -> Stat:
+    def _stat(self, found: os.stat_result, path: Path) -> Stat:
         mtime_ns = max(-_TIME_MAX, min(found.st_mtime_ns, _TIME_MAX))
         kind, mode = self._kind(found), found.st_mode & self._mode_mask
         return Stat(
-            kind, found.st_ino & _NUMBER_MASK, found.st_size, mtime_ns, found.st_ctime_ns, mode
+            kind,
+            found.st_ino & _NUMBER_MASK,
+            found.st_size,
+            mtime_ns,
+            found.st_ctime_ns,
+            mode,
+            birth=birth_of(found, path),
+            links=found.st_nlink,
         )
 
     def names(self, directory: Directory) -> list[bytes]:
@@ -137,7 +145,7 @@ class RealFolder:
             for name in names:
                 try:
                     at = os.path.join(path, name) if path else name
-                    found.append(self._stat(os.lstat(at, dir_fd=descriptor)))
+                    found.append(self._stat(os.lstat(at, dir_fd=descriptor), Path(descriptor, at)))
                 except FileNotFoundError:
                     found.append(None)
                 except OSError as error:
@@ -203,7 +211,7 @@ class _File:
         self._position = -1
 
     def stat(self) -> Stat:
-        return self._folder._stat(os.fstat(self._descriptor))
+        return self._folder._stat(os.fstat(self._descriptor), Path(self._descriptor, b""))
 
     def read(self, offset: int, length_bytes: int) -> bytes:
         self._seek(offset)

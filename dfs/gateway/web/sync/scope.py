@@ -60,6 +60,7 @@ def described(node: Node) -> messages.Node:
     An ACL may grant less than the mode says, so a copy of such a file is for its owner alone.
     """
     found, is_folder = node.attributes, node.is_folder
+    folder_has_acl = len(node.ancestry) > 1 and node.ancestry[-2].attributes.acl
     return messages.Node(
         kind_of(found.mode),
         found.inode,
@@ -68,6 +69,7 @@ def described(node: Node) -> messages.Node:
         0 if is_folder else found.mtime_ns,
         (found.mode & (0o700 if found.acl else 0o777), found.gid),
         node.right_to(LIST if is_folder else READ) is not None,
+        has_usual_acl=bool(found.acl and folder_has_acl and found.mode & stat.S_IRGRP),
     )
 
 

@@ -1,0 +1,127 @@
+"""Links and modes stay with a file or folder, whatever a device does between two syncs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.drive.devices import Device, Drives, chmod, in_turn, on_drives, two_devices, with_drives
+
+FILES = {"a": b"private", "b": b"public", "d/f": b"inner"}
+# What a user does; where the private file "a" and the private folder "d" are then; what else has to
+# be private, since it may be a copy.
+HISTORIES = [
+    ("mv a c, edit c, mv d e, edit e/f", "c e", ""),
+    ("mv a c, edit c, edit a, mv d e, mv e/f e/x/f, edit d/new", "c e", ""),
+    ("mv a t, mv b a, mv t b, edit a, edit b", "b d", ""),
+    ("mv b c, mv a b, edit a", "b d", ""),
+    ("mv a b, edit b", "b d", ""),
+    ("mv a t, mv t a/a, edit a/a", "a/a d", ""),
+    ("mv a t, mv d a, mv t d", "d a", ""),
+    ("save a", "a d", ""),
+    ("mv a a.bak, edit a", "a d", "a.bak"),
+]
+
+
+def act(device: Device, history: str, top: str = "") -> None:
+    for verb, *paths in map(str.split, history.split(", ")):
+        path, *target = (top + one for one in paths)
+        if verb == "mv":
+            device.move(path, *target)
+        elif verb == "rm":
+            device.remove(path)
+        elif verb == "edit":
+            device.write(path, device.files().get(path, b"new") + b", edited")
+        else:
+            device.write(f"{path}.tmp", device.files()[path] + b", saved")
+            device.move(f"{path}.tmp", path)
+
+
+async def private_paths(drives: Drives) -> set[str]:
+    return {path.decode() for path, _, found in await drives.entries() if not found.mode & 0o077}
+
+
+async def link(drives: Drives, path: str) -> None:
+    inode = (await drives.attributes(path)).inode
+    await drives.devices[0].link.user.good("POST", f"files/{inode}/share", {"link": True})
+
+
+async def linked_paths(drives: Drives) -> set[str]:
+    shares = await drives.devices[0].link.user.good("GET", "shares")
+    return {one["file"]["path"].removeprefix("/ann/") for one in shares["made"] if one["file"]}
+
+
+@on_drives
+async def test_modes_follow_any_renames_and_edits(drives):
+    tops = [f"{number}/" for number in range(len(HISTORIES))]
+    files = {top + path: data for top in tops for path, data in FILES.items()}
+    one, two = await two_devices(drives, files)
+    same, copies = set(), set()
+    for top, (history, paths, others) in zip(tops, HISTORIES, strict=True):
+        await chmod(drives, f"{top}a", 0o600)
+        await chmod(drives, f"{top}d", 0o700)
+        act(one, history, top)
+        same |= {top + path for path in paths.split()}
+        copies |= {top + path for path in others.split()}
+    written = one.folder.tree()
+    await in_turn(one, two)
+    assert await drives.tree() == two.folder.tree() == written
+    assert await private_paths(drives) == same | copies
+
+
+@pytest.mark.parametrize(
+    ("flavour", "history"),
+    [
+        ("ext3", "mv a x/c, edit x/c, mv d e, edit e/f"),
+        ("ext4", "mv a x/c, save x/c, edit e/f, rm d"),
+    ],
+)
+def test_what_may_be_a_private_file_becomes_private(tmp_path, flavour, history):
+    async def work(drives):
+        _, device = await two_devices(drives, FILES, flavour)
+        await chmod(drives, "a", 0o600)
+        await chmod(drives, "d", 0o700)
+        await device.sync()
+        act(device, history)
+        await device.sync()
+        assert await private_paths(drives) >= {"x/c", "e"}
+
+    with_drives(tmp_path, work)
+
+
+@on_drives
+async def test_what_returns_from_the_desktops_trash_is_private_again(drives):
+    device, _ = await two_devices(drives, FILES)
+    await chmod(drives, "a", 0o600)
+    await chmod(drives, "d", 0o700)
+    await device.sync()
+    removed = {name: device.inode(name) for name in "ad"}
+    act(device, "rm a, rm d")
+    await device.sync()
+    for name, inode in removed.items():
+        device.folder.link(*device.place(name), inode)
+    await device.sync()
+    assert await private_paths(drives) == {"a", "d"}
+
+
+@on_drives
+async def test_an_edit_reaches_its_file_after_others_have_swapped_the_names(drives):
+    one, two = await two_devices(drives, FILES)
+    act(one, "mv a t, mv b a, mv t b")
+    act(two, "edit a")
+    await in_turn(one, two, one)
+    assert one.files() == FILES | {"a": b"public", "b": b"private, edited"}
+
+
+@on_drives
+async def test_a_rename_is_seen_while_the_new_name_is_still_written_to(drives):
+    device, _ = await two_devices(drives, FILES)
+    await chmod(drives, "a", 0o600)
+    drives.nursery.start_soon(lambda: device.run(once=False))
+    await drives.clock.sleep(3)
+    act(device, "mv a d/c, edit a")
+    for _ in range(40):
+        act(device, "edit d/c")
+        await drives.clock.sleep(0.05)
+    await drives.clock.sleep(4)
+    assert await drives.files() == device.files()
+    assert await private_paths(drives) == {"d/c"}
