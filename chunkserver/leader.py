@@ -134,7 +134,7 @@ class ControlConnection:
         self._asked = ""  # the last address that was tried
         self._refusal = ""  # why a leader has refused this server; until one accepts it
         self._unregistered_since: float | None = None  # unregistered; inf: that was logged
-        self._unknown: dict[int, float] = {}  # handle -> since when the master does not know it
+        self._unknown: dict[int, float] = {}  # handle -> when its `unknown_grace_s` begins
 
     @property
     def registered(self) -> bool:
@@ -368,8 +368,9 @@ class ControlConnection:
         message = ReportReplicas(self._config.id, replicas, last)
         answer: ReportAnswer = await self._call(connection, message)
         now = self._env.clock.monotonic()
+        extra_s = max(0.0, answer.grace_s - self._limits.unknown_grace_s)
         for handle in answer.delete:
-            self._unknown.setdefault(handle, now)
+            self._unknown.setdefault(handle, now + extra_s)
         return answer.delete
 
     async def _keep_tidy(self, connection: Connection) -> None:

@@ -200,6 +200,7 @@ class Leadership:
             **self.search.handlers(),
             **self.snapshots.handlers(),
             **self.mirror.handlers(),
+            **self.mirror.class_handlers(self.packs),
             **self._timekeeping.handlers(),
             **AccessTimes(shared, self.leases).handlers(),
             **QuotaOverview(shared).handlers(),

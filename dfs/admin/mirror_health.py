@@ -31,6 +31,7 @@ def of_site(status: MirrorStatus | None) -> Iterator[Finding]:
         yield from _of_mirror(status)
     elif site.role == Role.SOURCE and link is not None:
         yield from _of_source(link)
+        yield from _of_remote_copy(link)
 
 
 def _of_source(link: LinkReport) -> Iterator[Finding]:
@@ -47,6 +48,22 @@ def _of_source(link: LinkReport) -> Iterator[Finding]:
     elif link.peer_lag_s >= LAG_ALERT_S:
         text = f"the mirror is {duration(link.peer_lag_s)} behind: see `dfs mirror status` there"
         yield Finding(State.DEGRADED, "MIRROR_BEHIND", text)
+
+
+def _of_remote_copy(link: LinkReport) -> Iterator[Finding]:
+    """A short lag alone does not mean that the mirror could take over."""
+    if not link.peer_has_copy:
+        text = f"the mirror {link.peer} has no files yet: its first copy is incomplete"
+        yield Finding(State.SAFE, "MIRROR", text)
+    if link.peer_is_paused:
+        text = f"the mirror {link.peer} is paused: run `dfs mirror resume` there"
+        yield Finding(State.SAFE, "MIRROR_PAUSED", text)
+    if link.peer_lost_chunks:
+        chunks = counted(link.peer_lost_chunks, "chunk")
+        text = (
+            f"the mirror {link.peer} lacks {chunks} that this site could not read: run `dfs fsck`"
+        )
+        yield Finding(State.DEGRADED, "MIRROR_LOST_CHUNKS", text)
 
 
 def _of_mirror(status: MirrorStatus) -> Iterator[Finding]:
@@ -69,7 +86,10 @@ def _of_mirror(status: MirrorStatus) -> Iterator[Finding]:
         text = f"the mirror lacks {counted(site.lost_chunks, 'chunk')} that the source cannot read."
         text += " The snapshot before-loss-… has the files as they were before"
         yield Finding(State.DEGRADED, "MIRROR_LOST_CHUNKS", text)
-    if site.verification.repaired:
+    if site.verification.differs:
+        text = "the mirror differs from its source, and the repair has not landed yet"
+        yield Finding(State.DEGRADED, "MIRROR_REPAIRED", text)
+    elif site.verification.repaired:
         text = f"the last verification has repaired {counted(site.verification.repaired, 'file')}."
         text += " The snapshot before-repair-… has what was here"
         yield Finding(State.DEGRADED, "MIRROR_REPAIRED", f"{text}; `dfs mirror verify` looks again")

@@ -261,7 +261,7 @@ class ChunkserverLimits:
     report_page: int = 4096  # replicas in one page of a report to the leader
     downstream_timeout_s: float = 2.1  # longest silence of the next server in a write chain
     reserve_bytes: int = 64 << 20  # free space kept on each disk
-    # How long replicas unknown to the master are kept. A mirror needs at least 60.
+    # How long replicas unknown to the master are kept. At a mirror, 60 s at least.
     unknown_grace_s: float = 60.0
     hop_margin_s: float = 0.25  # added to `downstream_timeout_s` for each further server of a chain
     # While a disk answers faster than this, its I/O runs in the event loop.

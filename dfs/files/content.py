@@ -6,6 +6,7 @@ place. `Version` never returns bytes from before and after such a write:
 - A short range is read at once.
 - A file that was written in place lately, such as a growing log, is read from a clone without a
   name. The clone shares the file's chunks, and ends with its handle. Writers wait while it is made.
+  At a mirror the masters make it.
 - Any other file is checked after each read. A change raises `ChangedError`. The file is a lately
   written one then, so the next attempt reads a clone.
 """
@@ -26,12 +27,15 @@ from dfs.files import encrypted
 from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
+from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.operations import Create
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
+from dfs.upgrade.levels import IDENTITY
 
 LATELY_NS = 300 * 10**9
+LATELY_AT_MIRROR_NS = 86_400 * 10**9  # it may be far behind
 HOLD_S = 2.0  # for which writers are held up at most
 
 # Returns start and stop of the bytes that are wanted of a file with these attributes. It may be
@@ -139,7 +143,22 @@ class Version:
         elif await self._read_short(start, stop):
             return
         with ignoring(Code.ERRNO):  # such as a lack of free space: then the file itself is read
-            await self._freeze(span)
+            await (self._clone_at_mirror(span) if self._is_at_mirror() else self._freeze(span))
+
+    def _is_at_mirror(self) -> bool:
+        sessions = self._files.client.shared.sessions
+        return sessions.serves_until_ns > 0 and sessions.level >= IDENTITY
+
+    async def _clone_at_mirror(self, span: Span) -> None:
+        client, original = self._files.client, self.file
+        pinned = await client.shared.leader.call(PinVersion(client.session, original.inode), Pinned)
+        self.file = await client.open_file(pinned.clone, ROOT, write=False)
+        self.attributes = pinned.attributes
+        self._is_clone = True
+        with self._files.clearing_up():
+            await original.close()
+        start, stop = span(self.attributes)
+        claim_reading(stop - start)
 
     async def _read_short(self, start: int, stop: int) -> bool:
         data = await self.file.read(start, stop - start) if stop > start else b""
@@ -151,7 +170,8 @@ class Version:
         """Whether the last change was a write. A rename, which ends a replacement, sets ctime."""
         found, now_ns = self.attributes, self._files.env.clock.wall_ns()
         is_present = found.nlink > 0 and not is_history(found.inode)
-        return is_present and now_ns - LATELY_NS < found.ctime_ns <= found.mtime_ns
+        lately_ns = LATELY_AT_MIRROR_NS if self._is_at_mirror() else LATELY_NS
+        return is_present and now_ns - lately_ns < found.ctime_ns <= found.mtime_ns
 
     async def _freeze(self, span: Span) -> None:
         """Own the file for a moment, so that nobody writes, and read or clone it meanwhile."""

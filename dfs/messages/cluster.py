@@ -157,10 +157,11 @@ class ReportReplicas(Message, tag=144):
 class ReportAnswer(Message, tag=145):
     """Replicas of the page that are unknown to the master or out of date.
 
-    The server deletes them.
+    The server deletes them after its `unknown_grace_s`, or after `grace_s` if that is longer.
     """
 
     delete: tuple[int, ...]
+    grace_s: float = 0.0
 
 
 class Heartbeat(Message, tag=146):

@@ -1,6 +1,9 @@
 """A second site: what `dfs mirror` and the leader of its own cluster say. Wire ids 609 to 639.
 
-Known from level 7 on. `docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the
+Those from 760 to 769 begin at level 9.
+
+The others are known from level 7 on.
+`docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the
 messages between the sites. Masters store `Site` as it is encoded here.
 """
 
@@ -8,6 +11,8 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation
 from dfs.rpc.codec import Message
 
@@ -16,6 +21,7 @@ MARK_GONE = "mark gone"  # as `detail`: the source has removed the mark, so begi
 PRESENT = 0  # as a mark's token: the rows as they are now
 NO_LINEAGE = -1  # of a mirror whose rows may have changed since they landed
 LAG_ALERT_S = 1800.0
+UNKNOWN_GRACE_MIN_S = 60.0  # of a mirror's chunkservers, whatever their configuration says
 
 Row = tuple[bytes, bytes | None]  # position and value, see `dfs.namespace.site_rows`
 
@@ -40,6 +46,7 @@ class Phase(enum.IntEnum):
     ROWS = 0
     EXTENTS = 1
     LIMITS = 2  # of quotas
+    TRASH_DAYS = 3  # of directories, from level 9 on. They are read whole, so no round stores this
 
 
 class Mark(Message, tag=610):
@@ -135,6 +142,8 @@ class Site(Message, tag=615):
     refusal: str = ""  # why the last round has not landed
     lost_chunks: int = 0
     verification: Verification = Verification()
+    # Digests of the storage classes that it has copied from its source. None: it has never looked.
+    copied_classes: tuple[int, ...] | None = None
 
 
 class LinkReport(Message, tag=616):
@@ -150,7 +159,10 @@ class LinkReport(Message, tag=616):
     peer_lag_s: float = 0.0
     pending_bytes: int = 0
     copied_bytes: int = 0
-    peer_problem: str = ""  # of a mirror there
+    peer_problem: str = ""  # of a mirror there, like the following
+    peer_is_paused: bool = False
+    peer_has_copy: bool = True
+    peer_lost_chunks: int = 0
 
 
 class GetMirror(Message, tag=617):
@@ -265,6 +277,7 @@ class ReadRows(Message, tag=627):
     base: int
     cursor: Cursor
     end: bytes = b"\xff"
+    with_access_times: bool = False  # from level 9 on
 
 
 class RowPage(Message, tag=628):
@@ -328,6 +341,7 @@ class NewChunk(Message, tag=634):
     wanted: int
     has_replicas: bool
     bases: tuple[tuple[int, bytes], ...] = ()
+    is_due: bool = False  # from level 9 on: the source has packed it, so its age does not count
 
 
 class StageRows(Message, tag=635):
@@ -384,3 +398,29 @@ class NoteVerified(Message, tag=639):
     end: bytes
     differs: bool
     unreadable: int
+
+
+class CopyClasses(Message, tag=760):
+    """These are the source's storage classes: create those that the mirror lacks. Answers Done."""
+
+    classes: tuple[StorageClass, ...]
+
+
+# -- readers at a mirror
+
+
+class PinVersion(Message, tag=761):
+    """Make a nameless clone of a file, which no round changes. Answers `Pinned`. A command, too.
+
+    The clone is freed like any orphan once nobody has it open. Errors: ENOENT, EFBIG.
+    """
+
+    session: int
+    inode: int
+
+
+class Pinned(Message, tag=762):
+    """The inode number of the clone, and the attributes that the file had."""
+
+    clone: int
+    attributes: Attributes

@@ -9,6 +9,7 @@ serves the other one, and pulls from it while its own cluster is a mirror.
     serving     answers the other site
     classes     matches storage classes by name
     chunks      makes a chunk of the source from own blocks and those that differ
+    space       has the mirror pack before it is full
     comparing   finds the ranges of rows in which the sites differ
     pulling     a mirror's rounds and verifications
     process     runs all that, and reports to the leader

@@ -5,7 +5,7 @@ with those of the mirror's chunk at that place. Equal blocks are used only if th
 equal, too: checksums can be forged. The new chunk borrows them, or has copies. The other blocks
 come over the link, and must match the checksums.
 
-Chunkservers delete replicas that no master knows after a minute. So the blocks are collected in
+A mirror keeps replicas that no master knows for a minute at least. So the blocks are collected in
 memory first, and a chunk that is not staged soon after its first write is given up.
 """
 
@@ -15,10 +15,12 @@ import errno
 import logging
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import TypeVar
 
 import trio
+from msgspec.structs import replace
 
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums, unpack_checksums
@@ -30,13 +32,23 @@ from dfs.errors import Code, Failure, first_failure, ignoring
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation
-from dfs.messages.mirror import PRESENT, ExtentPlan, NewChunk, PlanExtent, Round, StageExtent
+from dfs.messages.mirror import (
+    PRESENT,
+    UNKNOWN_GRACE_MIN_S,
+    ExtentPlan,
+    NewChunk,
+    PlanExtent,
+    Round,
+    StageExtent,
+)
 from dfs.mirror.link import Link, nonsense
 from dfs.mirror.protocol import BLOCKS_AT_ONCE, Bytes, GetBlocks, GetDigest, GetTable, Place, Table
 from dfs.mirror.reading import PIECE_BYTES, StoredChunk, place_of
+from dfs.mirror.space import SpaceKeeper
 from dfs.namespace.records import Extent
 from dfs.rpc.retry import retry
 from dfs.runtime.network import Buffer
+from dfs.upgrade.levels import IDENTITY
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +56,7 @@ T = TypeVar("T")
 
 CHUNKS_AT_ONCE, PIECES_AT_ONCE = 32, 8
 MEMORY_BYTES = 2 * CHUNK_BYTES
-STAGE_WITHIN_S = 45.0  # less than the chunkservers' `unknown_grace_s`
+STAGE_WITHIN_S = 0.75 * UNKNOWN_GRACE_MIN_S
 UNREADABLE_S, AGAIN_S = 600.0, 10.0  # until a chunk that the source cannot read lands as lost
 
 
@@ -71,8 +83,14 @@ class Extents:
     """The extents of one round. `on_loss` is awaited before a chunk is staged as lost."""
 
     def __init__(
-        self, shared: Shared, link: Link, round: Round, on_loss: Callable[[], Awaitable[None]]
+        self,
+        shared: Shared,
+        link: Link,
+        round: Round,
+        on_loss: Callable[[], Awaitable[None]],
+        space: SpaceKeeper | None = None,
     ) -> None:
+        self._space = space
         self._shared, self._link, self._round, self._on_loss = shared, link, round, on_loss
         self._clock, self._leader = shared.env.clock, shared.leader
         self._memory = ByteBudget(MEMORY_BYTES, lambda: None)
@@ -155,8 +173,10 @@ class Extents:
         try:
             fetched = await self._fetch(place, missing, table.checksums)
             builder = _Builder(self._shared, own, similar, theirs.with_data & equal, fetched)
-            written = await builder.write(extent.generation)
-            await self._commit(staged(*written), builder.began_at)
+            async with self._space.writing(size_bytes) if self._space else nullcontext():
+                handle, new = await builder.write(extent.generation)
+                is_due = table.is_packed and self._shared.sessions.level >= IDENTITY
+                await self._commit(staged(handle, replace(new, is_due=is_due)), builder.began_at)
         finally:
             self._memory.give_back(size_bytes)
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from dfs import config
 from dfs.client import Client, open_client
@@ -22,6 +23,7 @@ from dfs.mirror.link import Link, check_release, endpoint_of
 from dfs.mirror.protocol import Greeting, Hello
 from dfs.mirror.pulling import Puller
 from dfs.mirror.serving import Serving
+from dfs.mirror.space import SpaceKeeper
 from dfs.rpc import serve
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
@@ -75,7 +77,7 @@ class LinkEnd:
 
     def __init__(self, client: Client, link: Link) -> None:
         self._env, self._leader, self._link = client.shared.env, client.shared.leader, link
-        self._puller = Puller(client.shared, link)
+        self._puller = Puller(client.shared, link, SpaceKeeper(client))
         self._peer: Greeting | None = None
         self._link_problem = self._pull_problem = self._logged = ""
         self._step = trio.CancelScope()
@@ -122,7 +124,15 @@ class LinkEnd:
         role, lag_s = (peer.role, peer.lag_s) if peer else (None, 0.0)
         amounts = (transfer.extents.pending_bytes, transfer.copied_bytes) if transfer else (0, 0)
         theirs = printable(peer.problem[:PROBLEM_MAX]) if peer else ""
-        return LinkReport(self._link.peer, problem, role, lag_s, *amounts, theirs)
+        report = LinkReport(self._link.peer, problem, role, lag_s, *amounts, theirs)
+        if peer is None:
+            return report
+        return replace(
+            report,
+            peer_is_paused=peer.is_paused,
+            peer_has_copy=peer.has_copy,
+            peer_lost_chunks=peer.lost_chunks,
+        )
 
     async def pull(self) -> None:
         """Take a mirror's steps, while this is one and the other site answers."""

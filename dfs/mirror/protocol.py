@@ -9,6 +9,8 @@ that the source cannot read is answered with CORRUPT.
 
 from __future__ import annotations
 
+from dfs.messages.audit import AuditSettings
+from dfs.messages.classes import StorageClass
 from dfs.messages.mirror import Depth, Role
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -38,6 +40,13 @@ class Greeting(Message, tag=652):
     problem: str = ""  # why a mirror stands still
     classes: tuple[tuple[int, str, bool], ...] = ()
     snapshots: tuple[int, ...] = ()
+    level: int = 0  # of the cluster, which may be lower than that of the release
+    definitions: tuple[StorageClass, ...] = ()  # of `classes`
+    audit: AuditSettings | None = None
+    # Of a mirror:
+    is_paused: bool = False
+    has_copy: bool = True
+    lost_chunks: int = 0
 
 
 class GetHashes(Message, tag=653):
@@ -74,6 +83,7 @@ class Table(Message, tag=657):
 
     checksums: bytes
     with_data: bytes
+    is_packed: bool = False
 
 
 class GetBlocks(Message, tag=658):

@@ -15,16 +15,20 @@ import math
 from collections.abc import Sequence
 from contextlib import aclosing
 
+from msgspec.structs import replace
+
 from dfs.chunk.checksums import checksum
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import ROOT_INODE
+from dfs.messages.audit import AuditSettings, AuditStatus, GetAudit
 from dfs.messages.classes import Classes, ListClasses
 from dfs.messages.common import Done
 from dfs.messages.mirror import (
     MARK_GONE,
     PRESENT,
     BeginRound,
+    CopyClasses,
     Cursor,
     Depth,
     DropRound,
@@ -51,10 +55,11 @@ from dfs.mirror.comparing import POSITION_MAX_BYTES, compare, is_step
 from dfs.mirror.link import Link, check_release, nonsense
 from dfs.mirror.protocol import Greeting, Hello
 from dfs.mirror.reading import rows_between
+from dfs.mirror.space import SpaceKeeper
 from dfs.namespace import site_rows
 from dfs.namespace.records import decode_contents, key
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from dfs.upgrade.levels import OURS
+from dfs.upgrade.levels import IDENTITY, OURS
 
 log = logging.getLogger(__name__)
 
@@ -69,8 +74,9 @@ NS = 10**9
 class Puller:
     """The steps of a mirror."""
 
-    def __init__(self, shared: Shared, link: Link) -> None:
-        self._shared, self._link = shared, link
+    def __init__(self, shared: Shared, link: Link, space: SpaceKeeper | None = None) -> None:
+        self._shared, self._link, self._space = shared, link, space
+        self._source_level = 0
         self._clock, self._leader = shared.env.clock, shared.leader
         self._listed_at = -math.inf
         self.transfer: Transfer | None = None
@@ -92,8 +98,23 @@ class Puller:
         return greeting
 
     async def _classes(self) -> ClassMatch:
+        """Take over the source's settings, and match its classes with those of the mirror."""
+        source = await self._lists()
+        if source.level > self._shared.sessions.level:
+            text = "the source has finished its upgrade, and the mirror has not: see `dfs status`"
+            raise Failure(Code.CONFIG, f"{text} at the mirror")
+        self._source_level = source.level
+        if self._shared.sessions.level >= IDENTITY:
+            await self._leader.ask(lambda: CopyClasses(source.definitions), Done, may_last=True)
+        if source.audit is not None and source.audit.is_on:
+            await self._copy_audit_settings(source.audit)
         ours = await self._leader.call(ListClasses(), Classes)
-        return ClassMatch((await self._lists()).classes, ours.classes)
+        return ClassMatch(source.classes, ours.classes)
+
+    async def _copy_audit_settings(self, wanted: AuditSettings) -> None:
+        """So the first change after a promotion is recorded. No source turns the trail off (M5)."""
+        if (await self._leader.call(GetAudit(), AuditStatus)).settings != wanted:
+            await self._leader.ask(lambda: wanted, AuditStatus, may_last=True)
 
     async def _ask_for_mark(self, status: MirrorStatus) -> None:
         site, base = status.site, status.site.landed.token if status.site.landed else 0
@@ -114,7 +135,10 @@ class Puller:
             await self._leader.ask(lambda: message, MirrorStatus, may_last=True)
 
     async def _transfer(self, round: Round) -> None:
-        self.transfer = Transfer(self._shared, self._link, await self._classes(), round)
+        classes = await self._classes()
+        self.transfer = Transfer(
+            self._shared, self._link, classes, round, self._space, self._source_level
+        )
         try:
             await self.transfer.run()
         except Failure as failure:
@@ -165,10 +189,19 @@ class Puller:
 class Transfer:
     """Stages one round, from its cursor on."""
 
-    def __init__(self, shared: Shared, link: Link, classes: ClassMatch, round: Round) -> None:
+    def __init__(
+        self,
+        shared: Shared,
+        link: Link,
+        classes: ClassMatch,
+        round: Round,
+        space: SpaceKeeper | None = None,
+        source_level: int = 0,
+    ) -> None:
+        self._source_level = source_level
         self._shared, self._link, self._classes, self._round = shared, link, classes, round
         self._mark, self._cursor = round.mark.token, round.cursor
-        self.extents = Extents(shared, link, round, self._note_loss)
+        self.extents = Extents(shared, link, round, self._note_loss, space)
         self._received_then = link.received_bytes
 
     @property
@@ -180,9 +213,26 @@ class Transfer:
             if self._round.base or cursor.phase == Phase.LIMITS:
                 page = await self._page(ReadRows(self._mark, self._round.base, cursor))
                 await self._stage(page.rows)
+                if page.cursor is None and self._source_level >= IDENTITY:
+                    await self._stage_trash_days()
                 await self._note(page.cursor)
             else:
                 await self._compare_from(cursor.at)
+
+    async def _stage_trash_days(self) -> None:
+        """Stage the source's settings of `dfs trash keep` in the place of the mirror's."""
+        own = dict[bytes, bytes | None]()
+        cursor: Cursor | None = Cursor(Phase.TRASH_DAYS)
+        while cursor is not None:
+            page = await self._shared.leader.call(ReadRows(PRESENT, 0, cursor), RowPage)
+            own.update(page.rows)
+            cursor = page.cursor
+        cursor = Cursor(Phase.TRASH_DAYS)
+        while cursor is not None:
+            page = await self._page(ReadRows(self._mark, 0, cursor))
+            await self._stage([(at, days) for at, days in page.rows if own.pop(at, None) != days])
+            cursor = page.cursor
+        await self._stage([(at, None) for at in own])
 
     async def _note(self, cursor: Cursor | None, lost: int = 0) -> None:
         note = NoteProgress(self._round.number, cursor, lost)
@@ -193,6 +243,7 @@ class Transfer:
         await self._note(self._cursor, lost=1)
 
     async def _page(self, question: ReadRows) -> RowPage:
+        question = replace(question, with_access_times=self._source_level >= IDENTITY)
         page = await self._link.ask(question, RowPage)
         cursor = page.cursor
         if cursor == question.cursor or (

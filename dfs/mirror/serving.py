@@ -7,11 +7,14 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import pack_checksums
 from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
+from dfs.messages.audit import AuditStatus, GetAudit
 from dfs.messages.classes import Classes, ListClasses
 from dfs.messages.mirror import (
     PRESENT,
@@ -42,7 +45,7 @@ from dfs.mirror.reading import Hasher, StoredChunk, rows_between
 from dfs.namespace import site_rows
 from dfs.rpc import Handlers, Reply, Request
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import OURS
+from dfs.upgrade.levels import OFFICE, OURS
 
 RANGE_WORK, PAGE_WORK = 32, 4096  # see `Hasher`
 
@@ -69,15 +72,28 @@ class Serving:
         check_release(hello.release)
         status = await self._leader.call(GetMirror(), MirrorStatus)
         problem = status.link.problem if status.link and status.site.role == Role.MIRROR else ""
-        about = OURS, status.site.id, status.site.role, status.lag_s, problem
-        if not hello.lists:
-            return Greeting(*about)
+        site, level = status.site, self._shared.sessions.level
+        greeting = Greeting(OURS, site.id, site.role, status.lag_s, problem, level=level)
+        if site.role == Role.MIRROR:
+            greeting = replace(
+                greeting,
+                is_paused=site.is_paused,
+                has_copy=site.landed is not None,
+                lost_chunks=site.lost_chunks,
+            )
+        return await self._with_lists(greeting) if hello.lists else greeting
+
+    async def _with_lists(self, greeting: Greeting) -> Greeting:
         classes = (await self._leader.call(ListClasses(), Classes)).classes
         taken = (await snapshots.listed(self._client)).snapshots
-        return Greeting(
-            *about,
-            tuple((one.number, one.name, bool(one.key)) for one in classes),
-            tuple(one.taken_ns for one in taken if not one.every_s),
+        if greeting.level >= OFFICE:
+            trail = await self._leader.call(GetAudit(), AuditStatus)
+            greeting = replace(greeting, audit=trail.settings)
+        return replace(
+            greeting,
+            classes=tuple((one.number, one.name, bool(one.key)) for one in classes),
+            snapshots=tuple(one.taken_ns for one in taken if not one.every_s),
+            definitions=classes,
         )
 
     async def _next_mark(self, message: NextMark) -> Offer:
@@ -106,8 +122,11 @@ class Serving:
         return StoredChunk(self._shared, place)
 
     async def _table(self, message: GetTable) -> Table:
-        table = await self._chunk(message.place).table()
-        return Table(pack_checksums(table.checksums), bitmaps.encode(table.with_data))
+        chunk = self._chunk(message.place)
+        table = await chunk.table()
+        location = chunk.locations.known(message.place.index)
+        is_packed = location is not None and location.recipe is not None
+        return Table(pack_checksums(table.checksums), bitmaps.encode(table.with_data), is_packed)
 
     async def _blocks(self, message: GetBlocks) -> Bytes:
         first, count = message.first, message.count

@@ -3,10 +3,12 @@
 A row's *position* is its inode (64 bits), the number of its table in `ROW_TABLES` (one byte), and
 the rest of its key. So all rows of an inode are together, and its own comes first. The limits of a
 directory's quota travel as a row of the table `LIMITS`, 254: the byte of the format, 1, then the
-state (8 bits), and the most files and bytes (64 bits each).
+state (8 bits), and the most files and bytes (64 bits each). From level 9 on, the days for which a
+directory keeps its trash travel in the table `TRASH_DAYS`, 253: the same byte, then 64 bits.
 
 Each site has its own access times, `clones`, handles and birth time of the root. The *common* form
-of an inode has zeros there. All functions are pure.
+of an inode has zeros there. From level 9 on, an inode that travels has its access time, but no
+comparison looks at that. All functions are pure.
 """
 
 from __future__ import annotations
@@ -42,12 +44,14 @@ from dfs.namespace.tables import (
     XATTRS,
 )
 
-LIMITS = "limits"
+LIMITS, TRASH_DAYS = "limits", "trash days"
+TRASH_DAYS_MAX = 36_500
 END = b"\xff"  # follows all positions
 COUNT_END = 2**62  # a counter must be able to rise
-_TABLES = {**dict(enumerate(ROW_TABLES)), 254: LIMITS}
+_TABLES = {**dict(enumerate(ROW_TABLES)), 253: TRASH_DAYS, 254: LIMITS}
 _CODES = {table: bytes([code]) for code, table in _TABLES.items()}
 _LIMITS = struct.Struct(">BBQQ")
+_DAYS = struct.Struct(">BQ")
 _TYPES = (
     *(stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK),
     *(stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK),
@@ -76,10 +80,11 @@ def index_of(at: bytes) -> int:
     return key_number(at, 9)
 
 
-def common(number: int, value: bytes) -> bytes:
+def common(number: int, value: bytes, *, with_access_time: bool = False) -> bytes:
     """Return an inode's row without what each site has for itself."""
     inode = Inode.decode(number, value)
-    inode.atime_ns = inode.clones = 0
+    inode.atime_ns = inode.atime_ns if with_access_time else 0
+    inode.clones = 0
     inode.btime_ns = 0 if number == ROOT_INODE else inode.btime_ns
     return inode.encode()
 
@@ -132,7 +137,8 @@ def is_name(name: bytes) -> bool:
 
 def _is_value(table: str, number: int, value: bytes) -> bool:
     if table == INODES:
-        return value == common(number, value) and _is_inode(Inode.decode(number, value))
+        is_common = value == common(number, value, with_access_time=True)
+        return is_common and _is_inode(Inode.decode(number, value))
     if table == DENTRIES:
         inode, cookie = records.decode_entry(value)
         return ROOT_INODE < inode < INODE_END and FIRST_COOKIE <= cookie < COUNT_END
@@ -143,6 +149,9 @@ def _is_value(table: str, number: int, value: bytes) -> bool:
         return _is_extent(Extent.decode(value))
     if table == CONTENTS:
         return len(records.decode_contents(value)[0]) <= CONTENTS_MAX_BYTES
+    if table == TRASH_DAYS:
+        days: int = records.fields_of(_DAYS, value, TRASH_DAYS)[0]
+        return days <= TRASH_DAYS_MAX
     if table == LIMITS:
         state, *limits = decode_limits(value)
         return state in list(QuotaState) and max(limits) < NUMBER_END

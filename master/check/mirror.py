@@ -28,16 +28,20 @@ def landed(tables: Tables) -> Generator[Event, None, Tables]:
     with suppress(Unreadable):  # the checks report it
         if records.is_landing(tables):
             tables = Scratch(tables)
-        while decoded(lambda _: records.site_of(tables), b"").is_landing:
-            decoded(lambda _: _land_some(tables), b"")
+        steps = landing.steps(tables, ROWS_AT_ONCE)
+        while decoded(lambda _: _land_some(tables, steps), b""):
             yield ROWS_AT_ONCE
     return tables
 
 
-def _land_some(tables: Tables) -> None:
+def _land_some(tables: Tables, steps: Iterator[LandRows]) -> bool:
+    """Returns False if the landing was over."""
+    if (step := next(steps, None)) is None:
+        return False
     transaction = Transaction(tables, 0)
-    landing.land_rows(transaction, LandRows(ROWS_AT_ONCE))
+    landing.land_rows(transaction, step)
     transaction.commit()
+    return True
 
 
 def check_records(tables: Tables, extents: Extents) -> Iterator[Event]:

@@ -17,6 +17,7 @@ from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.table_reader import Rows
 from master.state import trash
 from master.state.commands import RecordChange
+from master.state.mirror.pins import is_pin
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.tables import Tables
 
@@ -35,7 +36,7 @@ def check_orphans(tables: Tables, left: Leftovers) -> Iterator[Event]:
         yield 1
         number = key_number(orphan_key)
         kept = number - NUMBER_END
-        left.top = max(left.top, number if kept < 0 else 0)
+        left.top = max(left.top, number if kept < 0 and not is_pin(number) else 0)
         try:
             orphan = decoded(Orphan.decode, value)
         except Unreadable as why:

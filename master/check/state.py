@@ -33,6 +33,7 @@ from master.check.table_reader import END, Rows
 from master.check.trash import TrashRecords
 from master.state import records
 from master.state.commands import AdjustCounts, MendRecords
+from master.state.mirror.pins import is_pin
 from master.state.records import Counters
 from master.tables import Tables
 
@@ -161,7 +162,7 @@ class _Pass:
     def _inode(self, number: int, value: bytes) -> Generator[Event, None, Inode | None]:
         yield 1
         self.inodes += 1
-        self.top_inode = max(self.top_inode, number)
+        self.top_inode = max(self.top_inode, 0 if is_pin(number) else number)
         try:
             inode = decoded(partial(Inode.decode, number), value)
             self.links.expect(inode)

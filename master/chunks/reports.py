@@ -29,6 +29,7 @@ from dfs.messages.cluster import (
     Suspicion,
 )
 from dfs.messages.common import Done
+from dfs.messages.mirror import UNKNOWN_GRACE_MIN_S
 from dfs.rpc import Handlers, Request
 from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
@@ -36,6 +37,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
 from master.shared import Shared
 from master.state import leftovers, queries
+from master.state.mirror.records import is_mirror
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -74,7 +76,7 @@ class Reports:
             live.reported, seen = True, live.seen
             live.seen = array("Q")
             self.on_reported(live.id, seen)
-        return ReportAnswer(delete)
+        return ReportAnswer(delete, UNKNOWN_GRACE_MIN_S if is_mirror(self._tables) else 0.0)
 
     def _expected(self, server: int) -> int:
         """The number of chunks of which the server should have a replica."""

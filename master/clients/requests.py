@@ -28,7 +28,7 @@ from dfs.messages.metadata import (
     SessionOpened,
     StatFs,
 )
-from dfs.messages.mirror import Site
+from dfs.messages.mirror import Pinned, PinVersion, Site
 from dfs.messages.rows import Recall
 from dfs.namespace import queries as namespace
 from dfs.rpc import Connection, Handlers, Request
@@ -36,7 +36,7 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
 from master.clients.sessions import LiveSession, LiveSessions
-from master.history.snapshots.taking import admit_old_client
+from master.history.snapshots.taking import admit_old_client, commit
 from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
@@ -77,6 +77,7 @@ class Clients:
             RegisterOpens: self._register_if_current,
             OpenInode: self._open_inode,
             CloseInode: self._close_inode,
+            PinVersion: self._pin_version,
             GetChunks: self._get_chunks,
             StatFs: self._stat_fs,
             **self._sizes.handlers(),
@@ -186,6 +187,13 @@ class Clients:
         attributes = namespace.attributes(showing(self._tables, message.inode), message.inode)
         self._sessions.open(message.session, message.inode)
         return attributes
+
+    async def _pin_version(self, request: Request) -> Pinned:
+        message: PinVersion = request.message
+        self._sessions.touch(message.session, self._now())
+        pinned: Pinned = await commit(self._leases, message)
+        self._sessions.open(message.session, pinned.clone)
+        return pinned
 
     def _close_inode(self, request: Request) -> None:
         """The client has closed the file.

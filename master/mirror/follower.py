@@ -40,8 +40,10 @@ from dfs.messages.mirror import (
     Verification,
 )
 from dfs.namespace import site_rows
-from dfs.namespace.records import Extent, key_number
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.snapshot_inodes import INODE_END
+from dfs.namespace.storage_classes import key_of
 from dfs.namespace.tables import INODES
 from dfs.rpc import Handlers, Request
 from master.clients.disk_space import DiskSpace
@@ -51,8 +53,14 @@ from master.mirror.site import SiteKeeper, status_of
 from master.mirror.validation import Validation
 from master.shared import Shared
 from master.state import chunkmap, past, snapshots
-from master.state.mirror import records, staging
-from master.state.mirror.commands import BeginLanding, LandRows, PutReceived, SweepStaged
+from master.state.mirror import landing, records, staging
+from master.state.mirror.commands import (
+    BeginLanding,
+    Marked,
+    PutMark,
+    PutReceived,
+    SweepStaged,
+)
 from master.state.records import decode_number
 from master.tables import SETTINGS
 
@@ -61,6 +69,7 @@ log = logging.getLogger(__name__)
 ROWS_AT_ONCE = 500  # that are validated or landed before others are served
 NEXT_INODE_END = INODE_END // 2  # a source cannot use up the numbers that a promotion needs
 KEPT_BEFORE_MAX = 100  # snapshots before losses and repairs; only people remove them
+FREEZE_EVERY_S = 15.0  # at most, while chunks arrive that are due for packing
 NS = 10**9
 
 
@@ -73,6 +82,8 @@ class Follower:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._shared, self._disk_space = shared, DiskSpace(shared)
         self._keeper, self._leases, self._snapshots = keeper, leases, service
+        self._has_due_chunks = False
+        self._may_freeze_at = 0.0  # monotonic
 
     def handlers(self) -> Handlers:
         in_turn: dict[type, Callable[[Any], Awaitable[object]]] = {
@@ -132,13 +143,23 @@ class Follower:
             return ExtentPlan(is_staged=True)
         copy = records.copy_of(tables, site.epoch, Extent.decode(asked.value))
         former = tables.get(SETTINGS, records.staged_key(round, at[:8] + records.FORMER))
-        for inode in (key_number(at), *([decode_number(former)] if former else [])):
+        candidates = [key_number(at)]
+        if former and (replaced := find_inode(tables, decode_number(former))):
+            # Shared blocks would stay under the key of the replaced file, or under none.
+            has_same_key = key_of(replaced.storage_class) == self._key_after(round, at)
+            candidates += [replaced.number] if has_same_key else []
+        for inode in candidates:
             with ignoring(errno.ENOENT, errno.EIO):  # its chunk is not in the map
                 found = chunkmap.describe_in(tables, tables, inode, site_rows.index_of(at)).chunks
                 if found and past.is_named(tables, inode):
                     row = staging.staged_row(tables, round, site_rows.position(INODES, at[:8]))
                     return ExtentPlan(False, copy, inode, found[0], row is None)
         return ExtentPlan(copy=copy)
+
+    def _key_after(self, round: int, at: bytes) -> int:
+        """Return the key of the file at that position once the round has landed; 0 for none."""
+        row = staging.row_after(self._tables, round, site_rows.position(INODES, at[:8]))
+        return key_of(Inode.decode(key_number(at), row).storage_class) if row else 0
 
     async def _stage(self, request: Request) -> Done:
         message: StageRows | StageExtent = request.message
@@ -150,6 +171,10 @@ class Follower:
             text = "the disks of the mirror's masters are full"
             raise Failure(Code.ERRNO, text, errno=errno.ENOSPC)
         await self._keeper.commit(message)
+        if isinstance(message, StageExtent) and message.new is not None:
+            self._has_due_chunks |= (
+                message.new.is_due or self._key_after(message.round, message.at) > 0
+            )
         return Done()
 
     async def _note_progress(self, message: NoteProgress) -> Done:
@@ -215,7 +240,7 @@ class Follower:
         elif site.round is not None and site.round.cursor is None:
             await self._land(site.round)
         else:
-            return await self._sweep() or await self._expire_received()
+            return await self._sweep() or await self._expire_received() or await self._freeze()
         self._keeper.changed.notify_all()
         return True
 
@@ -258,6 +283,9 @@ class Follower:
             for at, value in page:
                 if records.is_row(at):
                     validation.add(at, value or None)
+                    if value and site_rows.table_of(at) == INODES:
+                        inode = Inode.decode(key_number(at), value)
+                        self._has_due_chunks |= bool(inode.extents and key_of(inode.storage_class))
                     if inodes[-1:] != [key_number(at)]:
                         inodes.append(key_number(at))
             start = page[-1][0] + b"\0"
@@ -266,8 +294,25 @@ class Follower:
         return inodes
 
     async def _land_rest(self) -> None:
-        while self._keeper.site.is_landing:
-            await self._keeper.commit(LandRows(ROWS_AT_ONCE))
+        for step in landing.steps(self._tables, ROWS_AT_ONCE):
+            await self._keeper.commit(step)
+
+    async def _freeze(self) -> bool:
+        """Let chunks be packed now that would otherwise wait for the next snapshot (M12)."""
+        site, now = self._keeper.site, self._env.clock.monotonic()
+        if not self._has_due_chunks or site.role != Role.MIRROR or now < self._may_freeze_at:
+            return False
+        self._has_due_chunks = False
+        self._may_freeze_at = now + FREEZE_EVERY_S
+        try:
+            marked = Marked(self._keeper.token(), self._raft.lineage, b"")
+            mark = await self._snapshots.take_mark(marked)
+            await self._keeper.commit(PutMark(mark.number, None))
+        except Failure:
+            self._has_due_chunks = True
+            raise
+        self._snapshots.on_frozen()
+        return True
 
     async def _sweep(self) -> bool:
         """Drop what was staged in vain. The round before stays: the next may need its chunks."""

@@ -20,7 +20,7 @@ from itertools import islice
 from dfs.messages.mirror import Cursor, Phase, Row, RowPage
 from dfs.namespace import site_rows
 from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.site_rows import LIMITS, position
+from dfs.namespace.site_rows import LIMITS, TRASH_DAYS, position
 from dfs.namespace.snapshot_inodes import INODE_END
 from dfs.namespace.tables import (
     CONTENTS,
@@ -38,7 +38,8 @@ from master.state import past
 from master.state.past import AsOf, Old
 from master.state.quota_use import Quota
 from master.state.snapshots import Record
-from master.tables import QUOTAS
+from master.state.trash.records import KEEPS
+from master.tables import QUOTAS, SETTINGS
 
 STEPS, PAGE_BYTES, EXTENTS_MAX = 2000, 256 << 10, 256  # of one page
 NEW_INODES = -1  # as a holder: the index is read
@@ -58,6 +59,7 @@ class Moment:
     steps: Callable[[str, bytes, bytes], Iterator[tuple[bytes, bytes | None]]]
     number: int
     next_inode: int
+    with_access_times: bool = False
 
     @staticmethod
     def of(tables: Readable, snapshot: Record | None) -> Moment:
@@ -65,6 +67,10 @@ class Moment:
             return Moment(tables, tables.scan, 0, INODE_END)
         rows = AsOf(tables, snapshot.number)
         return Moment(rows, rows.steps, snapshot.number, snapshot.next_inode)
+
+    def inode_row(self, number: int, value: bytes) -> bytes:
+        """Return an inode's row as it travels."""
+        return site_rows.common(number, value, with_access_time=self.with_access_times)
 
     def has(self, inode: int) -> bool:
         return inode < self.next_inode and past.is_named(self.rows, inode)
@@ -74,6 +80,8 @@ def all_rows(tables: Readable, mark: Moment, cursor: Cursor, end: bytes) -> RowP
     """Return a page of the rows at positions from `cursor.at` to `end`, or of the limits."""
     if cursor.phase == Phase.LIMITS:
         return _page(_limits(tables, mark, cursor.at))
+    if cursor.phase == Phase.TRASH_DAYS:
+        return _page(_trash_days(tables, mark, cursor.at))
     steps = _from(mark, cursor.at, site_rows.inode_of(end) + 1, ROW_TABLES)
     return _page((Cursor(at=at), row) for at, row in _below(steps, end))
 
@@ -154,7 +162,7 @@ def _of_table(
         return
     if table == INODES:
         if first >= start:
-            yield first + b"\0", (first, site_rows.common(number, inode_row))
+            yield first + b"\0", (first, mark.inode_row(number, inode_row))
         return
     for row_key, value in mark.steps(table, site_rows.key_of(max(first, start)), key(number + 1)):
         at = position(table, row_key)
@@ -190,7 +198,7 @@ def _difference(base: Moment, mark: Moment, old: Old) -> Row | None:
     value = mark.rows.get(old.table, old.row_key)
     if value == base.rows.get(old.table, old.row_key):
         return None
-    return at, site_rows.common(number, value) if value and old.table == INODES else value
+    return at, mark.inode_row(number, value) if value and old.table == INODES else value
 
 
 def _limits(tables: Readable, mark: Moment, start: bytes) -> Iterator[Step]:
@@ -200,3 +208,12 @@ def _limits(tables: Readable, mark: Moment, start: bytes) -> Iterator[Step]:
         limits = site_rows.encode_limits(quota.state, quota.files_max, quota.bytes_max)
         row = (position(LIMITS, at), limits) if mark.has(quota.directory) else None
         yield Cursor(Phase.LIMITS, key(quota.directory + 1)), row
+
+
+def _trash_days(tables: Readable, mark: Moment, start: bytes) -> Iterator[Step]:
+    """Like the limits of quotas, these are the present ones."""
+    first = KEEPS + key(site_rows.inode_of(start))
+    for at, value in tables.scan(SETTINGS, first, KEEPS + site_rows.END):
+        directory = key_number(at, len(KEEPS))
+        row = (position(TRASH_DAYS, key(directory)), value) if mark.has(directory) else None
+        yield Cursor(Phase.TRASH_DAYS, key(directory + 1)), row

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import RECOVERY_JUMP
+from dfs.messages.classes import NEVER
 from dfs.messages.mirror import (
     Demote,
     Depth,
@@ -40,7 +41,8 @@ from master.mirror.follower import Follower
 from master.mirror.site import SiteKeeper, refused, status_of
 from master.mirror.source import Source
 from master.shared import Shared
-from master.state import queries, snapshots
+from master.state import queries, snapshots, storage_classes
+from master.state.pack_commands import PutClass
 
 log = logging.getLogger(__name__)
 
@@ -66,6 +68,7 @@ class Roles:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._shared, self._keeper, self._leases = shared, keeper, leases
         self._snapshots, self._source, self._follower = service, source, follower
+        self.on_classes_changed: Callable[[], None] = lambda: None
 
     def handlers(self) -> Handlers:
         works: dict[type, Callable[[Any], Awaitable[None]]] = {
@@ -195,6 +198,8 @@ class Roles:
             last = None  # a recovery has changed the rows
         if last is None and not message.force:
             text = "the source's last state has not arrived here. Run `dfs mirror demote` there"
+            if site.is_paused:
+                text += " and `dfs mirror resume` here"
             if site.is_demoted:
                 text = "this site was demoted. Run `dfs mirror promote` at the other one"
             raise refused(f"{text}, or add --force if that site is lost")
@@ -213,6 +218,7 @@ class Roles:
         else:
             jump = TAKEN_BACK_JUMP if site.is_demoted else FORCED_JUMP
             await self._change_etags()
+        await self._restart_idle_times()
         self._leases.forget_numbers()
         await self._keeper.change(
             jump,
@@ -228,6 +234,15 @@ class Roles:
             verification=Verification(),
         )
         log.warning("%s: this cluster is promoted, and writable now", self._env.name)
+
+    async def _restart_idle_times(self) -> None:
+        """This site does not know which files were read at the other one."""
+        now_s = self._raft.clock.now_ns() // 10**9
+        for number in storage_classes.by_number(self._tables):
+            one = storage_classes.find(self._tables, number)
+            if one is not None and one.then != NEVER:
+                await self._keeper.commit(PutClass(replace(one, then_since_s=now_s)))
+        self.on_classes_changed()
 
     async def _change_etags(self) -> None:
         """Heartbeats tell the gateways before any file changes.

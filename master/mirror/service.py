@@ -12,10 +12,12 @@ from dfs.rpc import Handlers, Request
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
 from master.leases.leases import Leases
+from master.mirror.classes import ClassCopies
 from master.mirror.follower import Follower
 from master.mirror.roles import Roles
 from master.mirror.site import SiteKeeper, status_of
 from master.mirror.source import Source
+from master.packs.service import PackService
 from master.shared import Shared
 
 log = logging.getLogger(__name__)
@@ -44,6 +46,11 @@ class MirrorService:
             GetMirror: self._get,
             LinkReport: self._report,
         }
+
+    def class_handlers(self, packs: PackService) -> Handlers:
+        """Connect mirroring with the storage classes."""
+        self._roles.on_classes_changed = packs.on_defined
+        return ClassCopies(self._shared, self._keeper, packs).handlers()
 
     async def _get(self, request: Request) -> MirrorStatus:
         site = self._keeper.site

@@ -13,6 +13,7 @@ import hashlib
 import logging
 import math
 from collections.abc import Container
+from dataclasses import replace
 from functools import partial
 
 from dfs.errors import Code, Failure
@@ -34,18 +35,22 @@ from dfs.messages.mirror import (
 from dfs.namespace import site_rows
 from dfs.namespace.records import key_number
 from dfs.rpc import Handlers, Request
+from dfs.rpc.codec import encode
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
 from master.mirror import dump_holds, reading
 from master.mirror.reading import Moment
 from master.mirror.site import SiteKeeper, refused, status_of
 from master.shared import Shared
-from master.state import chunkmap, snapshots
+from master.state import audit, chunkmap, snapshots
+from master.state.level import level_of
 from master.state.mirror import records
 from master.state.mirror.commands import Marked, PutMark
 from master.state.quota_use import Quota
 from master.state.snapshots import Record
-from master.tables import QUOTAS
+from master.state.storage_classes import CLASSES
+from master.state.trash.records import KEEPS
+from master.tables import QUOTAS, SETTINGS
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +104,7 @@ class Source:
 
     def _read(self, request: Request) -> RowPage:
         asked: ReadRows = request.message
-        mark = self._moment(asked.mark)
+        mark = replace(self._moment(asked.mark), with_access_times=asked.with_access_times)
         if not asked.base:
             return reading.all_rows(self._tables, mark, asked.cursor, asked.end)
         return reading.changed_rows(self._tables, self._moment(asked.base), mark, asked.cursor)
@@ -168,6 +173,11 @@ class Source:
             digest.update(
                 at + site_rows.encode_limits(quota.state, quota.files_max, quota.bytes_max)
             )
+        for prefix in (KEEPS, CLASSES):
+            for at, value in self._tables.scan(SETTINGS, prefix, prefix + site_rows.END):
+                digest.update(at + value)
+        digest.update(encode(audit.stored(self._tables).settings))
+        digest.update(bytes([level_of(self._tables)]))
         return digest.digest()[:16]
 
     def _wants(self, asked: NextMark, settings: bytes) -> bool:

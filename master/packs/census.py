@@ -23,6 +23,7 @@ from dfs.namespace.records import key, key_number
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import packing, queries, snapshots, storage_classes
+from master.state.mirror.records import is_mirror
 from master.state.records import Chunk
 from master.tables import CHUNKS, Tables
 
@@ -53,6 +54,8 @@ class Rules:
         if one.after_s == NEVER or is_busy:
             return Goal.UNPACK if chunk.packing else None
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
+        if one.key and is_mirror(self._tables):  # the source may have encrypted it already
+            is_old = True
         is_due = (is_old or is_asked) and packing.may_pack(self._tables, chunk, one.number)
         return Goal.PACK if is_due else None
 

@@ -31,6 +31,7 @@ from master.packs import layouts
 from master.packs.jobs import Jobs
 from master.shared import Shared
 from master.state import queries, storage_classes
+from master.state.mirror.records import is_copied_class
 from master.state.pack_commands import PutClass
 
 CLASSES_MAX = 4096
@@ -60,7 +61,8 @@ class ClassDefinitions:
             if old is not None:
                 one = replace(one, number=old.number, key_digest=old.key_digest)
             one = replace(one, then_since_s=self._then_since_s(one, old))
-            _check_name(one, old, known, creates=message.creates)
+            is_copy = old is not None and is_copied_class(self._tables, old)  # `create` replaces it
+            _check_name(one, old, known, creates=message.creates and not is_copy)
             _check_fields(one, known)
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
             if _differs(one, old, "then") and not message.force:

@@ -31,6 +31,7 @@ from master.shared import Shared
 from master.state import storage_classes
 from master.state.idleness import NS, grain_s, is_idle, used_ns
 from master.state.inode_classes import CHUNKS_AT_ONCE
+from master.state.mirror.records import is_mirror
 from master.state.pack_commands import PassOnIdle
 
 log = logging.getLogger(__name__)
@@ -96,6 +97,8 @@ class Idleness:
         return ((key_number(at), at + value) for at, value in found)
 
     async def _walk(self) -> None:
+        if is_mirror(self._tables):  # its files have the classes that the source gives them
+            return
         due, chunks, now_ns = list[int](), 0, self._shared.retention_ns()
 
         async def visit(row: bytes) -> None:

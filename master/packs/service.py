@@ -145,10 +145,13 @@ class PackService:
     # -- requests
 
     async def _define(self, request: Request) -> ClassDefined:
+        return await at_work(self._shared.env.clock, request, self.define(request.message))
+
+    async def define(self, message: DefineClass) -> ClassDefined:
+        """See `DefineClass`."""
         self._must_be_possible()
         try:
-            defining = self._definitions.define(request.message)
-            return await at_work(self._shared.env.clock, request, defining)
+            return await self._definitions.define(message)
         finally:
             self.wake()
             self.on_defined()

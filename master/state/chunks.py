@@ -27,6 +27,7 @@ from master.state.records import Base, Chunk, is_possible_map
 from master.state.transaction import Transaction
 
 CHUNKS_PER_OPERATION = 4096
+LONG_AGO_S = 1  # as `Chunk.made_s`, where 0 means unknown
 
 
 def allocate_chunks(transaction: Transaction, rows: Rows, operation: AllocateChunks) -> ChunkMap:
@@ -104,6 +105,9 @@ def add_copy(
     redundancy = Redundancy(max(new.wanted, len(new.servers)))
     about = handle, inode, index, redundancy, new.servers
     _new_chunk(transaction, *about, not new.has_replicas, bases, shared=True)
+    if new.is_due and (chunk := chunkmap.find_chunk(transaction.tables, handle)):
+        chunk.made_s = LONG_AGO_S
+        transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
 
 
 def _checked_map(

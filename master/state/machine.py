@@ -17,7 +17,7 @@ from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
-from dfs.messages.mirror import StageExtent, StageRows
+from dfs.messages.mirror import PinVersion, StageExtent, StageRows
 from dfs.messages.search import ExpectSearch
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.namespace.cloning import is_from_snapshot
@@ -96,7 +96,7 @@ from master.state.commands import (
     WakeKept,
 )
 from master.state.mirror import commands as mirror_commands
-from master.state.mirror import landing, staging
+from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import Tables
@@ -257,6 +257,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     mirror_commands.SweepStaged: staging.sweep_staged,
     mirror_commands.BeginLanding: landing.begin_landing,
     mirror_commands.LandRows: landing.land_rows,
+    PinVersion: pins.pin_version,
 }
 # What has to be true of a mirror before some commands. Operations are refused one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {

@@ -31,6 +31,7 @@ from dfs.mirror.serving import Serving
 from dfs.namespace.records import key
 from dfs.namespace.site_rows import position
 from dfs.namespace.tables import INODES
+from master.chunks import reports
 from master.mirror import follower, reading, source
 from master.state.mirror import records
 from master.state.mirror.commands import PutMark
@@ -328,6 +329,7 @@ def use_small_steps(chance: random.Random, taps: Taps) -> None:
     taps.replace(pulling, "STAGED_BYTES", chance.choice((100, 128 << 10)))
     taps.replace(process, "AFTER_NONSENSE_S", 1.0)
     taps.replace(chunks, "STAGE_WITHIN_S", 0.75 * Knobs.unknown_grace_s)
+    taps.replace(reports, "UNKNOWN_GRACE_MIN_S", Knobs.unknown_grace_s)
     taps.replace(source, "WAIT_S", 2.0)
 
 

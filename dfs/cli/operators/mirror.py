@@ -102,7 +102,7 @@ def run_command(
         keyring = Keyring.load(link_key)
     except Failure as failure:
         raise Failure(Code.CONFIG, f"{failure.message} (`dfs mirror key` makes one)") from None
-    wanted = process.Wanted(listen, peer, keyring, sizes.size(limit))
+    wanted = process.Wanted(listen, peer, keyring, sizes.size(limit.removesuffix("/s")))
     if set(keyring.keys) & set(Keyring.load(reloading.config.key_file).keys):
         text = "the link key is this cluster's key, so the other site could change everything here"
         raise Failure(Code.CONFIG, f"{text}: make one with `dfs mirror key`")
@@ -197,6 +197,7 @@ async def promote_command(session: CommandSession, force: bool) -> None:
         await _until_arrived(session)
     site = (await _ask(session, Promote(force))).site
     output.line("this site is writable now")
+    output.remark("it goes on taking a mirror's snapshots: see `dfs snapshot schedule`")
     if site.promotions > before.site.promotions and not before.site.is_demoted:
         when = output.timestamp(site.landed.taken_ns) if site.landed else ""
         output.line(
@@ -254,6 +255,9 @@ async def verify_command(session: CommandSession, deep: bool) -> int:
     clock = session.env.clock
     shown_at = clock.monotonic()
     while status.site.verification.depth:
+        if status.site.is_paused:
+            text = "the mirror is paused: the verification begins after `dfs mirror resume`"
+            raise Failure(Code.CONFIG, text)
         await clock.sleep(LOOK_S)
         status = await _ask(session, GetMirror())
         if clock.monotonic() >= shown_at + PROGRESS_S:
@@ -295,6 +299,9 @@ async def status_command(session: CommandSession, as_json: bool) -> int:
         "keeps snapshots": keep_s and f"for {output.duration(keep_s)} after the source",
     }
     lines = output.table([[name, text] for name, text in rows.items() if text])
+    if status.site.role == Role.SOURCE or status.site.landed is None:
+        findings = mirror_health.of_site(status)
+        lines = [*lines, *(f"note: {one.text}" for one in findings if one.text not in problems)]
     output.result(found, [*lines, *(f"problem: {text}" for text in problems)], as_json)
     return Exit.FAILURE if problems else Exit.OK
 
@@ -308,6 +315,11 @@ def _activity(status: MirrorStatus) -> str:
     site, link = status.site, mirror_health.link_of(status)
     if site.is_paused:
         return "paused"
+    is_fetching = site.round is None or site.round.cursor is not None
+    if is_fetching and link is None:
+        return "waiting for `dfs mirror run`"
+    if site.round is None and link is not None and link.peer_role is None:
+        return "waiting for the other site"
     if site.round is None:
         return "verifying" if site.verification.depth else "waiting for changes"
     if site.round.cursor is None:

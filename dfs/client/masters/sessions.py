@@ -439,7 +439,13 @@ class Sessions:
         self.current.number, self.root_inode = opened.session, opened.root_inode
         master, extra = connection.peer.address, _extra(self.current)
         log.info("%s: session %#x with %s", self._env.name, self.id, master, extra=extra)
-        await self._report(connection)
+        try:
+            await self._report(connection)
+        except Failure as failure:
+            if failure.code is not Code.NO_SESSION:
+                raise
+            # `dfs mirror follow` drops all sessions. The next attempt opens another one.
+            raise Failure(Code.UNAVAILABLE, failure.message) from None
 
     async def _report(self, connection: Connection) -> None:
         """Report the leases. A new leader refuses the first report, which may have been delayed."""

@@ -47,9 +47,14 @@ class BeginLanding(Message, tag=644):
 
 
 class LandRows(Message, tag=645):
-    """Land up to `limit` rows. The landing ends with the last."""
+    """Land up to `limit` rows. The landing ends with the last.
+
+    No staged row is left before the position `start`. That only saves the scan over deleted
+    records, so a release that does not know the field comes to the same state.
+    """
 
     limit: int
+    start: bytes = b""
 
 
 class SweepStaged(Message, tag=646):

@@ -28,7 +28,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_blob, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
-from dfs.namespace.site_rows import LIMITS
+from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
 from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES
 from master.state import effects, inode_classes, quota_use, trash
 from master.state.commands import WakeKept
@@ -36,6 +36,7 @@ from master.state.mirror import records, staging
 from master.state.mirror.commands import BeginLanding, LandRows
 from master.state.quota_use import Quota
 from master.state.transaction import Transaction
+from master.state.trash.records import KEEPS
 from master.tables import QUOTAS, SETTINGS, Tables
 
 _COUNTS = ("files_used", "bytes_used", "promised_files", "promised_bytes")
@@ -61,7 +62,8 @@ def land_rows(transaction: Transaction, command: LandRows) -> Done:
     if not site.is_landing or site.round is None:
         return Done()
     prefix = records.staged_key(site.round.number, b"")
-    found = list(islice(tables.scan(SETTINGS, prefix, prefix + site_rows.END), limit + 1))
+    staged = tables.scan(SETTINGS, prefix + command.start, prefix + site_rows.END)
+    found = list(islice(staged, limit + 1))
     rows, landed, reclassed = transaction.rows(), 0, dict[int, int]()
     for record_key, stored in found[:limit]:
         at, value = record_key[len(prefix) :], decode_blob(stored)
@@ -82,6 +84,14 @@ def land_rows(transaction: Transaction, command: LandRows) -> Done:
         _link_quotas(transaction)
         records.put_site(tables, _landed(site, transaction.now_ns))
     return Done()
+
+
+def steps(tables: Tables, limit: int) -> Iterator[LandRows]:
+    """Yield the commands that finish a landing. Apply each before you take the next."""
+    start = b""
+    while (site := records.site_of(tables)).is_landing and site.round is not None:
+        start, _ = next(records.staged(tables, site.round.number, start), (start, b""))
+        yield LandRows(limit, start)
 
 
 def _landed(site: Site, now_ns: int) -> Site:
@@ -131,7 +141,8 @@ def _land_inode(
     own = find_inode(tables, number)
     if value:
         inode = Inode.decode(number, value)
-        inode.atime_ns, inode.clones = (own.atime_ns, own.clones) if own else (inode.mtime_ns, 0)
+        inode.atime_ns = inode.atime_ns or (own.atime_ns if own else inode.mtime_ns)
+        inode.clones = own.clones if own else 0
         if own and number == ROOT_INODE:
             inode.btime_ns = own.btime_ns  # it identifies the cluster
         if own and own.storage_class != inode.storage_class:
@@ -146,7 +157,12 @@ def _land_inode(
 
 def _land_row(tables: Tables, rows: Rows, at: bytes, value: bytes) -> None:
     table, inode = site_rows.table_of(at), rows.get(INODES, at[:8])
-    if table == LIMITS:
+    if table == TRASH_DAYS:
+        if value:
+            tables.put(SETTINGS, KEEPS + at[:8], value)
+        else:
+            tables.delete(SETTINGS, KEEPS + at[:8])
+    elif table == LIMITS:
         if value and (quota := quota_use.find(tables, key_number(at))):
             quota.state, quota.files_max, quota.bytes_max = site_rows.decode_limits(value)
             _put_quota(tables, quota)

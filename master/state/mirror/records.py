@@ -25,7 +25,9 @@ from collections.abc import Iterator
 
 import msgspec
 
+from dfs.chunk.checksums import checksum
 from dfs.errors import LANDING, Code, Failure
+from dfs.messages.classes import StorageClass
 from dfs.messages.mirror import NO_LINEAGE, Role, Site
 from dfs.namespace import site_rows
 from dfs.namespace.records import NUMBER_END, Extent, decode_blob, encode_blob, key, key_number
@@ -102,6 +104,17 @@ def before_repair(tables: Tables) -> None:
     must_be_whole(tables)
     if is_mirror(tables):
         put_site(tables, msgspec.structs.replace(site_of(tables), lineage=NO_LINEAGE, round=None))
+
+
+def class_digest(one: StorageClass) -> int:
+    """Return a checksum of the settings that an operator can give a class without a key."""
+    times = one.after_s, one.idle_s, one.erase_within_s
+    return checksum(msgspec.msgpack.encode((one.name, one.k, one.m, one.tier, one.then, times)))
+
+
+def is_copied_class(tables: Readable, one: StorageClass) -> bool:
+    """Whether the class is still as a mirror has copied it from its source."""
+    return not one.key and class_digest(one) in (site_of(tables).copied_classes or ())
 
 
 # -- marks and received snapshots

@@ -25,7 +25,7 @@ from dfs.namespace.records import (
     key_number,
 )
 from dfs.namespace.refusals import refusal
-from dfs.namespace.site_rows import LIMITS
+from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
 from dfs.namespace.snapshot_inodes import INODE_END
 from dfs.namespace.tables import DENTRIES, EXTENTS, INODES
 from master.state import chunks, past, quota_use, references, snapshots, storage_classes
@@ -35,6 +35,7 @@ from master.state.mirror import records
 from master.state.mirror.commands import PutMark, PutReceived, PutSite, SweepStaged
 from master.state.records import encode_number
 from master.state.transaction import Transaction
+from master.state.trash.records import KEEPS
 from master.tables import SETTINGS, Tables
 
 ROWS_MAX = 65536  # per command, whatever the command asks for
@@ -89,6 +90,8 @@ def own_row(tables: Tables, at: bytes) -> bytes | None:
     number, table = key_number(at), site_rows.table_of(at)
     if not past.is_named(tables, number):
         return None
+    if table == TRASH_DAYS:
+        return tables.get(SETTINGS, KEEPS + key(number))
     if table == LIMITS:
         if (quota := quota_use.find(tables, number)) is None:
             return None
@@ -120,7 +123,10 @@ def stage_rows(transaction: Transaction, command: StageRows) -> Done:
             raise Failure(Code.BAD_MESSAGE, "an extent is staged without its chunk")
     for at, value in command.rows:
         own = own_row(tables, at)
-        if own == value or staged_row(tables, command.round, at) is not None:
+        compared = value
+        if value and site_rows.table_of(at) == INODES:
+            compared = site_rows.common(key_number(at), value)
+        if own == compared or staged_row(tables, command.round, at) is not None:
             continue
         tables.put(SETTINGS, records.staged_key(command.round, at), encode_blob(value or b""))
         if own and value and site_rows.table_of(at) == DENTRIES:

@@ -270,6 +270,7 @@ async def describe(call: Call) -> Record:
     record.lock = locks.of_headers(call)
     asked = call.header(classes.HEADER)
     record.storage_class = await call.parts.objects.classes.asked(asked, call.bucket, call.key)
+    record.class_name = "" if record.storage_class is None else asked.upper()
     return record
 
 

@@ -18,10 +18,10 @@ from dfs.errors import ignoring
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.paths import split
-from dfs.gateway.s3.store.record import Found
+from dfs.gateway.s3.store.record import Found, Record
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
-from dfs.namespace.storage_classes import when_restored
+from dfs.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
 from dfs.upgrade.levels import AT_REST
 
@@ -93,6 +93,17 @@ class Classes:
             raise S3Error("InvalidStorageClass", f"{text}: use {STANDARD}, or a class with it")
         return number
 
+    async def recorded(self, record: Record) -> int | None:
+        """Return this site's number of the class that a record names; None: the directory's."""
+        if record.storage_class is None or not record.class_name:
+            return record.storage_class
+        if record.class_name not in self._by_name:
+            await self.refresh()
+        number = self._by_name.get(record.class_name)
+        if key_of(record.storage_class) and not key_of(number or 0):  # see `dfs.mirror.classes`
+            return self._by_name.get(f"{record.class_name}-ENCRYPTED", number)
+        return number
+
     async def given(self, bucket: Bucket, key: str) -> int:
         """Return the class that the key's directory has, or would inherit."""
         directory = await self._client.attributes(bucket.directory)
@@ -114,7 +125,7 @@ class Classes:
 
     async def shown(self, bucket: Bucket, found: Found) -> str:
         """Return an object's class. The class that all files had at first is STANDARD, too."""
-        number, asked = found.attributes.storage_class, found.record.storage_class
+        number, asked = found.attributes.storage_class, await self.recorded(found.record)
         if found.record.is_object or number == asked:  # a directory keeps the class that it has
             return await self.name(asked)
         if not number or number == await self.given(bucket, found.key):

@@ -75,6 +75,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     # The directory was made for an object in it, and is removed with the last one.
     implicit: bool = False
     storage_class: int | None = None  # that the request has named; the file may have another now
+    class_name: str = ""  # of `storage_class`, which has another number at a second site
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)

@@ -151,14 +151,20 @@ class Uploads:
         upload = await self._documents(bucket).read(id_)
         if upload is None or upload.key != key:
             raise S3Error("NoSuchUpload", f"there is no upload {id_!r} of this key")
-        return msgspec.structs.replace(upload, id=id_)
+        return await self._at_this_site(upload, id_)
+
+    async def _at_this_site(self, upload: Upload, id_: str) -> Upload:
+        """The upload may have begun before a switch-over, where classes have other numbers."""
+        number = await self._objects.classes.recorded(upload.record)
+        record = msgspec.structs.replace(upload.record, storage_class=number)
+        return msgspec.structs.replace(upload, id=id_, record=record)
 
     async def all(self, bucket: Bucket) -> list[Upload]:
         """All uploads of a bucket, by key and then by their beginning."""
         documents, uploads = self._documents(bucket), []
         async for name, upload in documents.each():
             documents.claim(name)
-            uploads.append(msgspec.structs.replace(upload, id=name))
+            uploads.append(await self._at_this_site(upload, name))
         return sorted(uploads, key=lambda u: (u.key.encode("utf-8", "replace"), u.begun_ns))
 
     # -- parts
@@ -226,7 +232,7 @@ class Uploads:
         changed = await self._documents(bucket).change(upload.id, guess)
         if changed is None:
             raise _is_over()
-        return msgspec.structs.replace(changed, id=upload.id)
+        return await self._at_this_site(changed, upload.id)
 
     async def _note(self, folder: int, upload: Upload, part: Part) -> None:
         """Store the details of a part. They replace those of an earlier one."""
