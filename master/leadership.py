@@ -66,6 +66,7 @@ import trio
 
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.cluster import Heartbeat
+from dfs.messages.identities import GetHolder, GetIdentities
 from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpens
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
@@ -81,6 +82,7 @@ from master.chunks.reports import Reports
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkQueue
+from master.clients.identities import IdentityService
 from master.clients.names import NameIndex
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
@@ -112,7 +114,9 @@ from master.upgrade import Upgrade
 # Accepted without a lease: these messages are true whoever leads.
 _LEASE_FREE = (Heartbeat, CloseInode)
 # Refused while a mirror's round lands. `GetRows` and the feed may wait, so they look themselves.
-_OF_ONE_MOMENT = frozenset({GetChunks, OpenInode, GetNames, ListTouched, ReadEntries, GetParents})
+_OF_ONE_MOMENT = frozenset(
+    {GetChunks, OpenInode, GetNames, GetHolder, GetIdentities, ListTouched, ReadEntries, GetParents}
+)
 
 
 class Leadership:
@@ -194,6 +198,7 @@ class Leadership:
             **self.packs.handlers(),
             **self.idleness.handlers(),
             **self._names.handlers(),
+            **IdentityService(shared, self.leases, self._names.want).handlers(),
             **self.trash.handlers(),
             **self.feed.handlers(),
             **self.audit.handlers(),

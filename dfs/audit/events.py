@@ -7,9 +7,11 @@ are sent, and the next one says how many were left out.
 from __future__ import annotations
 
 import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from dfs.client import Client
-from dfs.client.origin import Origin
+from dfs.client.origin import Origin, current, working_for
 from dfs.errors import Failure
 from dfs.messages.audit import EVENTS_MAX, Event, RecordEvents
 
@@ -30,6 +32,25 @@ class EventSender:
         """Return the origin for a request; None while the trail is off."""
         audits = self._client.shared.sessions.audits
         return Origin(address, audits > 1) if audits else None
+
+    @asynccontextmanager
+    async def recording(self, address: str, uid: int) -> AsyncIterator[None]:
+        """A context for work that is done for a person outside of a request."""
+        origin = self.origin_of(address)
+        if origin is not None:
+            origin.uid = uid
+        with working_for(origin):
+            try:
+                yield
+            finally:
+                await self.flush()
+
+    async def flush(self, *, at_least: int = 1) -> None:
+        """Send what the running task has noted so far, if these are that many events."""
+        origin = current()
+        if origin is not None and len(origin.events) >= at_least:
+            await self.send(origin)
+            origin.events.clear()
 
     async def send(self, origin: Origin) -> None:
         """Send what a request has noted. If that fails, the log has it."""

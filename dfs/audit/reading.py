@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import AsyncGenerator, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -34,10 +34,13 @@ class Question:
     actions: Sequence[str] = ()
     since_ns: int = 0
     until_ns: int = 2**63
+    is_by_person: Callable[[int, int], bool] | None = None  # gets a record's uid and time
 
     def fits(self, one: Record) -> bool:
         """A folder that is renamed or restored above `path` concerns it, too."""
         if self.uid not in (None, one.uid) or not self.since_ns <= one.time_ns <= self.until_ns:
+            return False
+        if self.is_by_person is not None and not self.is_by_person(one.uid, one.time_ns):
             return False
         top, paths = self.path.rstrip("/") + "/", [f"{at}/" for at in (one.path, one.to) if at]
         moves = one.action in ("rename", "restore")
@@ -181,7 +184,8 @@ async def _check(
 def as_csv(one: Record, user: str) -> str:
     """Return a row for a spreadsheet, in which no text is a formula. The time is in UTC."""
     time = datetime.fromtimestamp(one.time_ns // 10**9, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    texts = map(printable, (user, one.action, one.path, one.to, one.detail, one.address, one.via))
+    address = one.source if one.link else one.address
+    texts = map(printable, (user, one.action, one.path, one.to, one.detail, address, one.via))
     user, *rest = ("'" * text.lstrip().startswith(_FORMULA) + text for text in texts)
     writer = csv.writer(line := io.StringIO(), quoting=csv.QUOTE_NONNUMERIC, lineterminator="")
     writer.writerow((time, user, one.uid, *rest))

@@ -16,7 +16,8 @@ ACTIONS = (
 class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """`uid` has done it; through a share, with the rights of `as_uid`. `via` names the client.
 
-    `to` is the new path of a rename or a link. `address` is that of a gateway's user.
+    `to` is the new path of a rename or a link. `address` is that of a gateway's user, and
+    `link` the id of the public link that a visitor has used.
     """
 
     number: int
@@ -29,6 +30,12 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     address: str = ""
     via: str = ""
     as_uid: int | None = None
+    link: str = ""
+
+    @property
+    def source(self) -> str:
+        """From where it was done, for people."""
+        return f"{self.address}, link {self.link}" if self.link else self.address or self.via
 
 
 encode = msgspec.json.Encoder().encode

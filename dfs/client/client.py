@@ -6,6 +6,7 @@ sync are repeated without end. `Files`, the base class, tracks the open files.
 
 from __future__ import annotations
 
+import errno
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -29,6 +30,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
 from dfs.messages.common import Attributes, Credentials, Done
+from dfs.messages.identities import ExpectCopyMove
 from dfs.messages.metadata import (
     Answer,
     ChunkMap,
@@ -53,6 +55,7 @@ from dfs.namespace import queries, read_only, snapshot_inodes
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
+from dfs.upgrade.levels import IDENTITY
 
 T = TypeVar("T")
 
@@ -266,12 +269,27 @@ class Client(Files):
             if session not in (0, self.session):
                 raise expired()
             session = self.shared.sessions.current if session else None
-        done = await self._perform_here(operation, session)
-        if done is not None:
-            return await self._answer(done)
-        perform = partial(self.shared.sessions.perform, operation, session=session)
-        answer = await self.shared.quotas.patiently(perform)
+        try:
+            done = await self._perform_here(operation, session)
+            if done is not None:
+                return await self._answer(done)
+            perform = partial(self.shared.sessions.perform, operation, session=session)
+            answer = await self.shared.quotas.patiently(perform)
+        except Failure as failure:
+            if type(operation) is Rename and failure.errno == errno.EXDEV:
+                await self.expect_copy_move(operation)
+            raise
         return self._shown(self._newest(answer)) if isinstance(answer, Attributes) else answer
+
+    async def expect_copy_move(self, rename: Rename) -> None:
+        """Tell the masters that copying and removing will take the place of this rename."""
+        if self.shared.sessions.level < IDENTITY:
+            return
+        uid = rename.caller.uid if rename.caller.actor is None else rename.caller.actor
+        with ignoring(Code.ERRNO):
+            source = await self.lookup(rename.parent, rename.name)
+            move = ExpectCopyMove(source.inode, rename.new_parent, rename.new_name, uid)
+            await self.cluster_call(move)
 
     async def _answer(self, answer: T) -> T:
         """Return the answer to a change that was carried out here, once that is allowed."""

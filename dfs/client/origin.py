@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from dfs.messages.audit import NOBODY
+from dfs.messages.audit import LINK_MARK, NOBODY
 from dfs.rpc.codec import Message
 
 M = TypeVar("M", bound=Message)
@@ -29,6 +29,7 @@ class Origin:
     notes_reads: bool
     uid: int = NOBODY
     events: dict[tuple[str, int, bytes, str], None] = field(default_factory=dict)
+    versions: set[int] = field(default_factory=set)  # inodes whose read is noted by a name
 
 
 _current: ContextVar[Origin | None] = ContextVar("origin", default=None)
@@ -50,6 +51,16 @@ def identify(uid: int) -> None:
         origin.uid = uid
 
 
+def identify_link(share_id: str) -> None:
+    """Note through which public link the person has come."""
+    if (origin := _current.get()) is not None:
+        origin.address += LINK_MARK + share_id
+
+
+def current() -> Origin | None:
+    return _current.get()
+
+
 def note(action: str, inode: int = 0, name: bytes = b"", detail: str = "") -> None:
     """Have the trail record something that is no change of a file."""
     if (origin := _current.get()) is not None and len(origin.events) < NOTED_MAX:
@@ -57,8 +68,16 @@ def note(action: str, inode: int = 0, name: bytes = b"", detail: str = "") -> No
 
 
 def note_read(inode: int, detail: str = "") -> None:
-    if (origin := _current.get()) is not None and origin.notes_reads:
+    origin = _current.get()
+    if origin is not None and origin.notes_reads and inode not in origin.versions:
         note("read", inode, b"", detail)
+
+
+def note_read_of_version(inode: int, directory: int, name: bytes) -> None:
+    """An earlier version has no path, so its read is noted under the name that it had."""
+    if (origin := _current.get()) is not None and origin.notes_reads:
+        origin.versions.add(inode)
+        note("read", directory, name, "an earlier version")
 
 
 def stamped(message: M) -> M:

@@ -24,6 +24,7 @@ from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
 from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Env
 
 T = TypeVar("T")
@@ -101,14 +102,18 @@ class Documents(Generic[T]):
         found = await self._find(name)
         return self._files.client.now_ns() if found is None else found.btime_ns
 
-    async def add(self, name: str, value: T) -> bool:
-        """Write a new document. Returns False if there is one of that name."""
+    async def add(self, name: str, value: T, *, protect_as: int = 0) -> bool:
+        """Write a new document. Returns False if there is one of that name.
+
+        `protect_as` is the storage class of a user's file whose text the document has. If that
+        class is encrypted, the document gets it, and keeps it through later changes.
+        """
         with ignoring(errno.EEXIST):
-            await self._write(name, value, None)
+            await self._write(name, value, None, protect_as)
             return True
         return False
 
-    async def change(self, name: str, change: Callable[[T], T]) -> T | None:
+    async def change(self, name: str, change: Callable[[T], T], *, protect_as: int = 0) -> T | None:
         """Replace the document by the result of `change`. Returns None if there is no document."""
         for _ in range(ATTEMPTS):
             found = await self._find(name)
@@ -117,16 +122,17 @@ class Documents(Generic[T]):
             value = change(await self._parse(name, found))
             # Another gateway was faster; it may have removed the document.
             with ignoring(errno.ESTALE, errno.ENOENT):
-                await self._write(name, value, stamp_of(found))
+                storage_class = when_restored(found.storage_class, protect_as)
+                await self._write(name, value, stamp_of(found), storage_class)
                 return value
         raise self._too_busy()
 
-    async def put(self, name: str, change: Callable[[T | None], T]) -> T:
+    async def put(self, name: str, change: Callable[[T | None], T], *, protect_as: int = 0) -> T:
         """Like `change`. If there is no document, `change` gets None and makes one."""
         for _ in range(ATTEMPTS):
-            if (value := await self.change(name, change)) is not None:
+            if (value := await self.change(name, change, protect_as=protect_as)) is not None:
                 return value
-            if await self.add(name, value := change(None)):
+            if await self.add(name, value := change(None), protect_as=protect_as):
                 return value
         raise self._too_busy()
 
@@ -283,10 +289,11 @@ class Documents(Generic[T]):
         while len(self._known) > KEPT or self._known_bytes > self._kept_bytes:
             self._known_bytes -= self._known.popitem(last=False)[1].size_bytes
 
-    async def _write(self, name: str, value: T, expects: Stamp | None) -> None:
+    async def _write(self, name: str, value: T, expects: Stamp | None, protect_as: int) -> None:
         folder, files = await self._directory(name, make=True), self._files.anew()
         assert folder is not None
         async with await NewFile.begin(files, folder, PRIVATE) as new:
+            await new.protect_as(protect_as)
             await new.file.write(0, msgspec.json.encode(value))
             await new.finish()
             names = folder, new.temporary, folder, self._file_name(name)

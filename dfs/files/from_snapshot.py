@@ -17,6 +17,7 @@ from dfs.client.tree import require
 from dfs.errors import os_failure
 from dfs.files.content import Version
 from dfs.files.encrypted import RECORD
+from dfs.files.identities import IdentityFinder
 from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
@@ -67,6 +68,7 @@ async def restore(
                     await _take_attributes(files, frozen, inode, place.old, records)
 
                 await new.publish(choose, adjust)
+            await IdentityFinder(files.client).revive(frozen.inode, inode, directory)
         await files.commit()
     finally:
         await version.close()

@@ -17,6 +17,8 @@ import stat
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
+from msgspec.structs import replace
+
 from dfs.client import OpenFile
 from dfs.client.classes import set_class
 from dfs.errors import ignoring, os_failure
@@ -25,6 +27,7 @@ from dfs.files.user_files import CHANGE, Files, attribute_of, stamp_of
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeLink, RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace import acls
+from dfs.namespace.storage_classes import key_of
 
 ATTEMPTS = 50  # while others take or replace the name
 PRIVATE = 0o600
@@ -169,6 +172,12 @@ class NewFile:
         if storage_class != self._storage_class:
             await set_class(client, inode, storage_class, ROOT)
             self._storage_class = storage_class
+
+    async def protect_as(self, storage_class: int) -> None:
+        """Give the file the class of the one whose data it gets, if that is encrypted."""
+        if key_of(storage_class) not in (0, key_of(self._storage_class)):
+            await self.take_class(storage_class)
+            self.attributes = replace(self.attributes, storage_class=storage_class)
 
     async def rename(self, place: FinalName, *, blindly: bool = False) -> bool:
         """Make one attempt. Returns False if the name no longer leads to the old file."""

@@ -6,6 +6,7 @@ from dfs.rpc.codec import Message
 
 TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"
 NOBODY = -1  # as a uid: somebody who is not logged in
+LINK_MARK = " link "  # in an address, before the id of the public link that a visitor has used
 EVENTS_MAX = 1000  # in one request
 QUEUE_MAX = 1_000_000  # records that wait in the masters' state
 

@@ -42,6 +42,9 @@ class Keep(enum.IntEnum):
     BY_AGE = 0
     ALONE = 1  # for the full time; it does not come back when its directory does
     WITH_DIRECTORY = 2  # for the full time; its directory is removed next
+    # For the full time. It comes back with its directory if removals go on without a pause until
+    # that is gone. Below level 9, it does if the directory is removed within an hour.
+    IN_RUN = 3
 
 
 class Create(Message, tag=20):

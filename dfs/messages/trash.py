@@ -73,6 +73,9 @@ class LostName(Message, tag=261):
     since_ns: int = 0  # the directory had the name since then, with one file or another
     file: int = 0  # in an answer to `ListEmptied`: the file that has lost these contents
     renamed: bool = False  # it was lost under another name, and has followed its file to this one
+    has_moved_on: bool = False  # it has followed its file from this name to another
+    is_by_hand: bool = False  # a person has deleted or replaced just this name (`Keep.ALONE`)
+    born_ns: int = 0  # when the inode was created
 
 
 class LostNames(Message, tag=262):

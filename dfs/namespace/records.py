@@ -11,6 +11,8 @@ bits.
     dirindex      # directory, # cookie   # inode, name     (the same entries in readdir order)
     xattrs        # inode, name        the value
     symlinks      # inode              the target
+                  # inode, "i"         from level 9 on: the identity of a file or directory, which
+                                       only masters use (`master.state.identities`)
     extents       # inode, # index     the fields of `Extent`, fixed layout
     contents      # inode              # checksum, the bytes of a small file
 
@@ -36,6 +38,7 @@ NUMBER_END = 2**63  # inode numbers, handles and cookies are lower
 ID_END = 2**32 - 1  # uid and gid; the last one means "no change" to chown(2)
 TIME_MIN_NS, TIME_MAX_NS = -(2**63), 2**63 - 1
 FIRST_COOKIE = 3
+IDENTITY_SUFFIX = b"i"
 BLOCK_BYTES_OF_STAT = 512
 DIRECTORY_SIZE_BYTES = 4096  # what stat shows; has no meaning, as on other file systems
 
@@ -79,6 +82,16 @@ def key_number(key_bytes: bytes, at: int = 0) -> int:
 def range_of(number: int) -> tuple[bytes, bytes]:
     """Start and end of the keys that begin with the number."""
     return key(number), key(number + 1)
+
+
+def identity_key(number: int) -> bytes:
+    """The key of an inode's identity in `symlinks`."""
+    return key(number) + IDENTITY_SUFFIX
+
+
+def is_identity_key(row_key: bytes) -> bool:
+    """Whether a key of `symlinks` is that of an identity."""
+    return row_key[8:] == IDENTITY_SUFFIX
 
 
 class Inode(msgspec.Struct, gc=False):

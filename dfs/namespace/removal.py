@@ -15,7 +15,7 @@ from dfs.messages.operations import RemoveDirectory, Unlink
 from dfs.namespace import extents, xattrs
 from dfs.namespace.attributes import drop_contents
 from dfs.namespace.directories import check_may_remove, enter, remove_entry, require_entry
-from dfs.namespace.records import Inode, key
+from dfs.namespace.records import Inode, identity_key, key
 from dfs.namespace.refusals import check_expected, refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import SYMLINKS
@@ -71,5 +71,7 @@ def free(rows: Rows, inode: Inode, limit: int) -> tuple[int, bool]:
     drop_contents(rows, inode)
     if stat.S_ISLNK(inode.mode):
         rows.delete(SYMLINKS, key(inode.number))
+    if rows.get(SYMLINKS, identity_key(inode.number)) is not None:
+        rows.delete(SYMLINKS, identity_key(inode.number))
     rows.delete_inode(inode)
     return cost, True

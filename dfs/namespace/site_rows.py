@@ -127,7 +127,7 @@ def _is_key(table: str, rest: bytes) -> bool:
         return len(rest) == 8 and FIRST_COOKIE <= key_number(rest) < COUNT_END
     if table == EXTENTS:
         return len(rest) == 8 and key_number(rest) < INDEX_END
-    return not rest
+    return not rest or (table, rest) == (SYMLINKS, records.IDENTITY_SUFFIX)
 
 
 def is_name(name: bytes) -> bool:

@@ -17,6 +17,7 @@ from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import CHUNK_BYTES
 from dfs.namespace import extents
 from dfs.namespace.records import (
+    IDENTITY_SUFFIX,
     Extent,
     Inode,
     decode_blob,
@@ -32,6 +33,7 @@ from master.check.overlays import Maps, impossible_map
 from master.check.packs import PackRows, impossible_packing
 from master.state import records
 from master.state.commands import AdjustInode, MendRecords
+from master.state.identities.records import Version
 from master.state.records import Chunk
 from master.tables import Tables
 
@@ -67,6 +69,8 @@ def check_target(number: int, inode: Inode | None, rows: Iterator[Record]) -> It
     found = 0
     for rest, value in rows:
         yield 1
+        if inode is not None and rest == IDENTITY_SUFFIX and Version.decode(value) is not None:
+            continue
         found += 1
         if inode is None or not is_link:
             text = f"a symlink's target belongs to inode {number}, which is no symlink"

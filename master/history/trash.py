@@ -183,7 +183,15 @@ class Trash:
         elif inode is not None:
             about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
             yield LostName(
-                name, id, How(lost.how), *about, *loss, renamed=bool(lost.origin and name)
+                name,
+                id,
+                How(lost.how),
+                *about,
+                *loss,
+                renamed=bool(lost.origin and name),
+                has_moved_on=lost.how == How.REPLACED and records.has_moved_on(self._tables, lost),
+                is_by_hand=lost.is_alone,
+                born_ns=inode.btime_ns,
             )
 
     def _inode(self, number: int) -> Inode | None:

@@ -12,7 +12,6 @@ The past has no records of inodes from the base's `next_inode` on, so these are 
 
 from __future__ import annotations
 
-import stat
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice
@@ -147,7 +146,7 @@ def _used(inode: Inode, tables: tuple[str, ...]) -> Iterator[str]:
         DENTRIES: inode.entries,
         DIRINDEX: inode.entries,
         XATTRS: inode.xattr_names_bytes,
-        SYMLINKS: stat.S_ISLNK(inode.mode),
+        SYMLINKS: True,  # any inode may have an identity there
         EXTENTS: inode.extents,
         CONTENTS: inode.contents,
     }

@@ -153,7 +153,7 @@ def _counts(table: str, at: bytes, row: bytes, *, is_kept: bool) -> Counts:
     if table == XATTRS:
         sizes = len(at[9:]) + 1, len(rows.decode_blob(row))
         return {(number, "attribute names"): sizes[0], (number, "attribute bytes"): sizes[1]}
-    if table == SYMLINKS:
+    if table == SYMLINKS and not rows.is_identity_key(site_rows.key_of(at)):
         return {(number, "targets"): 1, (number, "target bytes"): len(rows.decode_blob(row))}
     if table == EXTENTS:
         return {(number, "chunks"): 1, (number, "blocks"): Extent.decode(row).blocks}

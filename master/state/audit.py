@@ -29,6 +29,7 @@ from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.audit import (
     EVENTS_MAX,
+    LINK_MARK,
     NOBODY,
     QUEUE_MAX,
     TOO_EARLY,
@@ -42,7 +43,7 @@ from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import FORMAT, NUMBER_END, key
 from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
-from dfs.upgrade.levels import OFFICE
+from dfs.upgrade.levels import IDENTITY, OFFICE
 from master.state import name_index
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
@@ -95,6 +96,7 @@ class Recorder:
         self._tables, self._now_ns, self._via = transaction.tables, transaction.now_ns, via
         self._folders, self._full_at = state.settings.folders, state.moved + QUEUE_MAX
         self._counts = self._last, self._lost = _counts(self._tables, state.moved)
+        self._has_links = transaction.level >= IDENTITY
         self._known: dict[int, Place] = {}  # the places of folders, until one is renamed
 
     @classmethod
@@ -119,7 +121,10 @@ class Recorder:
         paths = (_shortened(one[0]) if one else "" for one in (path, to))
         if self._lost:
             self.note_gap()
-        self._queue(uid, action, *paths, detail[:TEXT_MAX], address[:TEXT_MAX], self._via, as_uid)
+        address, link = address[:TEXT_MAX], ""
+        if self._has_links:
+            address, _, link = address.partition(LINK_MARK)
+        self._queue(uid, action, *paths, detail[:TEXT_MAX], address, self._via, as_uid, link)
 
     def note_gap(self) -> None:
         if self._lost and self._last < self._full_at:

@@ -10,6 +10,7 @@ same step, so they are the same on every master:
     a small file has other bytes             the space that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
     a name leads to another inode            the index of names, if that is kept (`name_index`)
+    a file is saved as another inode         its identity passes to that one (`identities`)
     a name, or a file's contents, are lost   a record in the trash (`trash`)
     a row that a snapshot has                its old value goes to the past (`past`)
     anything                                 an entry in the feed, if that is on (`feed`)
@@ -29,6 +30,8 @@ from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
 from master.state import feed, name_index, quota_use, snapshots, trash
 from master.state.commands import SweepPast
+from master.state.identities import records as identities
+from master.state.identities import succession
 from master.state.past import Past
 from master.state.records import Orphan, OrphanKind
 from master.state.references import refer
@@ -43,7 +46,9 @@ def carry_out(transaction: Transaction, rows: Rows, *, has_trash: bool = True) -
     changes = rows.changes()
     name_index.follow(transaction, changes)
     if has_trash:
+        succession.follow(transaction, changes)
         trash.follow(transaction, changes)
+    identities.index(transaction.tables, changes)
     feed.follow(transaction, changes)
     references = _follow_snapshots(transaction, changes)
     _follow_inodes(transaction, changes.get(INODES, {}))

@@ -16,6 +16,7 @@ from dfs.messages import operations as ops
 from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
+from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
 from dfs.messages.search import ExpectSearch
@@ -33,6 +34,7 @@ from master.state import (
     audit,
     chunks,
     clock_jumps,
+    copy_moves,
     deferred_sizes,
     effects,
     feed,
@@ -95,6 +97,7 @@ from master.state.commands import (
     TakeSnapshot,
     WakeKept,
 )
+from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
@@ -217,6 +220,9 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     EvictLost: trash.evict_lost,
     KeepLost: trash.keep_lost,
     IndexNames: name_index.index_names,
+    AssignIdentity: assign_identity,
+    PassIdentity: pass_identity,
+    ExpectCopyMove: copy_moves.expect_copy_move,
     SetFeed: feed.set_feed,
     PruneFeed: feed.prune_feed,
     AuditSettings: audit.set_audit,
@@ -262,6 +268,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
 # What has to be true of a mirror before some commands. Operations are refused one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((RestoreName, AttachInode, pack_commands.PassOnIdle), mirror.must_be_writable),
+    **dict.fromkeys((AssignIdentity, PassIdentity, ExpectCopyMove), mirror.must_be_writable),
     **dict.fromkeys((TakeSnapshot, ReapOrphans), mirror.must_be_whole),
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
 }

@@ -24,6 +24,8 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
                   "names …"      see `master.state.name_index`
+                  "identity …"   see `master.state.identities.records`
+                  "note …"       see `master.state.expiring_notes`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
                   "writable from"   see `master.state.recovery`

@@ -78,8 +78,9 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
 
 def _carry_out(transaction: Transaction, rows: Rows, command: RestoreName) -> None:
     transaction.uid, transaction.keep = trash.who(transaction.tables, command.caller), command.keep
+    transaction.operation = command
     effects.carry_out(transaction, rows)
-    transaction.keep = 0
+    transaction.keep, transaction.operation = 0, None
 
 
 def _give_class(transaction: Transaction, inode: Inode, storage_class: int) -> None:

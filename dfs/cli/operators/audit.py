@@ -7,6 +7,7 @@ import json
 import os
 import posixpath
 import stat
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -49,14 +50,13 @@ async def _status(session: CommandSession) -> AuditStatus:
     return await reading.status_of(session.client)
 
 
-async def _uid_of(session: CommandSession, name: str) -> int:
+async def _person(session: CommandSession, name: str) -> Callable[[int, int], bool]:
     if name.isascii() and name.isdecimal():
-        return int(name)
-    accounts = registry_of(session).accounts
-    known = await accounts.by_name(name) or (accounts.machine and await accounts.machine.user(name))
-    if not known:
-        raise click.UsageError(f"Nobody is called {name!r}: for a deleted account give its uid.")
-    return known.uid
+        return lambda uid, _time_ns: uid == int(name)
+    found = await registry_of(session).accounts.ever_called(name)
+    if found is None:
+        raise click.UsageError(f"Nobody is called {name!r}, or ever was: check it, or give a uid.")
+    return found
 
 
 @command.command("show")
@@ -85,14 +85,16 @@ async def show_command(session: CommandSession, /, **given: Any) -> None:
         if given["path"]
         else b""
     )
-    uid = None if given["user"] is None else await _uid_of(session, given["user"])
+    person = None if given["user"] is None else await _person(session, given["user"])
     times = given["since_ns"] or 0, given["until_ns"] or 2**63
-    question = reading.Question(uid, path_text(path), given["actions"], *times)
+    question = reading.Question(
+        None, path_text(path), given["actions"], *times, is_by_person=person
+    )
     names = Names(registry_of(session).accounts)
     output.lines([reading.CSV_HEAD] * given["as_csv"])
     async for page in reading.oldest_first(session.client, question, follows=given["follow"]):
         show = reading.as_csv if given["as_csv"] else _as_json if given["as_json"] else _as_text
-        output.lines([show(one, await names.of(one.uid)) for one in page])
+        output.lines([show(one, await names.of(one.uid, one.time_ns)) for one in page])
 
 
 def _as_json(one: Record, user: str) -> str:
@@ -102,7 +104,7 @@ def _as_json(one: Record, user: str) -> str:
 
 def _as_text(one: Record, user: str) -> str:
     parts = one.path, one.to and f"-> {one.to}", one.detail and f"({one.detail})"
-    what, where = " ".join(filter(None, parts)), one.address or one.via
+    what, where = " ".join(filter(None, parts)), one.source
     return printable(f"{output.timestamp(one.time_ns)}  {user:10} {one.action:8} {what}  [{where}]")
 
 

@@ -33,6 +33,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ns: int = 0
     count: int = 1
     folder: int = 0  # of a file, which gets another inode when it is saved
+    identity: int = 0  # of the file; without one, it is looked for by `folder` and `name`
 
     @property
     def sentence(self) -> str:

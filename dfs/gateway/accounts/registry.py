@@ -14,7 +14,7 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN, Files
-from dfs.gateway.accounts.accounts import Account, Accounts, Role
+from dfs.gateway.accounts.accounts import NUMBERS_FOLDER, Account, Accounts, Role
 from dfs.gateway.accounts.groups import Group
 from dfs.gateway.accounts.notices import Notices
 from dfs.gateway.accounts.sessions import Sessions
@@ -53,7 +53,7 @@ class Registry:
         self.shares = Shares(env, client)
         self.notices = Notices(env, client, self.accounts)
         self.teams = Documents(env, client, int, TEAMS)
-        self._numbers = Documents(env, client, str, "numbers")
+        self._numbers = Documents(env, client, str, NUMBERS_FOLDER)
         self.files, self._machine = Files(env, client, ROOT), machine
 
     async def named(self, name: str) -> Account:
@@ -130,7 +130,7 @@ class Registry:
         for name in await self.tokens.of(uid):
             await self.tokens.documents.remove(name)
         await self.notices.inboxes.remove(str(uid))
-        await self.accounts.documents.remove(str(uid))
+        await self.accounts.remove(uid)
 
     async def gid_for(self, name: str) -> int:
         """Return the gid of a group's name or number. An unknown name becomes a new group."""

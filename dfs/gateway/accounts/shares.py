@@ -48,10 +48,13 @@ class Uploaded(msgspec.Struct, frozen=True):
 class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """A share with a `user`, a `group`, or whoever has the token with that `digest`.
 
-    `name` is in hex. A shared file also has its `folder`, since saving it makes a new inode. It
-    belonged to `owner`, and `has_name` says whether `inode` had the name at `seen_ns`
-    (`dfs.gateway.web.shared_file_replacement`). `token` is the digest of the token with which it
-    was made.
+    It follows the file with that `identity` (`dfs.files.identities`). `inode` and `name`, in hex,
+    are as they were last stored, and only a file has a `folder`. `token` is the digest of the token
+    with which it was made.
+
+    A share from below level 9 has no identity until `dfs.gateway.web.shared_file_replacement` has
+    given it one. Its file belonged to `owner`, and `has_name` says whether `inode` had the name at
+    `seen_ns`.
     """
 
     id: str
@@ -74,6 +77,8 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     sealed: str = ""  # a link's token, encrypted
     files_max: int = 0  # the limits of a link that takes uploads
     bytes_max: int = 0
+    identity: int = 0
+    since_ns: int = 0  # when it got its present terms; 0: when the document was written
 
     @property
     def permission(self) -> Permission:
@@ -151,6 +156,7 @@ class Shares:
 
     async def set(self, id: str, /, **fields: Any) -> Share | None:
         """Change fields of a share. Returns None if it has ended."""
+        fields["since_ns"] = 0
         return await self._shares.change(id, lambda old: msgspec.structs.replace(old, **fields))
 
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
@@ -179,7 +185,7 @@ class Shares:
 
     async def began_ns(self, share: Share) -> int:
         """Return since when the share has been as it is."""
-        return await self._shares.written_ns(share.id)
+        return share.since_ns or await self._shares.written_ns(share.id)
 
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)

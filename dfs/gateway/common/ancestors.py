@@ -51,6 +51,8 @@ class AncestryFinder:
 
     async def to(self, inode: int) -> AsyncGenerator[Ancestry, None]:
         """Yield the paths to an inode: none if it has no name, several for hard links."""
+        if not inode:
+            return
         if inode == self._client.root_inode:
             yield (Step(b"", await self._client.attributes(inode)),)
             return

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from msgspec.structs import replace
 
-from dfs.client import Client, OpenFile, versions
+from dfs.client import Client, OpenFile, origin, versions
 from dfs.client.paging import Pages
 from dfs.client.tree import require
 from dfs.errors import Failure, ignoring, os_failure
@@ -25,13 +25,15 @@ from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
-from dfs.messages.trash import BringBack, ListLost, LostName, LostNames, ShowLost
+from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
 from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.namespace.saves import GAP_NS
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.runtime import Env
 
 OPENINGS = 10  # attempts, because the leader may be moving the file to the trash
 AGAIN_S = 0.1
+CLOCKS_DIFFER_NS = 10**7  # a birth time and the time of a loss may come from two machines
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +66,25 @@ def _rights_to_history(folder: Node) -> list[Right]:
     usable = (right for right in folder.rights if right.may_change or not right.share_id)
     able = (one for one in usable if may(folder.attributes, one.caller, READ | EXECUTE))
     return sorted(able, key=lambda one: one.since_ns)
+
+
+def _of_other_files(lost: Sequence[LostName], file: Attributes) -> set[int]:
+    """Return the inodes, of all that a name has lost, which are no versions of its present file."""
+    others = {one.inode for one in lost if one.has_moved_on}
+    own_born_ns = file.btime_ns  # of the oldest version so far
+    other_born_ns: int | None = None  # the same, while passing the versions of a deleted file
+    for one in reversed(lost):
+        if one.has_moved_on:
+            continue
+        is_removed = one.how == How.REMOVED
+        successor_born_by_ns = one.lost_ns + (GAP_NS if is_removed else CLOCKS_DIFFER_NS)
+        is_deleted = is_removed and (one.is_by_hand or own_born_ns > successor_born_by_ns)
+        if is_deleted or (other_born_ns is not None and other_born_ns <= successor_born_by_ns):
+            others.add(one.inode)
+            other_born_ns = one.born_ns
+        else:
+            own_born_ns, other_born_ns = one.born_ns, None
+    return others
 
 
 class History:
@@ -133,6 +154,26 @@ class History:
                 found.append(one)
         return found
 
+    async def of_file(self, name: bytes, file: Attributes) -> list[Version]:
+        """Return the versions of a name's present file, without other files of that name."""
+        in_trash = await self.in_trash(name)
+        of_name = [one.lost for one in in_trash if one.holder == self.folder.inode]
+        others = _of_other_files(of_name, file) - {file.inode}
+        found: list[Version] = [
+            one for one in in_trash if others.isdisjoint((one.lost.inode, one.holder))
+        ]
+        own = {file.inode, *(one.inode for one in of_name)} - others
+        for frozen in await self.in_snapshots(name):
+            inode = present_of(frozen.attributes.inode)
+            if inode in own or not (inode in others or await self._has_name(inode)):
+                found.append(frozen)
+        return found
+
+    async def _has_name(self, inode: int) -> bool:
+        with ignoring(errno.ENOENT):
+            return (await self._client.attributes(inode)).nlink > 0
+        return False
+
     async def find(self, name: bytes, number: int, *, in_snapshot: bool) -> Version:
         """Return the version with that id in the trash, or in the snapshot with that number."""
         found: Version | None = None
@@ -156,7 +197,9 @@ class History:
             history = History(self._env, self._client, Node(self.folder.ancestry, (right,)))
             return right.caller, await history._open(version)
 
-        return await first_allowed(_rights_to_history(self.folder), attempt)
+        reader, file = await first_allowed(_rights_to_history(self.folder), attempt)
+        origin.note_read_of_version(file.inode, self.folder.inode, version.name)
+        return reader, file
 
     async def _open(self, version: Version) -> OpenFile:
         if isinstance(version, InSnapshot):

@@ -11,6 +11,7 @@ No symbolic link is followed, so none leads out of a right. Names that gateways 
 from __future__ import annotations
 
 import errno
+import os
 import stat
 import unicodedata
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -21,6 +22,7 @@ from typing import NamedTuple, TypeVar
 from dfs.client import Client
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
+from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE, HIDDEN
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
@@ -31,6 +33,8 @@ from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
 T = TypeVar("T")
 U = TypeVar("U")
+
+ENDING_MAX_BYTES = 16
 
 
 class Right(NamedTuple):
@@ -75,6 +79,18 @@ class Node:
     @property
     def is_folder(self) -> bool:
         return stat.S_ISDIR(self.attributes.mode)
+
+    @property
+    def directory(self) -> int:
+        """The inode of the folder that has it, whether or not a right reaches that; 0 for none."""
+        return self.ancestry[-2].attributes.inode if len(self.ancestry) > 1 else 0
+
+    @property
+    def may_comment(self) -> bool:
+        """Whether the principal may see and write its comments."""
+        return any(
+            one.may_comment and may(self.attributes, one.caller, READ) for one in self.rights
+        )
 
     @property
     def parent(self) -> Node | None:
@@ -169,6 +185,17 @@ def spellings(name: bytes) -> list[bytes]:
     return list(dict.fromkeys((name, *(one for one in others if len(one) <= NAME_MAX_BYTES))))
 
 
+def numbered(name: bytes, number: int) -> bytes:
+    """Return `a (2).txt` for `a.txt`. A long name is shortened to fit."""
+    stem, ending = os.path.splitext(name)
+    if len(ending) > ENDING_MAX_BYTES:
+        stem, ending = name, b""
+    ending = b" (%d)%s" % (number, ending)
+    if len(stem + ending) > NAME_MAX_BYTES:
+        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
+    return stem + ending
+
+
 class Finder:
     """Finds files for one principal. Every method raises ENOENT for what is out of reach."""
 
@@ -191,11 +218,17 @@ class Finder:
                         yield node
 
     async def successor(self, inode: int) -> Node | None:
-        """Return the file that has the name now which that inode has lost, or None.
+        """Return the present version of a replaced file, or None.
 
-        Only folders that the principal may list count. The trash has to remember the name.
+        For a file without an identity, that is the one which has its name now. Only folders that
+        the principal may list count, and the trash has to remember the name.
         """
         if not 0 < inode < snapshot_inodes.HISTORY:
+            return None
+        (identity,) = await IdentityFinder(self._client).of_versions([inode])
+        if identity.number:
+            with ignoring(errno.ENOENT):
+                return await self.by_id(identity.holder)
             return None
         lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
         for directory, name in reversed(lost.names):

@@ -18,7 +18,8 @@ from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.common.mirror import promotions_of
-from dfs.gateway.common.rights import Finder, Node
+from dfs.gateway.common.rights import Finder, Node, Right
+from dfs.gateway.web import authentication
 from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.parts import Parts
 from dfs.http.connection import FIRST_BYTES, Request, Response
@@ -70,6 +71,7 @@ class Call:
     known: Principal | None  # None only for a route that is open
     began_ns: int = field(init=False)  # before anything was read for the answer
     held: list[tuple[int, str]] = field(default_factory=list)  # uid and token of submitted locks
+    used_shares: dict[str, Right] = field(default_factory=dict)  # by id
 
     def __post_init__(self) -> None:
         self.began_ns = self.parts.env.clock.wall_ns()
@@ -96,10 +98,26 @@ class Call:
     def noted(self, node: Node) -> Node:
         """Add a file, and the shares that reach it, to the access log's line. Returns the file."""
         self.note(str(node.inode), node.name)
+        self.rely_on(node)
         for right in node.rights:
             if right.share_id and right.share_id not in self.request.who:
                 self.request.who = f"{self.request.who},share:{right.share_id}"[:WHO_MAX]
         return node
+
+    def rely_on(self, node: Node) -> None:
+        """Let long work of this request end with the shares that reach a file."""
+        self.used_shares |= {right.share_id: right for right in node.rights if right.share_id}
+
+    async def is_still_allowed(self) -> bool:
+        """Whether the request would be admitted again, with the rights that it has used."""
+        if self.known is not None:
+            now = await authentication.principal_of(self.parts, self.request)
+            if now is None or not now.account.has_rights_of(self.known.account):
+                return False
+        for right in list(self.used_shares.values()):
+            if not await self.parts.share_rights.is_in_force(right):
+                return False
+        return True
 
     def note(self, id: str, name: bytes) -> None:
         """Add a file to the access log's line."""

@@ -1,8 +1,8 @@
 """The comments of files and folders. They follow a file as its shares do.
 
 A file with comments has an *anchor*: a `Share` that nobody has received, at `anchors/ID`.
-`anchor-lists` finds it by its inode and by its name. `comments/ID` has the comments. Those of a
-file that is gone for good are removed.
+`anchor-lists` finds it by its identity, or if it has none, by its inode and its name. `comments/ID`
+has the comments. They are removed once neither the trash nor a snapshot can bring the file back.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
 import msgspec
+import trio
 
-from dfs.client import Client
+from dfs.client import Client, snapshots
 from dfs.errors import Failure, ignoring
 from dfs.files.documents import Documents
+from dfs.files.identities import IdentityFinder
 from dfs.files.trees import Item
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
@@ -26,6 +28,7 @@ from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
 from dfs.messages.names import GetNames, Names
+from dfs.namespace.saves import GAP_NS
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -46,11 +49,18 @@ def _by_name(folder: int, name: bytes) -> str:
 
 class _Anchors(Shares):
     def _lists_of(self, share: Share) -> list[str]:
+        if share.identity:
+            return [f"identity-{share.identity}"]
         by_name = _by_name(share.folder, bytes.fromhex(share.name))
         return [f"inode-{share.inode}", *[by_name] * bool(share.folder)]
 
     async def at(self, inode: int, folder: int, name: bytes) -> list[Share]:
-        return [*await self._listed(f"inode-{inode}"), *await self._listed(_by_name(folder, name))]
+        """Return the anchors without an identity that may be this file's."""
+        found = [*await self._listed(f"inode-{inode}"), *await self._listed(_by_name(folder, name))]
+        return [anchor for anchor in found if not anchor.identity]
+
+    async def of(self, identity: int) -> list[Share]:
+        return await self._listed(f"identity-{identity}") if identity else []
 
     async def put(self, old: Share, new: Share) -> None:
         """Change an anchor, and list it under its new place."""
@@ -71,10 +81,13 @@ class Comments:
         self._env, self._client = env, client
         self._anchors = _Anchors(env, client, "anchor")
         self._replacements = Replacements(env, client, accounts, self._anchors)
+        self._identities = IdentityFinder(client)
         self.threads = Documents(env, client, tuple[Comment, ...], "comments")
 
     async def thread_of(self, node: Node, *, make: bool = False) -> str:
         """Return the name of a file's document in `threads`; "" if it has none."""
+        for anchor in await self._anchors.of((await self._identities.held_by(node.inode)).number):
+            return anchor.id
         folder = 0 if node.is_folder else node.ancestry[-2].attributes.inode
         place = node.inode, folder, node.name.hex()
         here = Share("", node.attributes.uid, *place, owner=node.attributes.uid)
@@ -88,8 +101,10 @@ class Comments:
                 return anchor.id
         if not make:
             return ""
-        id = f"{node.inode}x{node.attributes.ctime_ns}"  # two first comments get the same
-        await self._anchors.add(msgspec.structs.replace(here, id=id))
+        identity = await self._identities.assign(node.inode, node.directory)
+        # Two first comments get the same id.
+        id = f"i{identity}" if identity else f"{node.inode}x{node.attributes.ctime_ns}"
+        await self._anchors.add(msgspec.structs.replace(here, id=id, identity=identity))
         return id
 
     async def follow_copy(self, items: Sequence[Item], top: Item, made: Mapping[int, int]) -> None:
@@ -108,6 +123,11 @@ class Comments:
 
     async def run(self) -> NoReturn:
         """Note replacements, and remove the comments of purged files, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._replacements.run)
+            await self._tidy_regularly()
+
+    async def _tidy_regularly(self) -> NoReturn:
         turn = Turn.of(self._env, self._client, "comments", 3 * RECORD_S)
         while True:
             try:
@@ -120,9 +140,22 @@ class Comments:
     async def tidy(self) -> None:
         await self._replacements.record()
         async for anchor in self._anchors.each():
-            if not (anchor.folder and anchor.has_name) and not await self._exists(anchor.inode):
+            if await self._is_gone_for_good(anchor):
                 await self.threads.remove(anchor.id)
                 await self._anchors.remove(anchor)
+
+    async def _is_gone_for_good(self, anchor: Share) -> bool:
+        if not anchor.identity:
+            return not (anchor.folder and anchor.has_name) and not await self._exists(anchor.inode)
+        now_ns = self._client.now_ns()
+        exists = bool(await self._identities.holder_of(anchor.identity))
+        if exists != anchor.has_name:
+            await self._anchors.update(anchor, has_name=exists, seen_ns=now_ns)
+            return False
+        if exists or now_ns < anchor.seen_ns + GAP_NS:  # it may be in the middle of a save
+            return False
+        kept = (await snapshots.listed(self._client)).snapshots
+        return all(snapshot.taken_ns > anchor.seen_ns for snapshot in kept)
 
     async def _exists(self, inode: int) -> bool:
         with ignoring(errno.ENOENT):

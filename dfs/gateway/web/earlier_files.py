@@ -20,6 +20,7 @@ from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web.api.schemas import Kind, claimed_for, kind_of, text_of, time_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import not_found
+from dfs.messages.common import Attributes
 from dfs.messages.trash import How, ListLost, LostNames
 
 Lost = Literal["removed", "replaced", "emptied", "snapshot"]
@@ -91,10 +92,15 @@ async def described(call: Call, folder: Node, version: Version) -> Kept:
     return Kept(id, *place, kind, size, when, by, _HOW[lost.how], until, modified)
 
 
-async def all_described(call: Call, folder: Node, name: bytes) -> list[Kept]:
-    """Return all earlier files of a name, the newest first."""
+async def all_described(
+    call: Call, folder: Node, name: bytes, file: Attributes | None = None
+) -> list[Kept]:
+    """Return all earlier files of a name, or only the versions of `file`; the newest first."""
     history = history_of(call, folder)
-    found = list[Version]([*await history.in_trash(name), *await history.in_snapshots(name)])
+    if file is not None:
+        found = await history.of_file(name, file)
+    else:
+        found = [*await history.in_trash(name), *await history.in_snapshots(name)]
     memory_budget.take(claimed_for(folder.path + b"/" + name) * len(found))
     shown = [await described(call, folder, one) for one in found]
     return sorted(shown, key=lambda one: one.when, reverse=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 
@@ -12,14 +11,14 @@ import trio
 from dfs.daemon import memory_budget
 from dfs.errors import os_failure
 from dfs.files.user_files import listed
+from dfs.gateway.common.rights import ENDING_MAX_BYTES as ENDING_MAX_BYTES
 from dfs.gateway.common.rights import Node
+from dfs.gateway.common.rights import numbered as numbered
 from dfs.gateway.web.call import Call, number_of
 from dfs.gateway.web.errors import WebError, not_found
-from dfs.layout import NAME_MAX_BYTES
 from dfs.namespace.permissions import EXECUTE, READ
 
 PAGE = 1000
-ENDING_MAX_BYTES = 16
 
 
 def must_be_folder(node: Node) -> Node:
@@ -72,14 +71,3 @@ async def entries(
         if (count := count + 1) % PAGE == 0:
             await trio.lowlevel.checkpoint()
     await trio.lowlevel.checkpoint()
-
-
-def numbered(name: bytes, number: int) -> bytes:
-    """Return `a (2).txt` for `a.txt`. A long name is shortened to fit."""
-    stem, ending = os.path.splitext(name)
-    if len(ending) > ENDING_MAX_BYTES:
-        stem, ending = name, b""
-    ending = b" (%d)%s" % (number, ending)
-    if len(stem + ending) > NAME_MAX_BYTES:
-        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
-    return stem + ending

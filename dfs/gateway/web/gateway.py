@@ -14,9 +14,11 @@ from dfs.errors import Failure
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.common.mirror import must_be_current, must_be_source
+from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import Error
 from dfs.gateway.web.call import API, Call, access_log, json_response
+from dfs.gateway.web.dav import methods as dav
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import render
 from dfs.gateway.web.parts import Parts
@@ -40,7 +42,7 @@ ALWAYS = {
 # Pages of other sites may use tokens. With `*` a browser sends no cookie.
 FOR_TOKENS = {"Access-Control-Allow-Origin": "*", "Access-Control-Expose-Headers": "*"}
 PREFLIGHT = FOR_TOKENS | {
-    "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
+    "Access-Control-Allow-Methods": ", ".join(("POST", "PATCH", *dav.ALLOWED)),
     "Access-Control-Allow-Headers": "Authorization, *",
     "Access-Control-Max-Age": "7200",
 }
@@ -116,9 +118,12 @@ class Gateway:
             origin.identify(principal.account.uid)
         elif not route.is_open:
             raise authentication.unknown()
-        answer = await route.handler(Call(self.parts, request, segments, principal))
+        call = Call(self.parts, request, segments, principal)
+        guard = TransferGuard(self._env, call.is_still_allowed)
+        guard.guard_request(request)
+        answer = await route.handler(call)
         if isinstance(answer, Response):
-            return answer
+            return guard.guard_response(answer)
         return Response(204) if answer is None else json_response(answer, route.status)
 
 

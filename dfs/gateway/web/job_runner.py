@@ -12,11 +12,12 @@ import logging
 import trio
 from msgspec.structs import replace
 
+from dfs.audit.events import EventSender
 from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web import authentication, earlier_files, errors
+from dfs.gateway.web import earlier_files, errors
 from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import API, Call
 from dfs.gateway.web.errors import WebError
@@ -24,6 +25,7 @@ from dfs.gateway.web.folders import by_meant_name
 from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.jobs import FAILED_MAX, SILENT_NS, Failed, Job, Order, Record, Result
 from dfs.http.connection import Refusal
+from dfs.messages.audit import EVENTS_MAX
 from dfs.namespace.permissions import READ
 from dfs.runtime import Env
 
@@ -38,8 +40,9 @@ CLASHES = "exists", "folder_exists"  # are all listed, because the client orders
 class Reported(Progress):
     """Progress that ends if it has not been recorded for half of `SILENT_NS`."""
 
-    def __init__(self, env: Env) -> None:
+    def __init__(self, env: Env, events: EventSender | None = None) -> None:
         super().__init__()
+        self._events = events
         self._clock, self._recorded_ns = env.clock, env.clock.wall_ns()
 
     def recorded(self, at_ns: int) -> None:
@@ -48,6 +51,8 @@ class Reported(Progress):
         self._recorded_ns = at_ns
 
     async def check(self) -> None:
+        if self._events is not None:  # a copy notes a read for each file
+            await self._events.flush(at_least=EVENTS_MAX)
         self._stop_if_silent()
         await super().check()
 
@@ -61,12 +66,12 @@ class Run:
     def __init__(self, call: Call, name: str, order: Order) -> None:
         self._call, self._name, self._order = call, name, order
         self._uid, self._env = call.principal.account.uid, call.parts.env
-        self._records, self._progress = call.parts.jobs.of(self._uid), Reported(self._env)
+        self._records = call.parts.jobs.of(self._uid)
+        self._progress = Reported(self._env, call.parts.events)
         self._digest = order.digest()
         self._progress.of = len(order.files)
         self._job = Job("running", 0, len(order.files), [], [], 0)
         self._file_name = ""  # of the file that is worked on, once it is found
-        self._share_rights: dict[str, None] = {}  # the shares that count for that file
         self._claim = memory_budget.separate()  # it outlasts the request
         self._worked, self.ended = trio.Event(), trio.Event()
 
@@ -120,7 +125,7 @@ class Run:
             record = await self._records.change(
                 self._name, lambda old: replace(self.record(), shall_stop=old.shall_stop)
             )
-            is_allowed = await self._is_allowed()
+            is_allowed = await self._call.is_still_allowed()
         except Failure as failure:
             log.info("%s: a job's progress is not recorded: %s", self._env.name, failure.message)
             return False
@@ -129,27 +134,13 @@ class Run:
             self._progress.recorded(record.at_ns)
         return True
 
-    async def _is_allowed(self) -> bool:
-        """Whether the request would be admitted again, with the same rights."""
-        parts, then = self._call.parts, self._call.principal.account
-        now = await authentication.principal_of(parts, self._call.request)
-        if now is None or now.account.credentials != then.credentials:
-            return False
-        if now.account.role != then.role:
-            return False
-        for id in list(self._share_rights):
-            share = await parts.shares.find(id)
-            maker = None if share is None else await parts.accounts.active(share.maker)
-            if maker is None or maker.role == "guest":
-                return False
-        return True
-
     async def _do_all(self) -> None:
         progress, job = self._progress, self._job
         try:
             for number, id in enumerate(self._order.files, 1):
                 await progress.check()
-                await self._try(id)
+                async with self._call.parts.events.recording(self._call.request.address, self._uid):
+                    await self._try(id)
                 progress.done = progress.of - (len(self._order.files) - number)
             job.state = "done"
             if self._order.do == "zip" and job.results:
@@ -159,7 +150,8 @@ class Run:
         self._worked.set()
 
     async def _try(self, id: str) -> None:
-        self._file_name, self._share_rights = "", {}
+        self._file_name = ""
+        self._call.used_shares.clear()
         self._call.begin_line(f"job:{self._name} {self._order.do}")
         try:
             claim = self._claim and memory_budget.Claim(self._claim.budget, self._claim.owner)
@@ -200,25 +192,18 @@ class Run:
             self._job.more_failed += 1
         self._call.log_line(error.code)
 
-    def _using(self, node: Node) -> Node:
-        self._share_rights |= dict.fromkeys(
-            right.share_id for right in node.rights if right.share_id
-        )
-        return node
-
     async def _do(self, work: Work, id: str) -> Result | None:
         call, order = self._call, self._order
         if order.do == "restore":
             history, version = await earlier_files.find(call, id)
             self._file_name = text_of(version.name)
-            self._using(history.folder)
-            to = None if order.to is None else self._using(await call.node(order.to))
+            to = None if order.to is None else await call.node(order.to)
             return await work.restore(id, history, version, to)
         node = await self._named(await call.node(id))
         if order.do == "delete":
             return await work.delete(node)
         if order.do in ("copy", "move"):
-            to = self._using(await call.node(order.to or ""))
+            to = await call.node(order.to or "")
             return await (work.copy if order.do == "copy" else work.move)(node, to)
         if order.do == "size":
             await work.size(node)
@@ -230,4 +215,4 @@ class Run:
         if self._order.do in ("delete", "move"):
             node = self._call.noted(await by_meant_name(self._call, node, self._order.folder))
             self._file_name = text_of(node.name)
-        return self._using(node)
+        return node

@@ -23,15 +23,15 @@ from dfs.files.trees import Item, Progress
 from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
 from dfs.gateway.common.history import History, InTrash, Version
 from dfs.gateway.common.rights import Node, first_allowed
-from dfs.gateway.web import earlier_files, move_by_copy
+from dfs.gateway.web import earlier_files, move_by_copy, team_moves
 from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import numbered
 from dfs.gateway.web.jobs import Claim, OnConflict, Result
-from dfs.messages.common import Credentials
-from dfs.messages.operations import Keep
-from dfs.messages.trash import BringBack, BroughtBack
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.operations import Keep, Rename
+from dfs.messages.trash import BringBack, BroughtBack, How
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
 
 NUMBERED_MAX = 1000  # files of one name that `keep_both` numbers
@@ -98,8 +98,13 @@ class Work:
             await self._copy(items, files, place)
         return await self._arrived(_result(node), place)
 
-    async def move(self, node: Node, to: Node, name: bytes = b"") -> Result | None:
-        """Move a file or tree into a folder, under its own name or another."""
+    async def move(
+        self, node: Node, to: Node, name: bytes = b"", *, is_save: bool = False
+    ) -> Result | None:
+        """Move a file or tree into a folder, under its own name or another.
+
+        `is_save`: it has got the permissions of the file that it replaces, and keeps them.
+        """
         node.remover()
         source = node.parent
         if source is None or (source.inode == to.inode and name in (b"", node.name)):
@@ -111,6 +116,8 @@ class Work:
         callers = _changers_of_both(source, to)
         if not callers or not await self._rename(node, callers, place):
             await self._copy_and_remove(node, place)
+        if not is_save:
+            await team_moves.adopt(self._call, source, to, place.name)
         return await self._arrived(_result(node), place)
 
     async def restore(
@@ -127,6 +134,8 @@ class Work:
             await self._copy_version(history, version, place)
         elif not (is_file and await self._copy_over(history, version, place)):
             await self._bring_back(history, version, callers, place)
+        if place.old is None:
+            await team_moves.adopt(self._call, history.folder, to, place.name)
         return await self._arrived(Result(id, text_of(version.name)), place)
 
     # -- places
@@ -269,6 +278,8 @@ class Work:
 
     async def _copy_and_remove(self, node: Node, place: JobTarget) -> None:
         files, items = await self._survey(node, reads=True, removes=True)
+        rename = Rename(node.directory, node.name, place.folder.inode, place.name, 0, files.caller)
+        await files.client.expect_copy_move(rename)
         top, made = await self._copy(items, files, place, moves=True)
         people = self._call.principal.account.uid, files.caller.uid
         try:
@@ -299,23 +310,36 @@ class Work:
         assert copier.top is not None
         return copier.top._replace(name=place.name), copier.made
 
-    async def _copy_file(self, reader: Files, source: OpenFile, place: JobTarget) -> None:
+    async def _copy_file(
+        self, reader: Files, source: OpenFile, place: JobTarget, *, is_version: bool = False
+    ) -> Attributes:
         """Copy an open file, and close it. The copy inherits from a file that it replaces."""
         target = self._writer(place)
-        copier = Copier(reader, target, self._progress, self._leftovers.temporary_name)
         old = None if place.old is None else place.old.attributes
-        await copier.file(source, place.folder.inode, place.name, replaces=old)
+        namer = self._leftovers.temporary_name
+        copier = Copier(reader, target, self._progress, namer, exact=is_version and old is None)
+        copy = await copier.file(source, place.folder.inode, place.name, replaces=old)
         await target.commit()
+        return copy
 
     async def _copy_version(self, history: History, version: Version, place: JobTarget) -> None:
         reader, source = await history.open(version)
-        await self._copy_file(self._call.files(reader), source, place)
+        earlier = source.attributes
+        copy = await self._copy_file(self._call.files(reader), source, place, is_version=True)
+        if (place.folder.inode, place.name) == (history.folder.inode, version.name):
+            identities = self._call.parts.share_rights.identities
+            await identities.revive(earlier.inode, copy.inode, place.folder.inode)
 
-    async def _copy_over(self, history: History, version: Version, place: JobTarget) -> bool:
+    async def _copy_over(self, history: History, version: InTrash, place: JobTarget) -> bool:
         """Replace the present file by a copy. Returns False without one, or if none can be made.
 
-        A copy would take a file away from its owner, unless it may be written to.
+        A copy would take a file away from its owner, unless it may be written to. A deleted file
+        is no version of the present one, and must not get its permissions and shares.
         """
+        lost, identities = version.lost, self._call.parts.share_rights.identities
+        is_deleted = lost.how == How.REMOVED and lost.is_by_hand
+        if is_deleted or (await identities.held_by(lost.inode)).number:
+            return False
         old, caller = place.old, self._writer(place).caller
         if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):
             return False

@@ -1,6 +1,7 @@
 """The extra steps of a move that copies and deletes, so that its files get new inodes.
 
-Shares, comments and tokens follow. While the source is removed, the copy of a folder has the
+Tokens follow, and shares and comments without an identity; the masters move the others
+(`master.state.copy_moves`). While the source is removed, the copy of a folder has the
 attribute `COPY_OF` with the source's inode. It stays if the move ends halfway, also when the
 gateway dies. So the rest of the source is never taken for a replacement of the whole copy.
 """
@@ -49,6 +50,8 @@ async def follow(
     await parts.comments.follow_copy(items, top, made)
     for uid in dict.fromkeys((*uids, *(item.attributes.uid for item in items))):
         for share in await parts.shares.given(uid):
+            if share.identity:
+                continue
             if (shared_inode := await parts.share_rights.top_of(share)) in made:
                 old = next(item for item in items if item.attributes.inode == shared_inode)
                 folder, name = top[:2] if old is items[0] else (made[old.directory], old.name)

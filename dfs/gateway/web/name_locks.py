@@ -2,14 +2,15 @@
 
 A lock lies on a name in a folder, since saving gives a file another inode. The locks of one name
 are a document at `locks/FOLDER-DIGEST`. Mounts and S3 do not know them. A change is checked just
-before it is made, so one that is under way when a lock is taken may still be made.
+before it is made, so one that is under way when a lock is taken may still be made. A lock
+counts only while its holder could take it again (`dfs.gateway.web.holdings`).
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable, Container
+from collections.abc import Awaitable, Callable, Container
 from contextlib import aclosing
 from typing import NoReturn
 
@@ -45,6 +46,8 @@ class Lock(msgspec.Struct, frozen=True):
     is_exclusive: bool = True
     is_deep: bool = False
     owner: str = ""
+    name: bytes = b""  # in `folder`; an older gateway's lock lacks it
+    access_token: str = ""  # the name of the token with which it was taken
 
 
 Locks = tuple[Lock, ...]
@@ -63,13 +66,22 @@ class NameLocks:
     """All locks. A name is given by the ancestry of its folder, `above`, which the root lacks."""
 
     def __init__(
-        self, env: Env, client: Client, accounts: Accounts, ancestries: AncestryFinder
+        self,
+        env: Env,
+        client: Client,
+        accounts: Accounts,
+        ancestries: AncestryFinder,
+        may_hold: Callable[[Lock], Awaitable[bool]] | None = None,
     ) -> None:
+        self._may_hold = may_hold
         self._env, self._accounts, self._ancestries = env, accounts, ancestries
         self._documents = Documents(env, client, Locks, "locks")
 
     async def view(self) -> Callable[[Ancestry, bytes], list[tuple[int, Lock]]]:
-        """Return what finds the locks that cover a name, each with how many levels up it lies."""
+        """Return what finds the locks that cover a name, each with how many levels up it lies.
+
+        The caller checks whether they are in force.
+        """
         table, now_ns = await self._documents.all(), self._env.clock.wall_ns()
 
         def covering(above: Ancestry, name: bytes) -> list[tuple[int, Lock]]:
@@ -86,7 +98,11 @@ class NameLocks:
         return covering
 
     async def covering(self, above: Ancestry, name: bytes) -> list[Lock]:
-        return [lock for _, lock in (await self.view())(above, name)]
+        found = (await self.view())(above, name)
+        return [lock for _, lock in found if await self.is_in_force(lock)]
+
+    async def is_in_force(self, lock: Lock) -> bool:
+        return self._may_hold is None or await self._may_hold(lock)
 
     async def below(self, folder: int) -> list[Lock]:
         """Return the locks on all that is in a folder."""
@@ -97,7 +113,7 @@ class NameLocks:
             found += [lock] * (
                 lock.folder != 0 and folder in (one.attributes.inode for one in path)
             )
-        return found
+        return [lock for lock in found if await self.is_in_force(lock)]
 
     async def require_free(
         self,
@@ -117,7 +133,8 @@ class NameLocks:
         groups = [await self.covering(above, name)]
         if comes_or_goes and above:
             view = await self.view()
-            groups.append([lock for up, lock in view(above[:-1], above[-1].name) if not up])
+            on_folder = [lock for up, lock in view(above[:-1], above[-1].name) if not up]
+            groups.append([lock for lock in on_folder if await self.is_in_force(lock)])
         groups += ([lock] for lock in (await self.below(tree) if tree else ()))
         for locks in groups:
             if locks and not any((lock.uid, lock.token) in held for lock in locks):
@@ -136,7 +153,11 @@ class NameLocks:
             found = (one for one in others if one.token != lock.token)
             return [one for one in found if one.is_exclusive or lock.is_exclusive]
 
+        present = await self._documents.read(_key_in(above, name)) or ()
+        void = [one for one in present if not await self.is_in_force(one)]
+
         def adding(old: Locks) -> Locks:
+            old = tuple(one for one in old if one not in void)
             return old if conflicts(old) or len(old) >= SHARED_MAX else (*old, lock)
 
         stored = await self.change(above, name, adding)

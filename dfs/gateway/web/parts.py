@@ -11,7 +11,6 @@ from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.invitations import Invitations
-from dfs.gateway.accounts.notices import Notices
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.accounts.registry import TEAMS
@@ -27,10 +26,12 @@ from dfs.gateway.people.management import People
 from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.editing.log import Logs
 from dfs.gateway.web.feed_reader import Feed
+from dfs.gateway.web.holdings import Holdings, PermittedNotices
 from dfs.gateway.web.jobs import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
 from dfs.gateway.web.name_locks import NameLocks
 from dfs.gateway.web.share_rights import ShareRights, reached
+from dfs.gateway.web.shared_names import Received, SharedNames
 from dfs.gateway.web.sync.outlines import Outlines
 from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
@@ -60,9 +61,11 @@ class Parts:
         self.shares = Shares(env, client)
         self.share_rights = ShareRights(env, client, self.ancestries, self.accounts, self.shares)
         self.teams = Documents(env, client, int, TEAMS)
-        self.notices = Notices(env, client, self.accounts)
+        self.shared_names = SharedNames(env, client)
+        self.holdings = Holdings(self.accounts, self.tokens, self.finder)
+        self.notices = PermittedNotices(env, client, self.accounts, self.holdings)
         self.comments = Comments(env, client, self.accounts)
-        self.locks = NameLocks(env, client, self.accounts, self.ancestries)
+        self.locks = NameLocks(env, client, self.accounts, self.ancestries, self.holdings.may_hold)
         self.people = People(env, client, machine or Machine(env, rules=False))
         self.identities = Identities(env, client, self.people)
         self.events = EventSender(client, "web gateway")
@@ -73,7 +76,7 @@ class Parts:
         self.feed = Feed(env, client)
 
         self.outlines = Outlines(env, client)
-        self.uploads = Uploads(env, client)
+        self.uploads = Uploads(env, client, self.holdings.may_upload)
         self.jobs = Jobs(env, client)
         self.zips: WeakSet[Sized] = WeakSet()  # those that are being sent; each knows its entries
 
@@ -93,11 +96,23 @@ class Parts:
 
     async def shared_with(self, principal: Principal) -> list[Node]:
         """Return the principal's team folders, and what others have shared, the oldest first."""
-        found, finder = await self.team_folders(principal), self.finder(principal)
+        return [one.node for one in await self.received_by(principal)]
+
+    async def received_by(self, principal: Principal) -> list[Received]:
+        """Like `shared_with`, with what `shared_names` needs."""
+        found: dict[int, Received] = {}
+        for team in await self.team_folders(principal):
+            found[team.inode] = Received(team, [f"folder-{team.inode}"], since_ns=0)
+        finder = self.finder(principal)
         for share in await self.shares.received(principal.account):
             if node := await reached(finder.by_id(await self.share_rights.top_of(share))):
-                found.append(node)
-        return list({node.inode: node for node in found}.values())
+                keys = [f"folder-{node.inode}"] if node.is_folder else []
+                first = Received(node, keys, await self.shares.began_ns(share))
+                received = found.setdefault(node.inode, first)
+                received.keys.append(f"share-{share.id}")
+                if share.identity:
+                    received.keys.append(f"identity-{share.identity}")
+        return list(found.values())
 
     def _own(self, principal: Principal) -> list[Right]:
         if principal.account.role == "guest":

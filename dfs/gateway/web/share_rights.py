@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.errors import ignoring, os_failure
+from dfs.files.identities import IdentityFinder
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.accounts.shares import Share, Shares
@@ -37,15 +38,22 @@ class ShareRights:
         self._client, self._ancestries = client, ancestries
         self._accounts, self._shares = accounts, shares
         self.replacements = Replacements(env, client, accounts, shares)
+        self.identities = IdentityFinder(client)
 
     async def rights_on(self, principal: Principal, ancestry: Ancestry) -> list[Right]:
         """Return the rights that the principal's shares grant on these ancestors."""
         depths = {step.attributes.inode: depth for depth, step in enumerate(ancestry)}
         limit = principal.top or self._client.root_inode
         rights: list[Right] = []
-        for share in await self._shares.received(principal.account) if limit in depths else ():
-            is_near = share.inode in depths or share.folder in depths
-            right = await self._right(share) if is_near else None
+        received = await self._shares.received(principal.account) if limit in depths else []
+        holders = await self._holders_among(principal, ancestry) if received else {}
+        for share in received:
+            if share.identity:
+                shared_inode = holders.get(share.identity, 0)
+            else:
+                is_near = share.inode in depths or share.folder in depths
+                shared_inode = await self.top_of(share) if is_near else 0
+            right = await self._right(share, shared_inode) if shared_inode else None
             if (
                 right is not None
                 and right.top in depths
@@ -57,9 +65,37 @@ class ShareRights:
                 rights.append(right._replace(top=top, caller=caller, may_change=may_change))
         return rights
 
+    async def _holders_among(self, principal: Principal, ancestry: Ancestry) -> dict[int, int]:
+        """Return the ancestors' inodes by identity."""
+        account = principal.account
+        above = [step.attributes for step in ancestry]
+        if any(one.uid == account.uid and not one.mode & 0o077 for one in above[:-1]):
+            return {}  # no share's maker gets into the person's private folder, such as the home
+        found = await self.identities.of_versions([one.inode for one in above])
+        return {one.number: one.holder for one in found}
+
+    async def is_in_force(self, right: Right) -> bool:
+        """Whether the share that has granted a right would grant it again."""
+        share = await self._shares.find(right.share_id)
+        now = None if share is None else await self._right(share, right.top)
+        if share is None or now is None or now.caller != replace(right.caller, actor=None):
+            return False
+        if share.digest:  # a link may have got a password
+            return now.since_ns == right.since_ns and await self._shares.allows_links()
+        return now.may_change or not right.may_change
+
+    async def identify(self, node: Node) -> int:
+        """Return a file's identity, and assign one if needed. Raises ENOENT if it has just gone."""
+        identity = await self.identities.assign(node.inode, node.directory)
+        if identity and not (await self._client.attributes(node.inode)).nlink:
+            holder = await self.identities.holder_of(identity)
+            if holder in (0, node.inode):
+                raise os_failure(errno.ENOENT)
+        return identity
+
     async def open(self, share: Share) -> tuple[Finder, Node]:
         """Return a finder with this share alone, and the shared file. Raises ENOENT."""
-        right = await self._right(share)
+        right = await self._right(share, await self.top_of(share))
         if right is None:
             raise os_failure(errno.ENOENT)
 
@@ -70,16 +106,19 @@ class ShareRights:
         return finder, await finder.by_id(right.top)
 
     async def follow(self, old: Node, new: Node) -> None:
-        """Move the shares through which a file was replaced to the new file."""
+        """Move shares without an identity, through which a file was replaced, to the new file."""
         for right in old.rights:
-            if right.share_id and right.top == old.inode:
+            share = await self._shares.find(right.share_id) if right.top == old.inode else None
+            if share is not None and not share.identity:
                 await self._shares.move(
                     right.share_id, new.inode, new.ancestry[-2].attributes.inode, new.name
                 )
 
     async def top_of(self, share: Share) -> int:
-        """Return the inode that is shared now. A file is looked for by its name first."""
-        return (share.folder and await self.replacements.shared_at_name(share)) or share.inode
+        """Return the inode that is shared now. It may be in the trash; 0 if it is gone."""
+        if share.identity:
+            return await self.identities.holder_of(share.identity)
+        return await self.replacements.inode_of(share)
 
     async def _is_within(self, share: Share, right: Right, ancestry: Ancestry) -> bool:
         """Whether the path reaches the share's top through the directory of its token."""
@@ -89,11 +128,11 @@ class ShareRights:
         inodes = (step.attributes.inode for step in ancestry)
         return next((i for i in inodes if i in (token.directory, right.top)), 0) == token.directory
 
-    async def _right(self, share: Share) -> Right | None:
+    async def _right(self, share: Share, top: int) -> Right | None:
         maker = await self._accounts.active(share.maker)
         if maker is None or maker.role == "guest":
             return None
-        top, since_ns = await self.top_of(share), await self._shares.began_ns(share)
+        since_ns = await self._shares.began_ns(share)
         may_comment = share.may_change or share.may_comment
         return Right(top, maker.credentials, share.may_change, share.id, top, since_ns, may_comment)
 

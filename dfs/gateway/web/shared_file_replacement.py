@@ -1,6 +1,7 @@
-"""Decides whether the file that has a shared file's name now is that file, saved anew.
+"""Finds the file of a share that has no identity, and gives it one once the level allows that.
 
-Most programs save by making a new file. Such a replacement is shared, too, if
+Such shares were made below level 9, or by an older gateway. They know only a name and an inode.
+The file that has this name now counts as the shared one, saved anew, if
 - it belongs to the same owner, or to the share's maker,
 - the name was never free for more than `GAP_S`, and
 - all who could have given it the name may read it.
@@ -18,6 +19,7 @@ from typing import NoReturn
 
 from dfs.client import Client
 from dfs.errors import Failure, ignoring
+from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
@@ -32,6 +34,7 @@ log = logging.getLogger(__name__)
 GAP_S = 60  # as for the trash, a name that is free for longer begins anew
 GAP_NS = GAP_S * 10**9
 RECORD_S = 600.0
+LEVEL_POLL_S = 1.0
 STRANGER = 2**32 - 1  # nobody has this uid or gid
 
 
@@ -40,6 +43,11 @@ class Replacements:
 
     def __init__(self, env: Env, client: Client, accounts: Accounts, shares: Shares) -> None:
         self._env, self._client, self._accounts, self._shares = env, client, accounts, shares
+        self._identities = IdentityFinder(client)
+
+    async def inode_of(self, share: Share) -> int:
+        """Return the inode that a share without an identity means now."""
+        return (share.folder and await self.shared_at_name(share)) or share.inode
 
     async def shared_at_name(self, share: Share) -> int | None:
         """Return the inode at the share's name, if it is the shared file or its replacement."""
@@ -51,22 +59,38 @@ class Replacements:
 
     async def run(self) -> NoReturn:
         """Call `record` regularly, until cancelled."""
+        clock = self._env.clock
         while True:
+            had_identities = self._identities.is_available
             try:
                 await self.record()
             except Failure as failure:
                 log.warning("%s: shared files are looked for later: %s", self._env.name, failure)
-            await self._env.clock.sleep(self._env.clock.about(RECORD_S))
+            with clock.move_on_after(clock.about(RECORD_S)):
+                while self._identities.is_available == had_identities:
+                    await clock.sleep(RECORD_S if had_identities else LEVEL_POLL_S)
 
     async def record(self) -> None:
-        """Store the replacements in the shares, and which names stay without one."""
-        shares = [share for share in await self._shares.all() if share.folder]
+        """Give shares identities. In the others, store the replacement or that there is none."""
+        older = [share async for share in self._shares.each() if not share.identity]
+        shares = [one for one in older if not await self._assign_identity(one) and one.folder]
         vacant = [one for one in shares if not await self._record_replacement(one) and one.has_name]
         if vacant:
             await self._env.clock.sleep(GAP_S)
         for share in vacant:
             if not await self._record_replacement(share):
                 await self._shares.update(share, has_name=False, seen_ns=self._client.now_ns())
+
+    async def _assign_identity(self, share: Share) -> bool:
+        """Returns False below level 9, and for a file that is gone."""
+        if self._identities.is_available:
+            with ignoring(errno.ENOENT):
+                inode = await self.inode_of(share)
+                identity = await self._identities.assign(inode, share.folder)
+                since_ns = await self._shares.began_ns(share)
+                await self._shares.update(share, inode=inode, identity=identity, since_ns=since_ns)
+                return True
+        return False
 
     async def _record_replacement(self, share: Share) -> bool:
         """Returns whether a shared file has the name."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from dfs.client import origin
 from dfs.files.content import start_of
 from dfs.files.user_files import Files, Stamp
 from dfs.gateway.common.mirror import promotions_of, version_of
@@ -31,6 +32,7 @@ class Thumbnails:
     async def of(self, files: Files, picture: Attributes, size: int) -> bytes:
         """Return a WebP with sides of at most `size`; b"" if the file is no picture for us."""
         key = (picture.inode, version_of(picture, promotions_of(files.client))), size
+        origin.note_read(picture.inode)
         if key in self._kept:
             self._kept.move_to_end(key)
             return self._kept[key]

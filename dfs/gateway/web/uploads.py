@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import AsyncIterable, Iterable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
 from typing import Literal, NoReturn
 
 import msgspec
@@ -81,9 +81,18 @@ class Completed(msgspec.Struct, frozen=True):
 
 
 class Uploads:
-    """All uploads. It checks no rights. An id begins with the uid of whoever has begun it."""
+    """All uploads. An id begins with the uid of whoever has begun it.
 
-    def __init__(self, env: Env, client: Client) -> None:
+    Callers check the rights. `may_upload` says whether a uid may still upload into a folder.
+    """
+
+    def __init__(
+        self,
+        env: Env,
+        client: Client,
+        may_upload: Callable[[int, int], Awaitable[bool]] | None = None,
+    ) -> None:
+        self._may_upload = may_upload
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
         self.open = Documents(env, client, Upload, OPEN, "meta")
@@ -186,6 +195,14 @@ class Uploads:
             await self.drop_file(upload)
         await self.open.remove_all(id)
 
+    async def purge_forbidden(self) -> None:
+        """Remove the uploads of people who have lost their right. They take the folder's quota."""
+        async for id, upload in self.open.each():
+            uid = int(id.partition("-")[0])
+            if self._may_upload and not await self._may_upload(uid, upload.folder):
+                with ignoring(errno.ENOENT, errno.EPERM):
+                    await self.purge(id)
+
     async def run(self) -> NoReturn:
         """Let uploads expire, until cancelled."""
         while True:
@@ -197,6 +214,7 @@ class Uploads:
 
     async def expire(self) -> None:
         """Remove abandoned uploads, old answers and leftovers."""
+        await self.purge_forbidden()
         for id in await self._older(OPEN, IDLE_S):
             # One folder that cannot be changed must not stop the rest.
             with ignoring(errno.ENOENT, errno.EPERM):

@@ -13,7 +13,7 @@ import re
 import stat
 import unicodedata
 import zlib
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing
 from itertools import count
 
@@ -35,6 +35,7 @@ from dfs.gateway.web.folders import entries, numbered
 from dfs.gateway.web.zip_format import ZipEntry
 from dfs.http.connection import Response
 from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.audit import EVENTS_MAX
 from dfs.messages.common import Attributes, Credentials
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.runtime import Buffer
@@ -65,6 +66,9 @@ async def send_zip(call: Call, nodes: Sequence[Node], name: bytes) -> Response:
     await archive.plan(nodes)
     for node in nodes:
         origin.note_read(node.inode, "as a zip")
+    for inode in archive.inodes():
+        origin.note_read(inode, "as a zip")
+        await call.parts.events.flush(at_least=EVENTS_MAX)
     headers = headers_for((name or b"files") + b".zip")
     return Response(200, headers, pieces=archive.pieces(), length_bytes=archive.length_bytes)
 
@@ -101,6 +105,10 @@ class _Archive:
     @property
     def length_bytes(self) -> int:
         return self._offset + self._listed_bytes + len(self._end())
+
+    def inodes(self) -> Iterator[int]:
+        """Yield the files whose contents it has."""
+        return (source[0] for _, source in self._entries if not isinstance(source, bytes))
 
     def _end(self) -> bytes:
         return zip_format.end(len(self._entries), self._offset, self._listed_bytes)

@@ -11,7 +11,7 @@ operation says so (`Keep`).
 
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
-one, unless a person has deleted it by hand.
+one, unless a person has deleted it by hand, or has replaced it by one of less than half its size.
 
 **Versions follow a file.** After a rename, the files that it has replaced under its old name have a
 second record under the new one. The first stays: the rename may undo a mistake, as `mv b a` does
@@ -33,7 +33,8 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_number, range_of
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
-from master.state import name_ages, quota_use, trash_usage
+from dfs.upgrade.levels import IDENTITY
+from master.state import copy_moves, name_ages, quota_use, trash_usage
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
@@ -159,6 +160,8 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
     has_versions = bool(earlier)
+    if has_versions and not replaced and transaction.level >= IDENTITY:
+        _follow_copy(transaction, at, inode, earlier)
     if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
@@ -175,6 +178,13 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
         trees.put_removals(tables, number, own)
     began_ns = lost.lost_ns if own is None else own.began_ns
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
+
+
+def _follow_copy(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> None:
+    """Show a removed file's versions under the name of its copy, if the removal ends a move."""
+    copy = copy_moves.copy_of(transaction, at, inode)
+    if copy is not None and (versions := _versions_to_move(transaction, at, copy.at, earlier)):
+        _move_versions(transaction, at, copy.at, versions)
 
 
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
@@ -204,7 +214,9 @@ def _removal_of(transaction: Transaction, directory: Inode) -> trees.Removals:
     """Return the sum of a directory that is removed now, with its quota."""
     operation, lost_ns = _removal(transaction), _lost_ns(transaction) or transaction.now_ns
     began_ns = operation.began_ns if isinstance(operation, RemoveDirectory) else 0
-    if transaction.keep and not began_ns:  # a gateway, which marks what does not belong to the tree
+    is_run = transaction.keep == Keep.IN_RUN and transaction.level >= IDENTITY
+    if transaction.keep and not began_ns and not is_run:
+        # A gateway, which marks what does not belong to the tree.
         began_ns = lost_ns - trees.PART_NS
     own = trees.of_removal(transaction.tables, directory.number, lost_ns, began_ns)
     quota = quota_use.find(transaction.tables, directory.number)
@@ -246,7 +258,7 @@ def _take_versions_along(
         new, row = places[number], changes[INODES][key(number)] or b""
         is_directory = stat.S_ISDIR(Inode.mode_of(row))
         if not is_directory:
-            moves.append((old, new, _versions_to_move(tables, old, new, earlier)))
+            moves.append((old, new, _versions_to_move(transaction, old, new, earlier)))
         if old[:8] == new[:8]:
             continue
         if is_directory:
@@ -273,11 +285,16 @@ def _move_versions(transaction: Transaction, old: bytes, new: bytes, versions: l
     _thin_out(transaction, new)
 
 
-def _versions_to_move(tables: Tables, old: bytes, new: bytes, earlier: list[Found]) -> list[Found]:
+def _versions_to_move(
+    transaction: Transaction, old: bytes, new: bytes, earlier: list[Found]
+) -> list[Found]:
     """An editor's backup is soon removed, and a gateway's hidden file has no versions to show."""
     if new == old + BACKUP or new[8:].startswith(HIDDEN):
         return []
     found = list(takewhile(lambda one: one[1].how == How.REPLACED, reversed(earlier)))
+    tables = transaction.tables
+    if transaction.level >= IDENTITY:
+        found = [one for one in found if not records.has_moved_on(tables, one[1])]
     return found if found and records.days_of(tables, key_number(new)) else []
 
 
@@ -392,7 +409,7 @@ def _thin_out(transaction: Transaction, at: bytes) -> None:
     """Purge the versions of a name that are too many. The next one records the gap."""
     tables = transaction.tables
     versions = sorted(of_name(tables, key_number(at), at[8:]), key=lambda one: one[1].lost_ns)
-    dropped = dict(_too_many(versions, transaction.now_ns))
+    dropped = dict(_too_many(transaction, versions))
     if not dropped:
         return
     has_trees, surplus = transaction.level >= TREES_LEVEL, len(versions) - VERSIONS_MAX
@@ -410,15 +427,25 @@ def _thin_out(transaction: Transaction, at: bytes) -> None:
             gap_ns = 0
 
 
-def _too_many(versions: list[Found], now_ns: int) -> list[Found]:
+def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
     """Return those of a name's versions that are not needed beside their neighbours."""
     kept, dropped = versions[:1], list[Found]()
     for at in range(1, len(versions) - 1):
         before, after = kept[-1][1].lost_ns, versions[at + 1][1].lost_ns
         is_deleted = versions[at][1].is_alone and versions[at][1].how == How.REMOVED
-        is_close = 2 * (after - before) < now_ns - before and not is_deleted
+        is_close = 2 * (after - before) < transaction.now_ns - before and not is_deleted
+        if is_close and transaction.level >= IDENTITY:
+            is_close = not _was_cut_down(transaction.tables, versions[at][1], versions[at + 1][1])
         if is_close or len(versions) - len(dropped) > VERSIONS_MAX:
             dropped.append(versions[at])
         else:
             kept.append(versions[at])
     return dropped
+
+
+def _was_cut_down(tables: Tables, version: Lost, successor: Lost) -> bool:
+    """Whether a person has replaced a version by a much shorter one, perhaps by mistake."""
+    before, after = find_inode(tables, version.inode), find_inode(tables, successor.inode)
+    if not version.is_alone or before is None or after is None:
+        return False
+    return before.size_bytes > 2 * after.size_bytes

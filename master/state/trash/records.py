@@ -29,6 +29,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
+from dfs.namespace import saves
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
@@ -178,6 +179,17 @@ def records_of(tables: Readable, inode: int, limit: int) -> tuple[bytes, ...]:
     start, end = range_of(inode)
     found = tables.scan(SETTINGS, BY_INODE + start, BY_INODE + end)
     return tuple(value[1:] for _, value in islice(found, limit))
+
+
+def has_moved_on(tables: Readable, lost: Lost) -> bool:
+    """Whether a version has followed its file to another name, unless that is a backup's."""
+    if lost.origin or lost.note:
+        return False
+    for at in records_of(tables, lost.inode, LOOKS_AT):
+        twin = find(tables, at)
+        if twin is not None and twin.origin and twin.lost_ns == lost.lost_ns:
+            return not saves.is_temporary(at[8:-9])
+    return False
 
 
 def holds_names(tables: Readable, directory: int) -> bool:

@@ -220,9 +220,11 @@ def test_only_those_who_may_write_get_the_log(tmp_path: Path) -> None:
         await page.type("not saved: ")
         await site.mount.perform(Rename(top, b"a.txt", top, b"away", 0, EVE.credentials))
         hers = await site.put(EVE, "/open/a.txt", b"hers", 0o666)
-        assert (await eve.ask("GET", page.at)).status == 410
+        assert (await eve.ask("GET", page.at)).status == 403
         assert (await eve.good("POST", f"files/{hers}/edit"))["text"] == "hers"
-        assert await stored(site, "/ann/a%20(conflict%20copy).txt") == b"not saved: the secret"
+        await site.scene.clock.sleep(3)
+        assert await stored(site, "/open/away") == b"not saved: the secret"
+        assert await stored(site, "/open/a.txt") == b"hers"
 
     with_saver(tmp_path, work)
 

@@ -39,7 +39,10 @@ def test_a_share_does_not_give_away_the_past(tmp_path: Path) -> None:
         assert await earlier(guest, f"trash?under={top}") == []
         for file in (saved, draft, again):
             assert await earlier(guest, f"files/{file}/versions") == []
+        for file in (saved, draft):
             assert b"secret" in await earlier(ann, f"files/{file}/versions")
+        assert await earlier(ann, f"files/{again}/versions") == []  # it is another file
+        assert b"secret" in await earlier(ann, "posix/versions?path=/ann/top/deleted")
         assert await status(guest, "GET", f"kept/{hidden}/download") == 404
         assert await status(guest, "POST", f"kept/{hidden}/restore") == 404
         saved = (await guest.good("PUT", f"files/{saved}/content", b"third"))["file_id"]

@@ -1,16 +1,25 @@
-"""Which file takes over the share of a file whose name it has got."""
+"""Which file takes over the share of a file whose name it has got, below level 9."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.trash import EmptyTrash, SetKeep
 from dfs.namespace import acls
+from dfs.upgrade.levels import OFFICE
+from master import upgrade
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.support.web_files import TEAM, acl
 from tests.support.web_shares import share
+
+
+@pytest.fixture(autouse=True)
+def without_identities(monkeypatch):
+    monkeypatch.setattr(upgrade, "HIGHEST", OFFICE)
 
 
 async def lent(user: User) -> dict[str, bytes]:

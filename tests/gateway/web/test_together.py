@@ -97,6 +97,8 @@ def test_comments_need_their_permission_and_follow_the_file(tmp_path: Path) -> N
         await ann.good("DELETE", "trash")
         await site.scene.clock.sleep(30)
         await comments.tidy()
+        await site.scene.clock.sleep(61)  # it might have been the middle of a save
+        await comments.tidy()
         assert await comments.threads.names() == []
 
     on_site(tmp_path, work)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -10,6 +11,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import unquote, unquote_plus
 
+from dfs.client import origin
 from dfs.errors import Failure
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
@@ -61,8 +63,18 @@ async def find(call: Call, key: str = "", version_id: str = "") -> Found | None:
             if version.is_marker:
                 fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
                 raise S3Error("MethodNotAllowed", "that version is a delete marker", fields)
+            _note_use_of_version(call, version.found, version_id)
             return version.found
     return None
+
+
+def _note_use_of_version(call: Call, found: Found, version_id: str) -> None:
+    """Old versions have hidden names, of which the audit trail would record nothing."""
+    directory, name = call.bucket.directory, os.fsencode(found.key)
+    if call.operation.startswith(("Put", "Delete")):
+        origin.note("xattr", directory, name, f"{call.operation} asked of version {version_id}")
+    else:
+        origin.note_read_of_version(found.attributes.inode, directory, name)
 
 
 def _check_marker(versions: list[Any], key: str) -> None:

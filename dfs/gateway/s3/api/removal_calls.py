@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+import os
 from typing import Any
 
 import trio
 
+from dfs.client import origin
 from dfs.errors import Failure, ignoring
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.call import Call
@@ -123,6 +125,8 @@ async def _remove(
             locks.check(call, version.found)
             _check_owner(call, version.found.attributes.uid)
             is_gone = await versions.remove(bucket, version)
+            if is_gone:
+                origin.note("purge", bucket.directory, os.fsencode(key), f"version {version_id}")
             current = await objects.find(call.files, bucket, key)
             is_back = current is not None and (current.record.id or NULL) == version_id
             return (version_id, version.is_marker) if is_gone and not is_back else None

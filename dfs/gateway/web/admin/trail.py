@@ -29,16 +29,18 @@ PERIODS = {"1": "Last day", "7": "Last week", "31": "Last month", "0": "Any time
 
 async def _question(call: Call) -> reading.Question:
     query, uid = Form(call.request.query), None
-    if name := query["user"].strip():
-        account = await call.parts.accounts.by_name(name)
-        uid = account.uid if account else 0 if name == "root" else number_in(name)
+    name = query["user"].strip()
+    is_by_person = await call.parts.accounts.ever_called(name) if name else None
+    if name and is_by_person is None:
+        uid = 0 if name == "root" else number_in(name)
         uid = -2 if uid is None else uid  # nobody has done anything under that name
     days = number_in(query["days"])
     days = 7 if days is None else days
     path, actions = query["path"].strip(), [query["action"]] * bool(query["action"])
     path = path and "/" + path_text(os.fsencode(path)).strip("/")
     memory_budget.take(FILE_BYTES)
-    return reading.Question(uid, path, actions, days and call.began_ns - days * 86_400 * 10**9)
+    since_ns = days and call.began_ns - days * 86_400 * 10**9
+    return reading.Question(uid, path, actions, since_ns, is_by_person=is_by_person)
 
 
 async def _trail(call: Call) -> Values:
@@ -56,7 +58,10 @@ async def _trail(call: Call) -> Values:
         "folders": [
             os.fsdecode(await call.parts.ancestries.path_of(one)) for one in status.settings.folders
         ],
-        "records": [(one, await names.of(one.uid), time_of(one.time_ns)) for one in found[:SHOWN]],
+        "records": [
+            (one, await names.of(one.uid, one.time_ns), time_of(one.time_ns))
+            for one in found[:SHOWN]
+        ],
         "has_more": len(found) > SHOWN or looking.cancelled_caught,
         "asked": asked,
         "query": urlencode(asked, errors="replace"),
@@ -76,7 +81,10 @@ async def _export(call: Call) -> Response:
         async with aclosing(pages):
             async for page in pages:
                 yield "".join(
-                    [f"{reading.as_csv(one, await names.of(one.uid))}\r\n" for one in page]
+                    [
+                        f"{reading.as_csv(one, await names.of(one.uid, one.time_ns))}\r\n"
+                        for one in page
+                    ]
                 ).encode()
 
     await reading.status_of(call.parts.client)

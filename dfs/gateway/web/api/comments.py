@@ -12,17 +12,16 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from dfs.client import origin
 from dfs.errors import os_failure
+from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.accounts.notices import Notice
-from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import comments as stored
 from dfs.gateway.web.api.files import FILE
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.share_rights import reached
-from dfs.namespace.permissions import READ, may
 
 COMMENTS_MAX, TEXT_MAX = 500, 2000
 
@@ -49,13 +48,9 @@ class Comments(Struct):
     comments: list[Comment]
 
 
-def _may_comment(node: Node) -> bool:
-    return any(one.may_comment and may(node.attributes, one.caller, READ) for one in node.rights)
-
-
 async def _node(call: Call, *, changes: bool = False) -> Node:
     node = await call.node()
-    if not _may_comment(node):
+    if not node.may_comment:
         text = "You may not see or write comments here."
         raise WebError(403, "forbidden", text, "Ask the owner for the permission `comment`.")
     if changes and not call.principal.may_change:
@@ -68,13 +63,15 @@ def _may_remove(call: Call, node: Node, comment: stored.Comment) -> bool:
 
 
 async def _shown(call: Call, node: Node, one: stored.Comment) -> Comment:
-    author = await call.parts.accounts.shown(one.uid)
+    author = await Names(call.parts.accounts).of(one.uid, one.time_ns)
     return Comment(one.id, author, time_of(one.time_ns), one.text, _may_remove(call, node, one))
 
 
 async def listed(call: Call) -> Comments:
     node, store = await _node(call), call.parts.comments
     found = await store.threads.read(await store.thread_of(node)) or ()
+    if found:
+        origin.note_read(node.inode, "comments")
     return Comments([await _shown(call, node, one) for one in found])
 
 
@@ -92,7 +89,9 @@ async def add(call: Call) -> Comment:
         return (*(old or ()), new)
 
     name = await parts.comments.thread_of(node, make=True)
-    thread = await parts.comments.threads.put(name, adding)
+    thread = await parts.comments.threads.put(
+        name, adding, protect_as=node.attributes.storage_class
+    )
     call.record("comment", node)
     uids = dict.fromkeys((node.attributes.uid, *(one.uid for one in thread)))
     others = [uid for uid in uids if uid != account.uid and await _still_may(call, uid, node)]
@@ -103,17 +102,15 @@ async def add(call: Call) -> Comment:
         text_of(node.name),
         text,
         folder=above.inode if (above := node.parent) else 0,
+        identity=(await parts.share_rights.identities.held_by(node.inode)).number,
     )
     await parts.notices.send(others, notice)
     return await _shown(call, node, new)
 
 
 async def _still_may(call: Call, uid: int, node: Node) -> bool:
-    account = await call.parts.accounts.active(uid)
-    if account is None:
-        return False
-    found = await reached(call.parts.finder(Principal(account)).by_id(node.inode))
-    return found is not None and _may_comment(found)
+    found = await call.parts.holdings.node_for(uid, node.inode)
+    return found is not None and found.may_comment
 
 
 async def remove(call: Call) -> None:
@@ -125,6 +122,7 @@ async def remove(call: Call) -> None:
     if not _may_remove(call, node, found):
         raise os_failure(errno.EACCES)
     await store.threads.change(name, lambda old: tuple(one for one in old if one.id != id))
+    call.record("comment", node, f"removed one of {await call.parts.accounts.shown(found.uid)}")
 
 
 _ALL = f"{FILE}/comments"

@@ -13,7 +13,7 @@ from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
-from dfs.gateway.web import folders
+from dfs.gateway.web import folders, team_moves
 from dfs.gateway.web.api.schemas import File, shown
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.conditions import Conditions
@@ -145,6 +145,7 @@ async def _move(call: Call, node: Node, wanted: FileChange) -> None:
         await call.require_removable(node)
         await call.require_free(target, name, comes_or_goes=True)
         await files.give_name(source.inode, node.name, target.inode, name, exclusive=True)
+        await team_moves.adopt(call, source, target, name)
         call.note(str(node.inode), name)
         call.parts.ancestries.remember(node.inode, target.inode, name)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from typing import Literal
 from urllib.parse import quote
 
@@ -26,6 +26,7 @@ from dfs.gateway.web.api.schemas import claimed_for
 from dfs.gateway.web.api.trash import Versions
 from dfs.gateway.web.call import API, DECODED, Call, Route, bytes_of
 from dfs.gateway.web.conditions import SaveOptions
+from dfs.gateway.web.dav import safe_saves
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.saving import Destination
@@ -183,7 +184,10 @@ async def rename(call: Call) -> None:
     await call.require_free(folder, name, comes_or_goes=old is None)
     with _exact_errors():
         names = source.inode, node.name, folder.inode, name
-        await files.give_name(*names, exclusive=on_conflict == "fail")
+        async with AsyncExitStack() as undo:
+            if old is not None and on_conflict == "replace":
+                await safe_saves.pass_identity(call, node, folder, old, undo)
+            await files.give_name(*names, exclusive=on_conflict == "fail")
     call.note(str(node.inode), name)
 
 

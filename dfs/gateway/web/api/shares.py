@@ -14,6 +14,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from dfs.client import origin
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.user_files import CHANGE
@@ -129,6 +130,8 @@ async def give(call: Call) -> Made:
         await _must_allow_link(call, node)
         new.append(await _link(call, model, wanted))
     await _require_space(call, len(new))
+    identity = await call.parts.share_rights.identify(node)
+    new = [(replace(one, identity=identity), token) for one, token in new]
     for one, _ in new:
         await shares.add(one)
         call.record("share", node, await _in_words(call, one))
@@ -163,6 +166,7 @@ async def _notify(call: Call, shares: list[stored.Share], node: Node) -> None:
         text_of(node.name),
         shares[0].message,
         folder=shares[0].folder,
+        identity=shares[0].identity,
     )
     await call.parts.notices.send(uids, notice)
 
@@ -258,6 +262,8 @@ async def change(call: Call) -> Share:
     if changed is None:
         raise _no_share()
     call.record("share-change", node, await _in_words(call, changed))
+    if share.may_change and not changed.may_change:
+        await call.parts.uploads.purge_forbidden()
     return await _shown(call, changed, await described(call, node))
 
 
@@ -359,7 +365,7 @@ async def _shared_with(call: Call, share: stored.Share, node: Node) -> Node:
 
 async def _owner_of(call: Call, inode: int) -> int | None:
     with ignoring(errno.ENOENT):
-        return (await call.parts.client.attributes(inode)).uid
+        return (await call.parts.client.attributes(inode)).uid if inode else None
     return None
 
 
@@ -392,7 +398,10 @@ async def end(call: Call) -> None:
     if not principal.may_change:
         raise os_failure(errno.EACCES)
     await call.parts.shares.remove(share)
-    call.record("unshare", None, await _in_words(call, share))
+    shared_inode = await call.parts.share_rights.top_of(share)
+    origin.note("unshare", shared_inode, detail=await _in_words(call, share))
+    if share.may_change:
+        await call.parts.uploads.purge_forbidden()
 
 
 async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:

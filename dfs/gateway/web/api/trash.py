@@ -262,7 +262,7 @@ async def versions(call: Call) -> Versions:
     folder = node.parent
     if folder is None or node.is_folder or right_to_history(folder) is None:
         return Versions([])
-    earlier = await kept.all_described(call, folder, node.name)
+    earlier = await kept.all_described(call, folder, node.name, node.attributes)
     return Versions([one for one in earlier if one.kind == "file"])
 
 

@@ -75,6 +75,8 @@ async def lock(call: Call, resource: Resource) -> Response:
         info.find(f"{DAV}lockscope/{DAV}shared") is None,
         depth != "0",
         owner,
+        name=name,
+        access_token=call.principal.token,
     )
     if node is None:  # it is reserved by an empty file
         await call.require_free(resource.parent(), name, comes_or_goes=True)

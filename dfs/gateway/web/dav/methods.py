@@ -14,7 +14,7 @@ from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.api.shares import replace_file
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.conditions import Conditions, SaveOptions
-from dfs.gateway.web.dav import locking, properties, resources, safe_saves
+from dfs.gateway.web.dav import locking, properties, resources, safe_saves, single_shares
 from dfs.gateway.web.dav.resources import TOP, Resource
 from dfs.gateway.web.download import TEXT, send_file
 from dfs.gateway.web.errors import WebError, invalid
@@ -101,12 +101,7 @@ async def put(call: Call, resource: Resource) -> Response:
 
 async def _follow_former(call: Call, to: Resource, new: Node | None, undo: AsyncExitStack) -> None:
     """Prepare a name that the principal has just moved a file away from for its new version."""
-    folder, name = to.parent(), to.names[-1]
-    old = await safe_saves.former_file(call, folder, name)
-    if old is None or (new is not None and not safe_saves.may_take_over(call, new, folder, old)):
-        return
-    if await safe_saves.link_back(call, folder, name, old):
-        undo.push_async_callback(safe_saves.unlink_again, call, folder, name, old)
+    if await safe_saves.reinstate(call, to.parent(), to.names[-1], new, undo):
         await locking.set_end(call, to, LASTS_S)
 
 
@@ -126,10 +121,19 @@ async def make_folder(call: Call, resource: Resource) -> Response:
 
 async def delete(call: Call, resource: Resource) -> Response:
     node, conditions = resource.file(), Conditions.of(call.request.headers, call.promotions)
-    resource.parent()
     conditions.check(node.attributes)
-    with Work(call) as work:
-        await work.delete(node, unchanged=conditions.is_of_version and not node.is_folder)
+    if single_shares.is_single_share(resource):
+        await single_shares.pretend_deletion(call, node)
+        return Response(204)
+    folder = resource.parent()
+    node.remover()
+    await call.require_removable(node)
+    if resource.is_in_shared:
+        await single_shares.discard(call, folder, node)
+    else:
+        await safe_saves.before_deletion(call, folder, node)
+        with Work(call) as work:
+            await work.delete(node, unchanged=conditions.is_of_version and not node.is_folder)
     await locking.set_end(call, resource, 0)
     return Response(204)
 
@@ -142,8 +146,11 @@ async def _destination(call: Call, source: Node) -> Resource:
     to = await resources.at_url(call, headers["destination"])
     if to is None:
         raise WebError(502, "invalid", "The destination is not below /dav/.", "Choose another one.")
-    folder = to.parent()
-    if to.node is not None and headers.get("overwrite", "T").upper() == "F":
+    if not source.is_folder:
+        to = await single_shares.staged(call, to)
+    folder = to.file() if single_shares.is_single_share(to) else to.parent()
+    must_be_free = headers.get("overwrite", "T").upper() == "F"
+    if to.node is not None and must_be_free and not await single_shares.seems_free(call, to):
         raise WebError(412, "exists", "That name exists already.", "Choose another one.")
     is_inside = any(step.attributes.inode == source.inode for step in folder.ancestry)
     if is_inside or any(
@@ -162,6 +169,7 @@ async def _clear_unlike(work: Work, source: Node, to: Resource) -> None:
 async def copy(call: Call, resource: Resource) -> Response:
     source = resource.file()
     to = await _destination(call, source)
+    to.parent()
     source.caller_for(READ)
     with Work(call, "replace") as work:
         if source.is_folder and call.request.headers.get("depth") == "0":
@@ -175,8 +183,20 @@ async def copy(call: Call, resource: Resource) -> Response:
 
 
 async def move(call: Call, resource: Resource) -> Response:
+    to = await _destination(call, resource.file())
+    if single_shares.is_single_share(to):
+        await single_shares.save(call, resource, to.file())
+    elif single_shares.is_single_share(resource):
+        await single_shares.back_up(call, resource.file(), to)
+    elif to.is_in_shared and not resource.is_in_shared:
+        raise os_failure(errno.EACCES)  # deleting it there would bypass the trash
+    else:
+        await _move(call, resource, to)
+    return Response(204 if to.node else 201)
+
+
+async def _move(call: Call, resource: Resource, to: Resource) -> None:
     source, above = resource.file(), resource.parent()
-    to = await _destination(call, source)
     folder, name = to.parent(), to.names[-1]
     source.remover()
     folder.caller_for(CHANGE)
@@ -186,16 +206,18 @@ async def move(call: Call, resource: Resource) -> Response:
         if to.node is None and not source.is_folder:
             await _follow_former(call, to, source, undo)
         old = await call.finder.alike(folder.inode, name)
-        if old is not None and safe_saves.may_take_over(call, source, folder, old.attributes):
+        is_save = old is not None and await safe_saves.pass_identity(
+            call, source, folder, old, undo
+        )
+        if old is not None and is_save:
             await safe_saves.take_over(call, source, folder, old.attributes)
             source = await call.finder.child(above, source.name) or source
         with Work(call, "replace" if old else "fail") as work:
             await _clear_unlike(work, source, to)
-            await work.move(source, folder, name)
+            await work.move(source, folder, name, is_save=is_save)
     if not source.is_folder:
         await safe_saves.note_vacated(call, above, source)
     await locking.set_end(call, resource, GAP_S)  # a new version may be on its way
-    return Response(204 if to.node else 201)
 
 
 async def options(_call: Call) -> Response:
@@ -210,6 +232,8 @@ async def _answer(method: Method, call: Call) -> Response:
         raise WebError(401, "unauthenticated", "You are not logged in.", help, headers=challenge)
     resource = await resources.find(call, call.segments.get("path", ""))
     await resources.evaluate_if(call, resource)
+    if method in (put, locking.lock):
+        resource = await single_shares.staged(call, resource)
     return await method(call, resource)
 
 

@@ -26,7 +26,7 @@ from dfs.gateway.web.api.schemas import etag_of, text_of, time_of, type_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.dav import documents, locking
 from dfs.gateway.web.dav.documents import DAV, tagged
-from dfs.gateway.web.dav.resources import SHARED, Resource, is_shown, shared
+from dfs.gateway.web.dav.resources import SHARED, Resource, is_shown, shared, staging_of
 from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.name_locks import Lock
 from dfs.gateway.web.saving import nanoseconds
@@ -58,7 +58,7 @@ class _Describer:
     covering: Callable[[Ancestry, bytes], list[tuple[int, Lock]]]
 
     async def response(self, resource: Resource, stored: bytes | None) -> str:
-        node, live = resource.node, self._live(resource)
+        node, live = resource.node, await self._live(resource)
         if node is not None and node.is_folder and {AVAILABLE, USED} & {*(self.wanted or ())}:
             space = await self.call.parts.client.stat_fs(node.inode)
             free, total = space.available_bytes, space.total_bytes
@@ -76,7 +76,7 @@ class _Describer:
                 missing.append(tagged(name))
         return documents.response(resource.href(self.call.parts.base), {200: found, 404: missing})
 
-    def _live(self, resource: Resource) -> dict[str, str]:
+    async def _live(self, resource: Resource) -> dict[str, str]:
         call, node = self.call, resource.node
         mtime_ns = node.attributes.mtime_ns if node else call.began_ns
         live = {
@@ -85,7 +85,8 @@ class _Describer:
             "getlastmodified": formatdate(max(0, mtime_ns // 10**9), usegmt=True),
         }
         if node is not None:
-            locks = self.covering(node.ancestry[:-1], node.name)
+            found = self.covering(node.ancestry[:-1], node.name)
+            locks = [(up, lock) for up, lock in found if await call.parts.locks.is_in_force(lock)]
             live |= {
                 "creationdate": f"{time_of(node.attributes.btime_ns):%Y-%m-%dT%H:%M:%SZ}",
                 "getetag": etag_of(node.attributes, promotions=call.promotions),
@@ -124,6 +125,8 @@ async def _entries(
     if folder is None:
         for name, top in (await shared(call)).items() if resource.names else ():
             yield Resource((SHARED, name), top), await _stored(call, top)
+        folder = await staging_of(call) if resource.names else None
+    if folder is None:
         return
     async for one in listed(call.parts.client, folder.inode, page=PAGE, xattr=DEAD):
         node = folder.below(one.name, one.attributes)

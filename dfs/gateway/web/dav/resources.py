@@ -15,16 +15,16 @@ from urllib.parse import quote, unquote, urlsplit
 
 from dfs.errors import os_failure
 from dfs.gateway.common.ancestors import Ancestry
-from dfs.gateway.common.rights import Node, check_name
+from dfs.gateway.common.rights import Node, check_name, spellings
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.call import Call, bytes_of
 from dfs.gateway.web.errors import WebError, invalid, not_found
-from dfs.gateway.web.folders import numbered
 from dfs.gateway.web.share_rights import reached
 from dfs.layout import PATH_MAX_BYTES
 from dfs.namespace.permissions import EXECUTE
 
 TOP, SHARED = "/dav", b"Shared with me"
+STAGING = b".webdav-saves"
 LISTS_MAX = 100  # in the header `If`
 _LIST = re.compile(r"\s*(?:<([^>]*)>)?\s*\(((?:\s*(?:not)?\s*(?:<[^>]*>|\[[^\]]*\]))+)\s*\)", re.I)
 _CONDITION = re.compile(r"(not)?\s*(?:<([^>]*)>|\[([^\]]*)\])", re.IGNORECASE)
@@ -42,6 +42,7 @@ class Resource:
     node: Node | None = None
     folder: Node | None = None
     is_virtual: bool = False
+    is_in_shared: bool = False  # it is a name directly in `SHARED`
 
     @property
     def exists(self) -> bool:
@@ -84,14 +85,33 @@ def is_shown(node: Node) -> bool:
 
 
 async def shared(call: Call) -> dict[bytes, Node]:
-    """Return the entries of `SHARED`. Of two with one name, the younger file gets a number."""
-    found = dict[bytes, Node]()
-    for node in sorted(await call.parts.shared_with(call.principal), key=lambda one: one.inode):
-        name, number = node.name or b"All files", 1
-        while name in found:
-            name = numbered(node.name or b"All files", number := number + 1)
-        found[name] = node
-    return found
+    """Return the team folders and shares in `SHARED`."""
+    received = await call.parts.received_by(call.principal)
+    return await call.parts.shared_names.of(call.principal.account.uid, received)
+
+
+async def home_of(call: Call) -> Node | None:
+    home = bytes_of(call.principal.account.home)
+    return await reached(call.finder.by_path(home)) if home and not call.principal.top else None
+
+
+async def staging_of(call: Call) -> Node | None:
+    """Return the folder that has the temporary files of `SHARED` (`single_shares`), if any."""
+    home = await home_of(call)
+    found = await call.finder.child(home, STAGING) if home and home.right_to(EXECUTE) else None
+    return found if found and found.is_folder else None
+
+
+async def _in_shared(call: Call, name: bytes) -> Resource:
+    names, tops = (SHARED, name), await shared(call)
+    for spelling in spellings(name):
+        if spelling in tops:
+            return Resource(names, call.noted(tops[spelling]), is_in_shared=True)
+    staging = await staging_of(call)
+    temporary = None if staging is None else await call.finder.child(staging, name)
+    if temporary is None or not stat.S_ISREG(temporary.attributes.mode):
+        return Resource(names, is_in_shared=True)
+    return Resource(names, call.noted(temporary), staging, is_in_shared=True)
 
 
 async def find(call: Call, path: str) -> Resource:
@@ -105,10 +125,12 @@ async def find(call: Call, path: str) -> Resource:
     elif names[:1] == (SHARED,):
         if len(names) == 1:
             return Resource(names, is_virtual=True)
-        node, rest = (await shared(call)).get(names[1]), names[2:]
+        top = await _in_shared(call, names[1])
+        if len(names) == 2:
+            return top
+        node, rest = top.node, names[2:]
     else:
-        home = bytes_of(principal.account.home)
-        node = await reached(finder.by_path(home)) if home else None
+        node = await home_of(call)
     folder = None
     for name in rest:
         folder, node = node if node and node.is_folder else None, None

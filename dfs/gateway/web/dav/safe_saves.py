@@ -1,18 +1,18 @@
 """Lets a file that a program saves in several requests stay the same file to its users.
 
 Office programs PUT under another name and MOVE that over the old file. Some move the old file away
-first. The new file then takes over owner, permissions, attributes, shares and versions, but only if
-the mover has just made it and may write the old one. Otherwise he could rename a secret into a file
-of his own.
+first, or delete it. `dfs.namespace.saves` says which such sequences are saves. The new file then
+takes over owner, permissions, attributes, identity and versions, but only if the mover has made it
+and may write the old one. Otherwise he could rename a secret into a file of his own.
 
-A folder's attribute `VACATED` has the names that files were last moved away from, as JSON.
+A folder's attribute `VACATED` has the names that files were last moved from or deleted at, as JSON.
 """
 
 from __future__ import annotations
 
 import errno
 import stat
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
 
 import msgspec
@@ -20,19 +20,22 @@ import msgspec
 from dfs.client.classes import set_class
 from dfs.errors import Code, ignoring
 from dfs.files.inheritance import take_after
-from dfs.files.user_files import attribute_of
+from dfs.files.user_files import CHANGE, attribute_of
+from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.shared_file_replacement import GAP_NS
 from dfs.messages.common import ROOT, Attributes
+from dfs.messages.identities import FileIdentity
 from dfs.messages.operations import SetXattr
-from dfs.messages.trash import ListLost, LostNames, PurgeLost
+from dfs.messages.trash import BringBack, ListLost, LostNames, PurgeLost
+from dfs.namespace import saves
 from dfs.namespace.permissions import READ, WRITE
 from dfs.upgrade.levels import OFFICE
 
 VACATED, VACATED_KEPT = b"trusted.web.vacated", 8
-NEW_NS = 3600 * 10**9  # a large file is made when its upload begins
+NEW_NS = saves.NEW_NS
 
 
 class _Vacated(NamedTuple):
@@ -40,6 +43,7 @@ class _Vacated(NamedTuple):
     name: bytes
     inode: int
     time_ns: int
+    identity: FileIdentity | None = None  # of a deleted file, which a folder may not keep
 
 
 async def _vacated(call: Call, folder: Node) -> list[_Vacated]:
@@ -50,22 +54,111 @@ async def _vacated(call: Call, folder: Node) -> list[_Vacated]:
     return []
 
 
-async def note_vacated(call: Call, folder: Node, file: Node) -> None:
-    """Remember that the principal has moved a file away from its name."""
-    new = _Vacated(call.principal.account.uid, file.name, file.inode, call.began_ns)
+async def note_vacated(
+    call: Call, folder: Node, file: Node, identity: FileIdentity | None = None
+) -> None:
+    """Remember that the principal has moved a file away from its name, or has deleted it."""
+    new = _Vacated(call.principal.account.uid, file.name, file.inode, call.began_ns, identity)
     value = msgspec.json.encode([new, *await _vacated(call, folder)][:VACATED_KEPT])
     with ignoring(Code.ERRNO):  # the move is done
         await call.files(ROOT).perform(SetXattr(folder.inode, VACATED, value, 0, ROOT))
 
 
+async def _vacated_by_principal(call: Call, folder: Node) -> list[_Vacated]:
+    return [one for one in await _vacated(call, folder) if one.uid == call.principal.account.uid]
+
+
+async def has_vacated(call: Call, folder: Node, file: Node) -> bool:
+    return any(one.inode == file.inode for one in await _vacated_by_principal(call, folder))
+
+
 async def former_file(call: Call, folder: Node, name: bytes) -> Attributes | None:
-    """Return the file that the principal has just moved away from a name, if he may write it."""
-    for one in await _vacated(call, folder):
-        if (one.uid, one.name) == (call.principal.account.uid, name):
+    """Return the file that the principal has just moved to a backup name, if he may write it."""
+    for one in await _vacated_by_principal(call, folder):
+        if one.name == name:
             old = await reached(call.finder.by_id(one.inode))
-            may_write = old and old.right_to(WRITE) and folder.replacer(old.attributes)
-            return old.attributes if old and may_write else None
+            if old is None or not saves.is_temporary(old.name):
+                return None
+            may_write = old.right_to(WRITE) and folder.replacer(old.attributes)
+            return old.attributes if may_write else None
     return None
+
+
+async def reinstate(
+    call: Call, folder: Node, name: bytes, new: Node | None, undo: AsyncExitStack
+) -> bool:
+    """Put back the file that has just left a free name, so that its new version replaces it.
+
+    `new` is that version, unless it is being uploaded. `undo` ends once it has the name.
+    """
+    vacated = [one for one in await _vacated_by_principal(call, folder) if one.name == name]
+    if not vacated:
+        return False
+    identity = vacated[0].identity
+    if identity is not None:
+        return await _undelete(call, folder, vacated[0], identity, new, undo)
+    old = await former_file(call, folder, name)
+    if old is None or (new is not None and not await is_save(call, new, folder, Step(name, old))):
+        return False
+    if not await link_back(call, folder, name, old):
+        return False
+    undo.push_async_callback(unlink_again, call, folder, name, old)
+    return True
+
+
+async def _undelete(
+    call: Call,
+    folder: Node,
+    deleted: _Vacated,
+    identity: FileIdentity,
+    new: Node | None,
+    undo: AsyncExitStack,
+) -> bool:
+    client, name = call.parts.client, deleted.name
+    page: LostNames = await client.cluster_call(ListLost(folder.inode, ROOT, name))
+    lost = next((one for one in page.lost[-1:] if one.inode == deleted.inode), None)
+    since_ns = identity.since_ns or (lost.born_ns if lost else 0)
+    if new is not None and not await _is_new_version(call, new, name, since_ns):
+        return False
+    if lost is None:
+        undo.push_async_callback(_identify_arrival, call, folder, deleted, identity)
+        return False
+    caller = folder.caller_for(CHANGE)
+    with ignoring(Code.ERRNO):  # such as a full quota
+        await client.cluster_call(
+            BringBack(folder.inode, name, lost.id, folder.inode, name, caller, inode=lost.inode)
+        )
+        return True
+    return False
+
+
+async def _identify_arrival(
+    call: Call, folder: Node, deleted: _Vacated, identity: FileIdentity
+) -> None:
+    """The folder has no trash, so only the identity is left of the deleted file."""
+    identities = call.parts.share_rights.identities
+    with call.files(ROOT).clearing_up():
+        new = await call.finder.child(folder, deleted.name)
+        if new is not None and await identities.holder_of(identity.number) in (0, deleted.inode):
+            await identities.pass_to(identity, new.inode, folder.inode)
+
+
+async def before_deletion(call: Call, folder: Node, old: Node) -> None:
+    """Deleting a file is the last step of one kind of save, and the first of another."""
+    if old.is_folder or folder.replacer(old.attributes) is None:
+        return
+    identities = call.parts.share_rights.identities
+    identity = await identities.held_by(old.inode)
+    for moved in await _vacated_by_principal(call, folder):
+        is_backup = moved.inode == old.inode and saves.may_be_backup(old.name, moved.name)
+        if is_backup and not saves.is_temporary(old.name):
+            new = await call.finder.child(folder, moved.name)
+            if new is not None and await is_save(call, new, folder, old.ancestry[-1]):
+                await take_over(call, new, folder, old.attributes)
+                await identities.pass_to(identity, new.inode, folder.inode)
+                return
+    if not saves.is_temporary(old.name):
+        await note_vacated(call, folder, old, identity)
 
 
 async def link_back(call: Call, folder: Node, name: bytes, old: Attributes) -> bool:
@@ -86,12 +179,50 @@ async def unlink_again(call: Call, folder: Node, name: bytes, old: Attributes) -
 
 
 def may_take_over(call: Call, new: Node, folder: Node, old: Attributes) -> bool:
-    """Whether a file that is moved into a folder stands for a new version of `old`."""
+    """Whether the principal may let a file of his own stand for `old`."""
     caller, found = folder.replacer(old), new.attributes
-    is_new = found.btime_ns > call.began_ns - NEW_NS and found.inode != old.inode
     is_plain = stat.S_ISREG(found.mode) and stat.S_ISREG(old.mode) and found.nlink == 1
     is_his = any(one == caller and one.uid == found.uid for one in new.callers_for(READ | WRITE))
-    return is_new and is_plain and is_his and found.quota == old.quota
+    return found.inode != old.inode and is_plain and is_his and found.quota == old.quota
+
+
+async def is_save(call: Call, new: Node, folder: Node, old: Step) -> bool:
+    """Whether a file that is moved into a folder is a new version of the one that it replaces."""
+    if not may_take_over(call, new, folder, old.attributes):
+        return False
+    identity = await call.parts.share_rights.identities.held_by(old.attributes.inode)
+    return await _is_new_version(call, new, old.name, identity.since_ns or old.attributes.btime_ns)
+
+
+async def _is_new_version(call: Call, new: Node, document: bytes, since_ns: int) -> bool:
+    if (await call.parts.share_rights.identities.held_by(new.inode)).number:
+        return False
+    born_ns, now_ns = new.attributes.btime_ns, call.parts.client.now_ns()
+    return saves.is_new_version(
+        new.name, document, born_ns=born_ns, since_ns=since_ns, now_ns=now_ns
+    )
+
+
+async def pass_identity(
+    call: Call, new: Node, folder: Node, old: Step, undo: AsyncExitStack
+) -> bool:
+    """If moving `new` over `old` is a save, give it that identity now, and return True.
+
+    So the file's shares work at every moment. An exception in `undo` gives the identity back.
+    """
+    if not await is_save(call, new, folder, old):
+        return False
+    identities = call.parts.share_rights.identities
+    identity = await identities.held_by(old.attributes.inode)
+
+    async def give_back(_kind: object, error: object, _trace: object) -> None:
+        if error is not None:
+            with call.files(ROOT).clearing_up():
+                await identities.pass_to(identity, identity.holder, identity.directory)
+
+    undo.push_async_exit(give_back)
+    await identities.pass_to(identity, new.inode, new.directory)
+    return True
 
 
 async def take_over(call: Call, new: Node, folder: Node, old: Attributes) -> None:

@@ -1,6 +1,6 @@
 """The calls with which a page joins a log, sends its typing, and follows that of others.
 
-Every call needs the right to replace the file that has the name now. So viewers never get the log,
+Every call needs the right to read and replace the file as it is now. So viewers never get the log,
 which has deleted text. A change names the `version` on which it was made, and is transformed over
 those that have come since. Sending it again does no harm.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import stat
+from contextlib import aclosing
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -17,7 +18,7 @@ from dfs.client import origin
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.content import Version
-from dfs.files.user_files import Files, stamp_of
+from dfs.files.user_files import HIDDEN, Files, stamp_of
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.web.api.files import FILE
@@ -39,6 +40,8 @@ from dfs.gateway.web.errors import RETRY, WebError, invalid
 from dfs.gateway.web.name_locks import key_of
 from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
+from dfs.namespace import saves
+from dfs.namespace.permissions import READ, WRITE
 
 LOOK_S, WAIT_S = 0.1, 20
 PRESENT_NS = 20 * 10**9  # how often a page is noted as open
@@ -92,7 +95,23 @@ async def writable(parts: Parts, finder: Finder, folder: int, name: bytes) -> No
             if (node.ancestry[-2].attributes.inode, node.name) == (folder, name):
                 if Node(node.ancestry[:-1], node.rights).replacer(node.attributes) is None:
                     raise os_failure(errno.EACCES)
+                node.caller_for(READ)
                 return node
+    raise os_failure(errno.ENOENT)
+
+
+async def place_of(parts: Parts, head: Head) -> tuple[int, bytes, Attributes]:
+    """Return the folder and name that a log's file has now, and the file. Raises ENOENT."""
+    if not head.identity:
+        return head.folder, head.name, await parts.client.lookup(head.folder, head.name)
+    for _ in range(ATTEMPTS):  # it may be saved meanwhile
+        holder = await parts.share_rights.identities.holder_of(head.identity)
+        async with aclosing(parts.ancestries.to(holder)) as ancestries:
+            async for ancestry in ancestries:
+                name, file = ancestry[-1]
+                is_backup = name != head.name and saves.is_temporary(name)
+                if not is_backup and not any(step.name.startswith(HIDDEN) for step in ancestry):
+                    return ancestry[-2].attributes.inode, name, file
     raise os_failure(errno.ENOENT)
 
 
@@ -119,13 +138,15 @@ async def join(call: Call) -> Joined:
     for _ in range(ATTEMPTS):
         node = await writable(call.parts, call.finder, folder, name)
         await call.parts.locks.require_free(node.ancestry[:-1], name)
-        log = await logs.find(key := key_of(folder, name))
+        identity = await call.parts.share_rights.identify(node)
+        key = f"file-{identity}" if identity else key_of(folder, name)
+        log = await logs.find(key)
         if log is None:
-            await _begin(call, key, node)
+            await _begin(call, key, node, identity)
         elif log.state.has_ended:
             await logs.remove(log)
         elif (
-            log.head.name == name
+            (identity or log.head.name == name)
             and log.state.is_about(node.attributes)
             and await _note_present(call, log)
         ):
@@ -139,7 +160,7 @@ async def join(call: Call) -> Joined:
     )
 
 
-async def _begin(call: Call, key: str, node: Node) -> None:
+async def _begin(call: Call, key: str, node: Node, identity: int) -> None:
     parts, caller = call.parts, Node(node.ancestry[:-1], node.rights).replacer(node.attributes)
     if len(await parts.edits.heads.names()) >= FOLLOWED_MAX:
         raise WebError(
@@ -153,9 +174,19 @@ async def _begin(call: Call, key: str, node: Node) -> None:
     if found[1].is_mixed:
         text = "The file has several kinds of line ends, which the editor would not keep."
         raise WebError(415, "no_text", text, "Download it instead.")
-    id, place = parts.env.random.token(16).hex(), (node.ancestry[-2].attributes.inode, node.name)
-    head = Head(id, call.began_ns, *place, stamp_of(file), permissions_of(file), found[1], found[0])
-    await parts.edits.heads.add(key, head)
+    head = Head(
+        id=parts.env.random.token(16).hex(),
+        time_ns=call.began_ns,
+        folder=node.directory,
+        name=node.name,
+        stamp=stamp_of(file),
+        permissions=permissions_of(file),
+        style=found[1],
+        text=found[0],
+        identity=identity,
+        storage_class=file.storage_class,
+    )
+    await parts.edits.heads.add(key, head, protect_as=file.storage_class)
 
 
 async def _note_present(call: Call, log: Log) -> bool:
@@ -176,9 +207,11 @@ async def _log(call: Call) -> tuple[Log, Node]:
     log = await call.parts.edits.find(key)
     if log is None or log.head.id != id:
         raise _ended()
-    node = call.noted(await writable(call.parts, call.finder, log.head.folder, log.head.name))
+    folder, name, _ = await place_of(call.parts, log.head)
+    node = call.noted(await writable(call.parts, call.finder, folder, name))
     if not (await log.catch_up()).is_about(node.attributes):
         raise _ended()
+    log.storage_class = node.attributes.storage_class
     return log, node
 
 
@@ -199,12 +232,22 @@ async def follow(call: Call) -> News:
     ):
         await clock.sleep(LOOK_S)
     _, node = await _log(call)  # the rights may have changed meanwhile
+    if not await call.is_still_allowed():
+        raise _ended()
     since_ns = clock.wall_ns() - 2 * PRESENT_NS - WAIT_S * 10**9
     uids = [uid for uid, time_ns in log.state.seen_ns.items() if time_ns > since_ns]
+    uids = [uid for uid in uids if await _is_still_editor(call, uid, node)]
     people, state = sorted([await call.parts.accounts.shown(uid) for uid in uids]), log.state
     changes = [Changed(list(one.steps), one.page) for one in state.changes if one.number > after]
     about = not state.unsaved, state.has_ended, state.problem, people, str(node.inode)
     return News(state.number, changes, *about)
+
+
+async def _is_still_editor(call: Call, uid: int, node: Node) -> bool:
+    if uid == call.principal.account.uid:
+        return True
+    found = await call.parts.holdings.node_for(uid, node.inode)
+    return found is not None and found.right_to(WRITE) is not None
 
 
 async def type_in(call: Call) -> None:

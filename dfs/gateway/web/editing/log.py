@@ -1,8 +1,11 @@
 """The log of one edited file, and the state that follows from it on every gateway.
 
-`edits/FOLDER-DIGEST` is its `Head`. That is made exclusively, so all gateways begin with the same
-text. `edit-logs/ID/N` is the `Entry` N, from 1 on. That is made exclusively, too: of two gateways
-that append, one has to read the other's entry first.
+`edits/file-IDENTITY` is its `Head`; below level 9 that is `edits/FOLDER-DIGEST`. Head and entries
+get the file's storage class if that is encrypted.
+
+The head is made exclusively, so all gateways begin with the same text. `edit-logs/ID/N` is the
+`Entry` N, from 1 on. That is made exclusively, too: of two gateways that append, one has to read
+the other's entry first.
 """
 
 from __future__ import annotations
@@ -90,6 +93,8 @@ class Head(msgspec.Struct, frozen=True):
     permissions: Permissions
     style: Style
     text: str
+    identity: int = 0  # the log follows this file; without one, whichever has the name
+    storage_class: int = 0
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -125,6 +130,7 @@ class Change(NamedTuple):
     number: int
     steps: Operation
     page: str = ""
+    uid: int = 0  # who has typed it
 
 
 class State:
@@ -137,6 +143,7 @@ class State:
         self.number, self.letters, self.text = 0, 0, head.text
         self.stamp, self.base, self.style = head.stamp, head.text, head.style
         self.permissions = head.permissions
+        self._follows_identity = bool(head.identity)  # so every file that it meets is the same one
         self.changes, self.unsaved = list[Change](), list[Change]()
         self.attempts: dict[int, Entry] = {}  # savings of which any may have happened, by inode
         self.replaced: dict[
@@ -176,12 +183,12 @@ class State:
     def _change(self, steps: Operation, entry: Entry) -> None:
         self.unsaved_ns = self.unsaved_ns if self.unsaved else entry.time_ns
         self.typed_ns = entry.time_ns
-        self.unsaved.append(self._apply(steps, entry.page))
+        self.unsaved.append(self._apply(steps, entry.page, entry.uid))
 
-    def _apply(self, steps: Operation, page: str = "") -> Change:
+    def _apply(self, steps: Operation, page: str = "", uid: int = 0) -> Change:
         self.text = applied(self.text, steps)
         self.letters += sum(len(step) if isinstance(step, str) else 1 for step in steps)
-        self.changes.append(Change(self.number, steps, page))
+        self.changes.append(Change(self.number, steps, page, uid))
         return self.changes[-1]
 
     def _saved(self, saving: Entry, time_ns: int) -> None:
@@ -202,6 +209,11 @@ class State:
         self._apply(theirs)
         self.stamp, self.attempts, self.style = entry.stamp, {}, entry.style or self.style
 
+    @property
+    def typists(self) -> list[int]:
+        """Who has typed what is not saved, the latest first."""
+        return list(dict.fromkeys(one.uid for one in reversed(self.unsaved) if one.uid))
+
     def text_after(self, number: int) -> str:
         """Return the base with the unsaved changes up to that entry."""
         return reduce(
@@ -211,7 +223,7 @@ class State:
     def is_about(self, file: Attributes) -> bool:
         """Whether all who may write to that file may know this text."""
         is_ours = file.inode == self.stamp[0] or file.inode in self.attempts
-        return is_ours or permissions_of(file) == self.permissions
+        return is_ours or self._follows_identity or permissions_of(file) == self.permissions
 
 
 class Log:
@@ -220,6 +232,7 @@ class Log:
     def __init__(self, env: Env, client: Client, key: str, head: Head) -> None:
         self.key, self.head, self.state = key, head, State(head)
         self._entries = Documents(env, client, Entry, f"{LOGS}/{head.id}", kept_bytes=1 << 16)
+        self.storage_class = head.storage_class  # of the file, as this gateway last saw it
         self._reading = trio.Lock()
 
     async def catch_up(self) -> State:
@@ -237,7 +250,8 @@ class Log:
             state = await self.catch_up()
             if state.has_ended or (entry := make(state)) is None:
                 return False
-            if await self._entries.add(str(state.number + 1), entry):
+            protect_as = self.storage_class if entry.steps or entry.text else 0
+            if await self._entries.add(str(state.number + 1), entry, protect_as=protect_as):
                 await self.catch_up()
                 return True
         raise os_failure(errno.EBUSY)

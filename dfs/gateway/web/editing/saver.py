@@ -5,7 +5,8 @@ that takes over recognises the file, and merges nothing twice. Each entry of a s
 no other saver has added one since it looked.
 
 A program that has the file open appends to the replaced one. So replaced files are kept open and
-watched. Typing that cannot be saved becomes a conflict copy.
+watched. Typing that cannot be saved becomes a conflict copy, which only somebody gets who may know
+the text.
 """
 
 from __future__ import annotations
@@ -30,7 +31,13 @@ from dfs.gateway.common.election import Turn
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import errors
 from dfs.gateway.web.conditions import SaveOptions
-from dfs.gateway.web.editing.calls import ENTRIES_MAX, HISTORY_LETTERS_MAX, read_text, writable
+from dfs.gateway.web.editing.calls import (
+    ENTRIES_MAX,
+    HISTORY_LETTERS_MAX,
+    place_of,
+    read_text,
+    writable,
+)
 from dfs.gateway.web.editing.log import TEXT_MAX_BYTES, Entry, Log, State, permissions_of, plain
 from dfs.gateway.web.editing.operations import difference
 from dfs.gateway.web.errors import WebError
@@ -38,6 +45,8 @@ from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.saving import Destination
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Keep
+from dfs.namespace.permissions import READ
+from dfs.namespace.storage_classes import key_of
 
 log = logging.getLogger(__name__)
 
@@ -45,6 +54,7 @@ LOOK_S, TERM_S, SWEEP_S = 0.3, 6.0, 120.0
 REST_NS, UNSAVED_MAX_NS = 10**9, 3 * 10**9
 MISSING_S = 3.0  # for so long the name may lead to nothing, as while an editor saves
 STUCK_S = 20.0
+ORIGIN = "the editor"  # as the address in the audit trail
 LEFT_NS = 60 * 10**9  # without a sign of a page, after which all have left
 
 
@@ -108,12 +118,13 @@ class Saver:
         head, state, now_ns = task.log.head, await task.log.catch_up(), self._env.clock.wall_ns()
         seen, file = state.savers_number, None
         with ignoring(errno.ENOENT, errno.ENOTDIR):
-            file = await self._client.lookup(head.folder, head.name)
+            _, _, file = await place_of(self._parts, head)
+            task.log.storage_class = file.storage_class
         now_s = self._env.clock.monotonic()
         task.missing_s = None if file else task.missing_s or now_s
         if file is None:
             if now_s > (task.missing_s or now_s) + MISSING_S:
-                await self._end(task, "The file was moved or deleted.")
+                await self._end(task, "The file was deleted, or another one has replaced it.")
         elif file.inode in state.attempts:
             stamp = state.attempts[file.inode].stamp
             await self._append(
@@ -135,8 +146,10 @@ class Saver:
         state = task.log.state
         has_left = now_ns > max(state.present_ns, state.typed_ns) + LEFT_NS
         if not state.unsaved:
+            has_new_key = key_of(file.storage_class) not in (0, key_of(task.log.head.storage_class))
             if (
                 has_left
+                or has_new_key
                 or 2 * state.number > ENTRIES_MAX
                 or 2 * state.letters > HISTORY_LETTERS_MAX
             ):
@@ -208,20 +221,20 @@ class Saver:
     # -- saving
 
     async def _editors(self, state: State) -> list[Principal]:
-        accounts = [await self._parts.accounts.active(uid) for uid in reversed(list(state.seen_ns))]
+        """Return those who have typed, and then those who have only looked; the latest first."""
+        uids = dict.fromkeys((*state.typists, *reversed(state.seen_ns)))
+        accounts = [await self._parts.accounts.active(uid) for uid in uids]
         return [Principal(account) for account in accounts if account is not None]
 
     async def _try_saving(self, task: _Task, file: Attributes) -> str:
-        """Save with the rights of whoever was there last and has them. Returns why that fails."""
+        """Save with the rights of the first editor who has them. Returns why that fails."""
         head, problem = task.log.head, "Nobody who has typed may change the file any more."
         for editor in await self._editors(task.log.state):
             try:
-                node = await writable(
-                    self._parts, self._parts.finder(editor), head.folder, head.name
-                )
-                with origin.working_for(origin.Origin("the editor", False, editor.account.uid)):
-                    if stamp_of(node.attributes) == stamp_of(file):
-                        await self._save(task, node)
+                folder, name, _ = await place_of(self._parts, head)
+                node = await writable(self._parts, self._parts.finder(editor), folder, name)
+                if stamp_of(node.attributes) == stamp_of(file) == task.log.state.stamp:
+                    await self._save_for_typists(task, node)
                 return ""
             except WebError as error:
                 return error.message
@@ -234,22 +247,24 @@ class Saver:
                     return errors.of_failure(failure).message
         return problem
 
-    def _destination(
-        self, folder: Node, options: SaveOptions, keep: Keep = Keep.ALONE
-    ) -> Destination:
-        files = Files(self._env, self._client, folder.caller_for(CHANGE), keep=keep)
+    async def _save_for_typists(self, task: _Task, node: Node) -> None:
+        """The audit trail gets a record for each. Without any, only appended text is saved."""
+        last, *others = task.log.state.typists or [ROOT.uid]
+        async with self._parts.events.recording(ORIGIN, last):
+            await self._save(task, node)
+        for uid in others:
+            async with self._parts.events.recording(ORIGIN, uid):
+                origin.note("save", node.directory, node.name, "together with others")
+
+    def _destination(self, folder: Node, options: SaveOptions) -> Destination:
+        files = Files(self._env, self._client, folder.caller_for(CHANGE), keep=Keep.ALONE)
         return Destination(folder, files, options, self._parts.uploads.leftovers)
 
     async def _save(self, task: _Task, node: Node) -> None:
         state, old, folder = task.log.state, node.attributes, Node(node.ancestry[:-1], node.rights)
-        if state.stamp != stamp_of(old):
-            return
         seen, upto, data = state.savers_number, state.number, state.style.written(state.text)
         await self._parts.locks.require_free(folder.ancestry, node.name)
-        # The text from before the editing stays a version. Those in between are thinned out.
-        to = self._destination(
-            folder, SaveOptions(node.name), Keep.BY_AGE if state.replaced else Keep.ALONE
-        )
+        to = self._destination(folder, SaveOptions(node.name))
 
         async def place() -> FinalName:
             now = await self._client.lookup(folder.inode, node.name)
@@ -295,28 +310,54 @@ class Saver:
         if state.problem != problem and await self._append(task, state.savers_number, entry):
             name = task.log.head.name.decode(errors="replace")
             notice = Notice("unsaved", "", state.stamp[0], name, problem)
-            await self._parts.notices.send(list(state.seen_ns), notice)
+            await self._parts.notices.send(state.typists, notice)
 
     async def _save_copy(self, task: _Task) -> str:
-        """Save in the home of the last person who can, or else of the file's owner."""
-        state, (stem, ending) = task.log.state, os.path.splitext(task.log.head.name)
-        name, data = stem[:200] + b" (conflict copy)" + ending[:16], state.style.written(state.text)
-        owner = await self._parts.accounts.active(state.permissions[0])
-        for person in (*await self._editors(state), *([Principal(owner)] if owner else ())):
-            with suppress(WebError), ignoring(Code.ERRNO):
-                home = await self._parts.finder(person).by_path(os.fsencode(person.account.home))
-                to = self._destination(home, SaveOptions(name, "keep_both"))
-                async with await to.begin_replacing(
-                    None, to.leftovers.temporary_name, mode=0o600
-                ) as new:
-                    await new.file.write(0, data)
-                    await new.finish()
-                    shown = (await new.publish(to.place)).name.decode(errors="replace")
-                    await to.files.commit()
-                notice = Notice("conflict", "", new.attributes.inode, shown)
-                await self._parts.notices.send([person.account.uid], notice)
-                return shown
+        """Save in the home of the first person who may have the text, and can. Returns the name."""
+        typist = next(iter(task.log.state.typists), ROOT.uid)
+        for uid in await self._may_get_copy(task):
+            account = await self._parts.accounts.active(uid)
+            if account is not None and account.home:
+                with suppress(WebError), ignoring(Code.ERRNO):
+                    async with self._parts.events.recording(ORIGIN, typist):
+                        return await self._save_in_home(task, Principal(account))
         return ""
+
+    async def _may_get_copy(self, task: _Task) -> list[int]:
+        """Return the typists and the owner, as far as they may read the file now.
+
+        If it is gone, these are the last typist, who had that right when the text got its present
+        form, and the owner, unless he has lost the folder.
+        """
+        state, holdings = task.log.state, self._parts.holdings
+        with ignoring(errno.ENOENT, errno.ENOTDIR):
+            _, _, file = await place_of(self._parts, task.log.head)
+            if state.is_about(file):
+                uids = (*state.typists, file.uid)
+                nodes = {uid: await holdings.node_for(uid, file.inode) for uid in uids}
+                return [uid for uid, node in nodes.items() if node and node.right_to(READ)]
+        owner, folder = state.permissions[0], task.log.head.folder
+        seen = await holdings.node_for(owner, folder)
+        is_gone = not await self._parts.ancestries.path_of(folder)
+        has_folder = is_gone or (seen is not None and seen.right_to(READ) is not None)
+        return [*state.typists[:1], owner] if has_folder else state.typists[:1]
+
+    async def _save_in_home(self, task: _Task, person: Principal) -> str:
+        head, state = task.log.head, task.log.state
+        data = state.style.written(state.text)
+        stem, ending = os.path.splitext(head.name)
+        name = stem[:200] + b" (conflict copy)" + ending[:16]
+        home = await self._parts.finder(person).by_path(os.fsencode(person.account.home))
+        to = self._destination(home, SaveOptions(name, "keep_both"))
+        async with await to.begin_replacing(None, to.leftovers.temporary_name, mode=0o600) as new:
+            await new.protect_as(task.log.storage_class)
+            await new.file.write(0, data)
+            await new.finish()
+            shown = (await new.publish(to.place)).name.decode(errors="replace")
+            await to.files.commit()
+        notice = Notice("conflict", "", new.attributes.inode, shown)
+        await self._parts.notices.send([person.account.uid], notice)
+        return shown
 
 
 def _distance(old: str, new: str) -> int:

@@ -13,6 +13,7 @@ import stat
 from typing import NamedTuple
 from urllib.parse import quote
 
+from dfs.client import origin
 from dfs.errors import Failure, os_failure
 from dfs.files.encrypted import EncryptedError
 from dfs.files.user_files import is_errno
@@ -35,6 +36,7 @@ ROWS = 1000
 _PICTURES = (b"png", b"jpg", b"jpeg", b"gif", b"webp", b"bmp", b"tif", b"tiff", b"heic", b"heif")
 _CLUTTER = re.compile(rb"\.DS_Store|\._.*|Thumbs\.db|desktop\.ini", re.DOTALL)
 NEIGHBOURS_MAX = 20_000  # names among which a picture's neighbours are looked for
+_FOR_BYTES = ("download", "inline", "size")  # parameters with which a program expects no page
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
@@ -67,7 +69,9 @@ async def _answer(call: Call) -> Response:
     if share is None:
         raise os_failure(errno.ENOENT)
     call.request.who = f"link:{share.id}"
+    origin.identify_link(share.id)
     finder, top = await call.parts.share_rights.open(share)
+    call.rely_on(top)
     if call.request.method == "POST":
         return await _unlock(call, share)
     is_upload = call.request.method == "PUT"
@@ -75,7 +79,9 @@ async def _answer(call: Call) -> Response:
         if is_upload:
             raise WebError(403, "forbidden", "This link has a password.", "Load its page again.")
         problem = NEEDS_HTTPS if "insecure" in call.request.query else ""
-        return page_for(call, "link_password.html", action=_top_url(call), problem=problem)
+        status = 403 if call.request.query.keys() & _FOR_BYTES else 200
+        action = _asked_url(call)
+        return page_for(call, "link_password.html", status, action=action, problem=problem)
     if share.permission == "upload":
         if is_upload:
             return await link_uploads.receive(call, share, top)
@@ -104,6 +110,14 @@ def _is_shown(node: Node) -> bool:
 
 def _top_url(call: Call) -> str:
     return f"/s/{call.segments['token']}"
+
+
+def _asked_url(call: Call) -> str:
+    """Return the address to which a visitor returns after the password."""
+    names = bytes_of(call.segments.get("path", "")).split(b"/")
+    path = "".join(f"/{quote(name)}" for name in names if name not in (b"", b".", b".."))
+    kept = [name for name in ("download", "inline") if name in call.request.query]
+    return _top_url(call) + path + (f"?{kept[0]}" if kept else "")
 
 
 async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
@@ -165,7 +179,7 @@ def _size(size_bytes: int) -> str:
 
 
 async def _unlock(call: Call, share: Share) -> Response:
-    password, url = (await form_of(call))["password"], _top_url(call)
+    password, url = (await form_of(call))["password"], _asked_url(call)
     if not share.password:
         return redirect(url)
     try:
@@ -182,8 +196,8 @@ async def _unlock(call: Call, share: Share) -> Response:
     cookie = _cookie(call, share, call.parts.env.clock.wall_ns() // 10**9 + COOKIE_S)
     is_local = authentication.is_local_page(call.request)
     pair = f"{LOCAL_COOKIE}={cookie}" if is_local else f"{COOKIE}={cookie}; Secure"
-    terms = f"HttpOnly; SameSite=Lax; Path={call.parts.base}{url}; Max-Age={COOKIE_S}"
-    to = f"{url}?insecure" if authentication.drops_cookies(call.request) else url
+    terms = f"HttpOnly; SameSite=Lax; Path={call.parts.base}{_top_url(call)}; Max-Age={COOKIE_S}"
+    to = f"{_top_url(call)}?insecure" if authentication.drops_cookies(call.request) else url
     return redirect(to, {"Set-Cookie": f"{pair}; {terms}"})
 
 
@@ -203,5 +217,6 @@ ROUTES = (
     Route("GET", "/s/{token}", answer, is_open=True),
     Route("PUT", "/s/{token}/{path*}", answer, is_open=True),
     Route("POST", "/s/{token}", answer, is_open=True),
+    Route("POST", "/s/{token}/{path*}", answer, is_open=True),
     Route("GET", "/s/{token}/{path*}", answer, is_open=True),
 )

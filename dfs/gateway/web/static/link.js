@@ -2,6 +2,7 @@
 
 import { Refusal, parsed } from "./api.js";
 import { byId, fill, h, sizeText } from "./dom.js";
+import { dropped } from "./dropped.js";
 import { onSwipe } from "./swipe.js";
 
 /** @param {number} by */
@@ -33,9 +34,21 @@ function send(file, state = h("span")) {
     .then(() => void unsent--);
 }
 
+/** A link makes no folders, so the names of a file's folders go into its own name. @param {DragEvent} event */
+async function sendDropped(event) {
+  event.preventDefault();
+  const items = event.dataTransfer ? await dropped(event.dataTransfer) : [];
+  const report = (/** @type {string} */ text) => byId("sent").append(h("li", { class: "error" }, text));
+  for (const { folders, file, error } of items) {
+    if (error) report(`“${folders.join("/")}” cannot be read from your disk.`);
+    if (file) send(new File([file], [...folders, file.name].join(" - ")));
+  }
+  if (items.length && !items.some(({ file, error }) => file || error)) report("The folder has no files.");
+}
+
 if (byId("files")) {
   byId("files").onchange = (/** @type {any} */ { target }) => ([...target.files].forEach((file) => send(file)), (target.value = ""));
   addEventListener("dragover", (event) => event.preventDefault());
-  addEventListener("drop", (event) => (event.preventDefault(), [...(event.dataTransfer?.files ?? [])].forEach((file) => send(file))));
+  addEventListener("drop", sendDropped);
   addEventListener("beforeunload", (event) => unsent && event.preventDefault());
 }

@@ -2,12 +2,13 @@
 
 import { get, homeId, session } from "./api.js";
 import { byId, fill, sizeText, showingErrors } from "./dom.js";
+import { dropped } from "./dropped.js";
 import { here, open, showFolder, showOne, showSearch } from "./folder.js";
 import { showTrash } from "./history.js";
 import { list, showCrumbs } from "./list.js";
 import { watchNotices } from "./notices.js";
 import { showShares } from "./share.js";
-import { dropped, picked, upload } from "./upload.js";
+import { picked, upload } from "./upload.js";
 
 let visit = new AbortController();
 /** @type {string|undefined} The folder that the address names. */

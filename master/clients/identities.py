@@ -1,0 +1,88 @@
+"""Answers requests about the identities of files (`master.state.identities`).
+
+No client caches the rows of identities, so their changes need no recall.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable
+
+from dfs.errors import Code, Failure
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.common import Done, Refused
+from dfs.messages.identities import (
+    AssignIdentity,
+    ExpectCopyMove,
+    FileIdentities,
+    FileIdentity,
+    GetHolder,
+    GetIdentities,
+    PassIdentity,
+)
+from dfs.namespace.queries import find_inode
+from dfs.namespace.site_rows import is_name
+from dfs.rpc import Handlers, Request
+from dfs.upgrade.levels import IDENTITY
+from master.history.snapshots.view import View
+from master.leases.leases import Leases
+from master.shared import Shared
+from master.state import name_index, trash
+from master.state.identities import records
+from master.state.level import level_at_least
+
+
+class IdentityService:
+    """The handlers. `want_names` has the index of names built, which the rules need."""
+
+    def __init__(self, shared: Shared, leases: Leases, want_names: Callable[[], None]) -> None:
+        self._tables = shared.tables
+        self._leases = leases
+        self._want_names = want_names
+
+    def handlers(self) -> Handlers:
+        return {
+            GetIdentities: self._identities,
+            GetHolder: self._holder,
+            AssignIdentity: self._commit,
+            PassIdentity: self._commit,
+            ExpectCopyMove: self._expect_copy_move,
+        }
+
+    def _identities(self, request: Request) -> FileIdentities:
+        asked: GetIdentities = request.message
+        view = View(self._tables)
+        inodes = asked.inodes[:PATH_MAX_BYTES]
+        return FileIdentities(tuple(records.described(view, inode) for inode in inodes))
+
+    def _holder(self, request: Request) -> FileIdentity:
+        asked: GetHolder = request.message
+        return records.described(self._tables, records.holder_of(self._tables, asked.number))
+
+    async def _expect_copy_move(self, request: Request) -> object:
+        asked: ExpectCopyMove = request.message
+        if is_name(asked.name) and self._has_attachments(asked.source):
+            return await self._commit(request)
+        return Done()
+
+    def _has_attachments(self, number: int) -> bool:
+        """Whether something may have to follow. `mv *` must not leave a note for every file."""
+        source = find_inode(self._tables, number)
+        if source is None:
+            return False
+        if records.held_by(self._tables, number):
+            return True
+        for directory, name in name_index.names_of(self._tables, number, 1):
+            return stat.S_ISDIR(source.mode) or bool(trash.of_name(self._tables, directory, name))
+        return False
+
+    async def _commit(self, request: Request) -> object:
+        if not level_at_least(self._tables, IDENTITY):
+            raise Failure(
+                Code.UNAVAILABLE, "files have no identities until all nodes run dfs 0.10.0"
+            )
+        self._want_names()
+        answer = await self._leases.propose(request.message)
+        if isinstance(answer, Refused):
+            raise Failure(Code(answer.code), answer.message, errno=answer.errno)
+        return answer

@@ -1,0 +1,104 @@
+"""Recognizes a move that copies, so that identities and versions can follow it.
+
+A rename between two quotas or keys fails with EXDEV. Programs then copy the file or tree, and
+remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
+removes a file of the source, and an equally long one has appeared at its place in the destination,
+that is its copy. Files inside a tree are found only while the index of names is kept.
+"""
+
+from __future__ import annotations
+
+import stat
+from typing import NamedTuple
+
+from dfs.errors import Code, ignoring
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages.common import Done
+from dfs.messages.identities import ExpectCopyMove
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Inode, decode_entry, key, key_number
+from dfs.namespace.saves import GAP_NS
+from dfs.namespace.tables import DENTRIES
+from master.state import name_index
+from master.state.expiring_notes import ExpiringNotes
+from master.state.transaction import Transaction
+
+COPYING_MAX_NS = 7 * 86_400 * 10**9
+CLOCKS_DIFFER_NS = 10**9  # birth times are by a client's estimate of the leader's clock
+
+
+class _Move(NamedTuple):
+    uid: int
+    destination: bytes  # a key of `dentries`
+    replaces: int  # the inode that had this name before; 0 for none
+    began_ns: int
+
+
+class Copy(NamedTuple):
+    """A copy, and its key in `dentries`."""
+
+    at: bytes
+    inode: Inode
+
+
+_MOVES = ExpiringNotes(b"m", _Move, lasts_ns=COPYING_MAX_NS)  # by the source's inode
+
+
+def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
+    """See `ExpectCopyMove`."""
+    destination = key(command.directory) + command.name
+    present = _at(transaction, destination)
+    replaces = present.inode.number if present else 0
+    move = _Move(command.uid, destination, replaces, transaction.now_ns)
+    _MOVES.put(transaction, key(command.source), move)
+    return Done()
+
+
+def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:
+    """Return the copy of a file or directory whose name `at` is being removed; None for none."""
+    # Removals are not always tried before they enter the log. A damaged row elsewhere must not
+    # stop the masters.
+    with ignoring(Code.DISK):
+        copy = _in_destination(transaction, at, source.number)
+        if copy is not None and _is_alike(copy.inode, source):
+            return copy
+    return None
+
+
+def _is_alike(copy: Inode, source: Inode) -> bool:
+    has_same_type = stat.S_IFMT(copy.mode) == stat.S_IFMT(source.mode)
+    return has_same_type and copy.size_bytes == source.size_bytes and copy.number != source.number
+
+
+def _in_destination(transaction: Transaction, at: bytes, number: int) -> Copy | None:
+    """Climb to the top of a move, and descend the same names in its destination."""
+    directory, name = key_number(at), at[8:]
+    climbed: list[bytes] = []
+    while len(climbed) < PATH_MAX_BYTES:
+        move = _MOVES.find(transaction, key(number))
+        if move is not None and move.uid == transaction.uid:
+            found = _top_of(transaction, move)
+            while found is not None and climbed:
+                found = _at(transaction, key(found.inode.number) + climbed.pop())
+            return found
+        above = name_index.names_of(transaction.tables, directory, 1)
+        if not above:
+            break
+        climbed.append(name)
+        number = directory
+        directory, name = above[0]
+    return None
+
+
+def _top_of(transaction: Transaction, move: _Move) -> Copy | None:
+    """Return what is at the destination, if it was created right after the move began."""
+    top = _at(transaction, move.destination)
+    if top is None or top.inode.number == move.replaces:
+        return None
+    return top if -CLOCKS_DIFFER_NS <= top.inode.btime_ns - move.began_ns <= GAP_NS else None
+
+
+def _at(transaction: Transaction, at: bytes) -> Copy | None:
+    entry = transaction.tables.get(DENTRIES, at)
+    inode = None if entry is None else find_inode(transaction.tables, decode_entry(entry)[0])
+    return None if inode is None else Copy(at, inode)

@@ -1,0 +1,105 @@
+"""The row that says of which file an inode is a version, and the index of holders.
+
+The row belongs to the namespace (`dfs.namespace.records.identity_key`), so snapshots, dumps and a
+mirror have it. Clients never get it. Earlier versions keep theirs, so that a restore can find it.
+The index follows from the rows, at a mirror too. A damaged record counts as missing.
+
+Values begin with the byte of their format, 1. `#` is a number of 64 bits:
+
+    symlinks    # inode, "i"                   the fields of `Version`, fixed layout
+    settings    "identity h", # identity       # holder
+                "identity on"                  nothing more; some inode has had an identity
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+from dfs.messages.identities import FileIdentity
+from dfs.namespace.records import (
+    FORMAT,
+    NUMBER_END,
+    encode_blob,
+    identity_key,
+    is_identity_key,
+    key,
+    key_number,
+)
+from dfs.namespace.rows import Changes
+from dfs.namespace.tables import SYMLINKS, Readable
+from master.tables import SETTINGS, Tables
+
+HOLDERS, IN_USE = b"identity h", b"identity on"
+_VERSION, _HOLDER = struct.Struct(">BQqQ?"), struct.Struct(">BQ")
+
+
+class Version(NamedTuple):
+    """An inode as a version of a file."""
+
+    identity: int
+    since_ns: int  # when the identity was assigned
+    directory: int  # of several hard links, only one in this directory can be saved over
+    is_current: bool = True
+
+    def encode(self) -> bytes:
+        return _VERSION.pack(FORMAT, *self)
+
+    @staticmethod
+    def decode(value: bytes | None) -> Version | None:
+        if value is None or len(value) != _VERSION.size or value[0] != FORMAT:
+            return None
+        return Version(*_VERSION.unpack(value)[1:])
+
+
+def are_in_use(tables: Readable) -> bool:
+    return tables.get(SETTINGS, IN_USE) is not None
+
+
+def version_of(tables: Readable, inode: int) -> Version | None:
+    is_possible = 0 < inode < NUMBER_END
+    return Version.decode(tables.get(SYMLINKS, identity_key(inode))) if is_possible else None
+
+
+def holder_of(tables: Readable, identity: int) -> int:
+    """Return the inode that holds an identity; 0 for none."""
+    stored = tables.get(SETTINGS, HOLDERS + key(identity)) if 0 < identity < NUMBER_END else None
+    return key_number(stored, 1) if stored and len(stored) == _HOLDER.size else 0
+
+
+def held_by(tables: Readable, inode: int) -> Version | None:
+    """Return an inode's row if it is the holder of that identity."""
+    version = version_of(tables, inode)
+    return version if version and holder_of(tables, version.identity) == inode else None
+
+
+def described(tables: Readable, inode: int) -> FileIdentity:
+    """Return the identity of which an inode is a version, as clients get it."""
+    version = version_of(tables, inode)
+    if version is None:
+        return FileIdentity()
+    holder = holder_of(tables, version.identity)
+    return FileIdentity(version.identity, holder, version.directory, version.since_ns)
+
+
+def give(tables: Readable, changes: Changes, inode: int, version: Version) -> None:
+    """Add the changes by which an inode becomes the holder of an identity."""
+    rows = changes.setdefault(SYMLINKS, {})
+    former = holder_of(tables, version.identity)
+    if earlier := version_of(tables, former):
+        rows[identity_key(former)] = earlier._replace(is_current=False).encode()
+    rows[identity_key(inode)] = version._replace(is_current=True).encode()
+
+
+def index(tables: Tables, changes: Changes) -> None:
+    """Update the index of holders for changes that are not written yet."""
+    for at, after in changes.get(SYMLINKS, {}).items():
+        if not is_identity_key(at):
+            continue
+        inode = key_number(at)
+        if before := held_by(tables, inode):
+            tables.delete(SETTINGS, HOLDERS + key(before.identity))
+        version = Version.decode(after)
+        if version is not None and version.is_current:
+            tables.put(SETTINGS, HOLDERS + key(version.identity), _HOLDER.pack(FORMAT, inode))
+            tables.put(SETTINGS, IN_USE, encode_blob(b""))
