@@ -9,13 +9,13 @@ from collections.abc import Callable
 _PAUSE_S = 0.02
 
 
-def until(condition: Callable[[], object], patience_s: float = 60.0) -> None:
-    """Wait for the condition. Looking takes at most half of the time, however long a look takes."""
+def until(condition: Callable[[], object], patience_s: float = 60.0):
+    """Wait for a true result, and return it. Looking takes at most half of the time."""
     began = time.monotonic()
     while True:
         looked_at = time.monotonic()
-        if condition():
-            return
+        if result := condition():
+            return result
         assert time.monotonic() - began < patience_s, "it did not come about"
         pause(max(_PAUSE_S, time.monotonic() - looked_at))
 

@@ -351,7 +351,9 @@ class Files:
             caller = await self.acting(directory, CHANGE)
             # A client of S3 may have listed the name at another gateway.
             listed = 0 if name.startswith(HIDDEN) else ALL_LISTED
-            await self.perform(Unlink(directory, name, caller, expects, listed=listed))
+            await self.perform(
+                Unlink(directory, name, caller, expects, listed=listed, is_final=True)
+            )
             return True
         return False
 

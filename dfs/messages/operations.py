@@ -120,6 +120,7 @@ class Unlink(Message, tag=25):
     keep: int = 0  # a `Keep`
     listed: int = -1
     called_ns: int = 0
+    is_final: bool = False  # it is no step of a save: this client replaces files in one step
 
 
 class RemoveDirectory(Message, tag=26):

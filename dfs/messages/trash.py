@@ -74,7 +74,7 @@ class LostName(Message, tag=261):
     file: int = 0  # in an answer to `ListEmptied`: the file that has lost these contents
     renamed: bool = False  # it was lost under another name, and has followed its file to this one
     has_moved_on: bool = False  # it has followed its file from this name to another
-    is_by_hand: bool = False  # a person has deleted or replaced just this name (`Keep.ALONE`)
+    is_deleted: bool = False  # it was removed, and certainly not as a step of a save
     born_ns: int = 0  # when the inode was created
 
 

@@ -75,7 +75,7 @@ class AuditService:
         return self.status()
 
     async def _record(self, request: Request) -> Done:
-        if audit.stored(self._tables).settings.is_on and not is_mirror(self._tables):
+        if audit.stored(self._tables).settings.is_on:
             await self._leases.propose(request.message)
         return Done()
 

@@ -190,7 +190,7 @@ class Trash:
                 *loss,
                 renamed=bool(lost.origin and name),
                 has_moved_on=lost.how == How.REPLACED and records.has_moved_on(self._tables, lost),
-                is_by_hand=lost.is_alone,
+                is_deleted=lost.is_deleted,
                 born_ns=inode.btime_ns,
             )
 

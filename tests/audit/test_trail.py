@@ -28,20 +28,7 @@ from master.history import audit as service
 from master.state import audit as queue
 from tests.client.scene import Scene, play
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
-
-
-async def records(client: Client, **asked: object) -> list[Record]:
-    question = reading.Question(**asked)
-    found = [one async for page in reading.oldest_first(client, question) for one in page]
-    assert found[::-1] == [
-        one async for page in reading.newest_first(client, question) for one in page
-    ]
-    return found
-
-
-async def turn_on(client: Client, **how: object) -> None:
-    await client.cluster_call(AuditSettings(True, **how), may_last=True)
-    await client.shared.env.clock.sleep(2)
+from tests.support.audit_trail import records, turn_on
 
 
 async def change(client: Client, uid: int, top: int, chance: Random) -> list[tuple]:

@@ -78,7 +78,7 @@ def _of_other_files(lost: Sequence[LostName], file: Attributes) -> set[int]:
             continue
         is_removed = one.how == How.REMOVED
         successor_born_by_ns = one.lost_ns + (GAP_NS if is_removed else CLOCKS_DIFFER_NS)
-        is_deleted = is_removed and (one.is_by_hand or own_born_ns > successor_born_by_ns)
+        is_deleted = one.is_deleted or (is_removed and own_born_ns > successor_born_by_ns)
         if is_deleted or (other_born_ns is not None and other_born_ns <= successor_born_by_ns):
             others.add(one.inode)
             other_born_ns = one.born_ns

@@ -31,7 +31,7 @@ from dfs.gateway.web.folders import numbered
 from dfs.gateway.web.jobs import Claim, OnConflict, Result
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Keep, Rename
-from dfs.messages.trash import BringBack, BroughtBack, How
+from dfs.messages.trash import BringBack, BroughtBack
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
 
 NUMBERED_MAX = 1000  # files of one name that `keep_both` numbers
@@ -337,8 +337,7 @@ class Work:
         is no version of the present one, and must not get its permissions and shares.
         """
         lost, identities = version.lost, self._call.parts.share_rights.identities
-        is_deleted = lost.how == How.REMOVED and lost.is_by_hand
-        if is_deleted or (await identities.held_by(lost.inode)).number:
+        if lost.is_deleted or (await identities.held_by(lost.inode)).number:
             return False
         old, caller = place.old, self._writer(place).caller
         if old is None or not (may(old.attributes, caller, WRITE) or owns(old.attributes, caller)):

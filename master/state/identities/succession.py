@@ -18,7 +18,6 @@ import stat
 from typing import NamedTuple
 
 from dfs.messages.common import Credentials
-from dfs.messages.trash import How
 from dfs.namespace import saves
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import READ, WRITE, may, owns
@@ -204,7 +203,7 @@ class _Step:
 
     def _was_deleted_by_hand(self, restore: RestoreName) -> bool:
         lost = trash.find(self._tables, trash.key_of(restore.directory, restore.name, restore.id))
-        return lost is not None and lost.how == How.REMOVED and lost.is_alone
+        return lost is not None and lost.is_deleted
 
     # -- rows
 

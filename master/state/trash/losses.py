@@ -194,6 +194,11 @@ def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
     return operation if has_trees and isinstance(operation, (Unlink, RemoveDirectory)) else None
 
 
+def _is_final(transaction: Transaction) -> bool:
+    removal = transaction.operation
+    return type(removal) is Unlink and bool(removal.keep or removal.is_final)
+
+
 def _is_listed(transaction: Transaction, at: bytes) -> bool:
     """Whether a program may have found the name that is removed in a listing."""
     removal = _removal(transaction)
@@ -401,6 +406,8 @@ def _record(
     is_alone = transaction.keep == Keep.ALONE
     load = trash_usage.weigh(tables, held)
     lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
+    if transaction.level >= IDENTITY and transaction.keep != Keep.ALONE and _is_final(transaction):
+        lost = lost._replace(is_final=True)
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost
 

@@ -7,8 +7,9 @@ restore knows what is missing and what is done. Notes end like other records.
 
 Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits:
 
-    "lost n", # directory, name, NUL, # id    the fields of `Lost`, fixed layout; the last three
-                                              only if one is not 0, which begins with level 3
+    "lost n", # directory, name, NUL, # id    the fields of `Lost`, fixed layout; `note` and the
+                                              next two only if one is not 0, from level 3 on;
+                                              all of them if it `is_final`, from level 9 on
     "lost i", # inode, # id                   the key of that record, without "lost n"; no notes
     "lost t", # when it ends, # id            the same, also for notes
     "lost d", # directory                     # days
@@ -29,6 +30,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
+from dfs.messages.trash import How
 from dfs.namespace import saves
 from dfs.namespace.records import (
     FORMAT,
@@ -56,6 +58,8 @@ MANY = b"/"  # the name of a note that stands for any number of evicted names
 
 NAMES, BY_INODE, BY_TIME, KEEPS, COUNT = b"lost n", b"lost i", b"lost t", b"lost d", b"lost c"
 _LOST, _LOST_LONG = struct.Struct(">BBQqqqIq?BBQ"), struct.Struct(">BBQqqqIq?BBQBBq")
+_LOST_FINAL = struct.Struct(_LOST_LONG.format + "?")
+_LAYOUTS = {layout.size: layout for layout in (_LOST_LONG, _LOST_FINAL)}
 _NUMBER = struct.Struct(">BQ")
 
 
@@ -92,15 +96,23 @@ class Lost(NamedTuple):
     note: int = 0  # a `Note`
     origin: int = 0  # an `Origin`
     thinned_ns: int = 0  # when the version before this one was lost, if that was thinned out
+    is_final: bool = False  # a gateway has removed it, which is never a step of a save
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether the next file of this name is certainly another file."""
+        return self.how == How.REMOVED and (self.is_alone or self.is_final)
 
     def encode(self) -> bytes:
+        if self.is_final:
+            return _LOST_FINAL.pack(FORMAT, *self)
         if self.note or self.origin or self.thinned_ns:
-            return _LOST_LONG.pack(FORMAT, *self)
-        return _LOST.pack(FORMAT, *self[:-3])
+            return _LOST_LONG.pack(FORMAT, *self[:-1])
+        return _LOST.pack(FORMAT, *self[:-4])
 
     @staticmethod
     def decode(value: bytes) -> Lost:
-        layout = _LOST_LONG if len(value) == _LOST_LONG.size else _LOST
+        layout = _LAYOUTS.get(len(value), _LOST)
         return Lost(*fields_of(layout, value, "settings"))
 
     def as_note(self, note: Note) -> Lost:

@@ -180,6 +180,9 @@ class Tab:
     def drop(self, *paths: Path) -> None:
         """Drag files from the desktop. Playwright has no call for that."""
         expect(self.button("Upload files")).to_be_visible()
+        self.drop_anywhere(*paths)
+
+    def drop_anywhere(self, *paths: Path) -> None:
         tools = self.page.context.new_cdp_session(self.page)
         data = {"items": [], "files": [str(path) for path in paths], "dragOperationsMask": 1}
         for kind in ("dragEnter", "dragOver", "drop"):

@@ -228,6 +228,12 @@ def test_everyday_pages_suit_keys_phones_and_screen_readers(
     expect(guest.page.get_by_role("heading")).to_have_text("IMG_2041.jpg")
     guest.judge(f"{name}-link-photo")
     guest.page.goto(links["Offers"])
+    (tmp_path / "Receipts/May").mkdir(parents=True)
+    (tmp_path / "Receipts/May/taxi.txt").write_text("12.50")
+    guest.drop_anywhere(tmp_path / "Receipts")
+    expect(guest.page.get_by_text("Sent", exact=True)).to_be_visible()
+    assert (home / "Offers/Receipts - May - taxi.txt").read_text() == "12.50"
+    guest.page.reload()
     (sent := tmp_path / "Signed.txt").write_text("signed")
     guest.page.locator("#files").set_input_files(sent)
     expect(guest.page.get_by_text("Sent", exact=True)).to_be_visible()

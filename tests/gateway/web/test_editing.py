@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -22,6 +23,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, Unlink
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.house import ROOT as REPOSITORY
+from tests.support.audit_trail import records, turn_on
+from tests.support.web_shares import share
 
 TWIN = """
 const m = await import(process.argv[1]);
@@ -282,5 +285,56 @@ def test_neither_erased_text_nor_another_file_reaches_an_editor(tmp_path: Path) 
         await append(site, "/ann/private/a.md", b"private\n")
         await site.scene.clock.sleep(8)
         assert await stored(site, "/ann/a.md") == b"old\nnew\n"
+
+    with_saver(tmp_path, work)
+
+
+def test_no_conflict_copy_goes_to_somebody_whose_share_has_ended(tmp_path):
+    async def work(site):
+        ann, bob, clock = await site.user(ANN), await site.user(BOB), site.scene.clock
+        file = await site.put(ANN, "/ann/a.md", b"old")
+        await site.put(ANN, "/ann/big", bytes(200_000))
+        await quota_trees.set_quota(Root(site.mount), b"/ann", 100_000, None)
+        await clock.sleep(5)
+        given = await share(ann, file, users=["bob"], permission="edit")
+        joined = await bob.good("POST", f"files/{file}/edit")
+        await Page(bob, "b", f"edits/{joined['edit_id']}", joined["version"]).type("of bob ")
+        await ann.good("DELETE", f"shares/{given['share_id']}")
+        page = await Page(ann, "a").join("/ann/a.md")
+        await page.type("confidential ")
+        assert (await ann.good("GET", f"{page.at}?after={page.version}"))["people"] == ["ann"]
+        await clock.sleep(70)
+        assert (await bob.good("GET", "posix/list?path=/bob"))["entries"] == []
+        assert "not saved" in (await ann.good("GET", "notices"))["notices"][0]["title"]
+
+    with_saver(tmp_path, work)
+
+
+def test_a_save_is_recorded_for_all_typists_and_for_no_onlooker(tmp_path):
+    async def work(site):
+        await site.folder(ANN, "/open", 0o777)
+        await site.put(ANN, "/open/a", b"", 0o666)
+        await turn_on(site.mount)
+        for account in (ANN, BOB, EVE):
+            page = await Page(await site.user(account), account.name).join("/open/a")
+            if account is not EVE:
+                await page.type(account.name)
+        await site.scene.clock.sleep(5)
+        assert {one.uid for one in await records(site.mount, path="/open/a")} == {ANN.uid, BOB.uid}
+
+    with_saver(tmp_path, work)
+
+
+def test_a_text_that_is_wiped_stays_a_version_while_typing_goes_on(tmp_path):
+    async def work(site):
+        ann, text = await site.user(ANN), "All that was decided.\n" * 20
+        await site.put(ANN, "/ann/a")
+        for number, step in enumerate((text, -len(text), *"further typing")):
+            await (await Page(ann, str(number)).join("/ann/a")).type(step)
+            await site.scene.clock.sleep(3)
+        versions = (await ann.good("GET", "posix/versions?path=/ann/a"))["versions"]
+        (whole,) = [one for one in versions if one["size"] == len(text)]
+        lost, ends = (datetime.fromisoformat(whole[time]) for time in ("when", "kept_until"))
+        assert ends - lost > timedelta(days=29)
 
     with_saver(tmp_path, work)

@@ -126,3 +126,19 @@ def test_a_link_shows_its_folder_and_nothing_else(tmp_path: Path) -> None:
         assert await anybody.ask("GET", url) == nothing
 
     on_site(tmp_path, work)
+
+
+def test_a_locked_link_refuses_a_download_and_leads_back_to_it(tmp_path):
+    async def work(site):
+        ann, visitor = await site.user(ANN), site.stranger()
+        link = await share(ann, await site.folder(ANN, "/ann/d"), link={"password": "secret"})
+        await site.put(ANN, "/ann/d/a b.pdf", b"%PDF")
+        asked = link["url"].removeprefix("http://localhost") + "/a%20b.pdf?download"
+        locked = await visitor.ask("GET", asked)
+        assert (locked.status, f'action="{asked}"'.encode() in locked.data) == (403, True)
+        opened = await visitor.ask("POST", asked, b"password=secret", sec_fetch_site="same-origin")
+        assert opened.headers["Location"] == asked
+        cookie = opened.headers["Set-Cookie"].partition(";")[0]
+        assert (await visitor.ask("GET", asked, cookie=cookie)).data == b"%PDF"
+
+    on_site(tmp_path, work, masters=1)

@@ -315,3 +315,15 @@ def test_versions_outlast_an_emptied_file_and_an_emptied_trash(tmp_path: Path) -
         assert b"thesis" in await versions(ann, "/ann/a")
 
     on_site(tmp_path, work)
+
+
+def test_pages_of_other_sites_may_use_all_methods(tmp_path):
+    async def work(site):
+        offered = (await site.stranger().ask("OPTIONS", "/dav/a")).headers["Allow"]
+        preflight = await site.stranger().ask(
+            "OPTIONS", "/dav/a", access_control_request_method="MOVE"
+        )
+        allowed = preflight.headers["Access-Control-Allow-Methods"]
+        assert {*offered.split(", ")} <= {*allowed.split(", ")}
+
+    on_site(tmp_path, work, masters=1)

@@ -1,0 +1,276 @@
+"""What people do. Each action changes the cluster and the model alike.
+
+It returns the names of those whom the audit trail must name for it. A new feature adds its actions
+to `deck`, a new way in adds a class to `ways`, and a new promise adds a check to `model`.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from itertools import count
+from posixpath import basename, dirname
+
+from tests.across.model import Document, Grant
+from tests.across.office import ENCRYPTED, TEAM
+from tests.across.ways import WAYS, Dav, Device, Editor, Mount, Pages
+
+DOCUMENTS_MAX = 7
+LOCK = '<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope></lockinfo>'
+
+
+class Actions:
+    def __init__(self, model, chance):
+        self._model, self._office, self._chance = model, model.office, chance
+        self._numbers = count(1)
+
+    def deck(self):
+        """Return every action once for each way in that has it, in random order."""
+        cards = []
+        for way in WAYS:
+            cards += [partial(self.save, way, how) for how in way.saves]
+            if hasattr(way, "move"):
+                cards += [partial(self.move, way), partial(self.move_and_save, way)]
+                cards += [partial(self.move_and_reuse_name, way), partial(self.rename_folder, way)]
+            if hasattr(way, "delete"):
+                cards.append(partial(self.delete_and_reuse_name, way))
+        cards += [partial(self.save_through_share, how) for how in Dav.saves]
+        cards += [self.attach, self.attach, self.end_grant, self.end_share_with_lock]
+        cards += [self.make_private, self.change_quota, self.edit_encrypted]
+        cards += [self.delete_and_restore, self.restore_version, self.restore_from_snapshot]
+        self._chance.shuffle(cards)
+        return cards
+
+    def begin(self):
+        """Each folder gets a document of the same name. One has a quota, so moves there copy."""
+        ann = self._office.ann
+        for folder in self._model.folders:
+            ann.shell('mkdir "$1"', folder)
+            self._attach_all(self._create(Pages(self._office, ann), f"{folder}/notes.txt"), ann)
+        self._office.dfs("quota", "set", self._model.folders[1], "--bytes", "1G")
+        return [ann.name]
+
+    # -- drawing
+
+    def _draw(self, way=Pages):
+        """Return a document that this way reaches, and the way as one of its users has it."""
+        reached = [one for one in self._model.present if self._reaches(way, one.path)]
+        weights = [1 + len(one.grants) for one in reached]
+        (document,) = self._chance.choices(reached, weights)
+        return document, way(self._office, self._chance.choice(self._model.users_of(document)))
+
+    def _reaches(self, way, path):
+        return way.reaches_homes or path.startswith(TEAM)
+
+    def _text(self):
+        """Each has its own length. Some are too long for the masters, and get a chunk."""
+        number = next(self._numbers)
+        padding = number + self._chance.choice((20, 20, 20_000))
+        return f"text {number} ".ljust(padding, "x").encode() + b"\n"
+
+    def _new_path(self, document, way):
+        in_team = [one for one in self._model.present if one.path.startswith(TEAM)]
+        may_cross = way.takes_team_permissions and way.person is self._office.ann
+        folders = [
+            folder
+            for folder in self._model.folders
+            if folder.startswith(TEAM) == document.path.startswith(TEAM)
+            or (may_cross and in_team != [document])
+        ]
+        return f"{self._chance.choice(folders)}/Büro {next(self._numbers)}.txt"
+
+    # -- steps
+
+    def _create(self, way, path):
+        document = Document(path, [self._text()])
+        way.write(path, document.contents[-1])
+        self._model.documents.append(document)
+        return document
+
+    def _save(self, document, way, how="write"):
+        document.contents.append(self._text())
+        getattr(way, how)(document.path, document.contents[-1])
+
+    def _move(self, document, way):
+        old, new = document.path, self._new_path(document, way)
+        print(f"    {way.person} moves {old} to {new}")
+        way.move(old, new)
+        document.path = new
+        if new.startswith(TEAM) and not old.startswith(TEAM):
+            document.private_to = None
+
+    def _share(self, document, maker, **terms):
+        route = f"/files/{self._model.id_of(document)}/share"
+        (made,) = maker.rest("POST", route, **terms)["shares"]
+        grant = Grant(maker, made["share_id"], made["permission"] == "edit", made["url"] or "")
+        document.grants.append(grant)
+        return grant
+
+    def _end(self, document, grant):
+        grant.maker.rest("DELETE", f"/shares/{grant.id}")
+        document.grants.remove(grant)
+        if grant.url:
+            self._model.ended_links.append(grant.url)
+
+    def _attach_all(self, document, person):
+        self._share(document, person, users=["cy"])
+        self._share(document, person, link=True)
+        document.comments.append(f"comment {next(self._numbers)}")
+        route = f"/files/{self._model.id_of(document)}/comments"
+        person.rest("POST", route, text=document.comments[-1])
+
+    def _kept_id(self, document, person, contents):
+        versions = person.rest("GET", f"/files/{self._model.id_of(document)}/versions")["versions"]
+        ids = [one["kept_id"] for one in versions if one["size"] == len(contents)]
+        assert ids, f"versions of {document.path}"
+        return ids[0]
+
+    # -- actions through one way in
+
+    def save(self, kind, how):
+        document, way = self._draw(kind)
+        with way.in_use():
+            self._save(document, way, how)
+        return [way.person.name]
+
+    def move(self, kind):
+        """The last version has to follow."""
+        document, way = self._draw(kind)
+        self._save(document, Pages(self._office, way.person))
+        with way.in_use():
+            self._move(document, way)
+        self._kept_id(document, way.person, document.contents[-2])
+        return [way.person.name]
+
+    def move_and_save(self, kind):
+        document, way = self._draw(kind)
+        # A device cannot know a file that has neither its name nor its inode any more.
+        how = "write" if kind is Device else self._chance.choice(way.saves)
+        steps = [partial(self._move, document, way), partial(self._save, document, way, how)]
+        with way.in_use():
+            for step in self._chance.sample(steps, 2):
+                step()
+        return [way.person.name]
+
+    def move_and_reuse_name(self, kind):
+        document, way = self._draw(kind)
+        path = document.path
+        with way.in_use():
+            self._move(document, way)
+            self._create(way, path)
+        return [way.person.name]
+
+    def delete_and_reuse_name(self, kind):
+        document, way = self._draw(kind)
+        path, document.path = document.path, ""
+        with way.in_use():
+            way.delete(path)
+        with way.in_use():
+            self._create(way, path)
+        return [way.person.name]
+
+    def rename_folder(self, kind):
+        way = kind(self._office, self._chance.choice(self._office.members))
+        folders = self._model.folders
+        old = self._chance.choice([one for one in folders if one.startswith(TEAM)])
+        new = f"{TEAM}/folder {next(self._numbers)}"
+        with way.in_use():
+            way.move(old, new)
+        folders[folders.index(old)] = new
+        for document in self._model.present:
+            if dirname(document.path) == old:
+                document.path = f"{new}/{basename(document.path)}"
+        return [way.person.name]
+
+    # -- rights
+
+    def attach(self):
+        document = min(self._model.present, key=lambda one: len(one.grants))
+        person = self._chance.choice(self._model.users_of(document))
+        self._attach_all(document, person)
+        return [person.name]
+
+    def end_grant(self):
+        document, way = self._draw()
+        self._share(document, way.person, link=True)
+        grant = self._chance.choice(document.grants)
+        self._end(document, grant)
+        return [way.person.name, grant.maker.name]
+
+    def save_through_share(self, how):
+        document, way = self._draw()
+        grant = self._share(document, way.person, users=["cy"], permission="edit")
+        address = self._model.address_of(document)
+        document.contents.append(self._text())
+        getattr(Dav(self._office, self._office.cy), how)(address, document.contents[-1])
+        self._end(document, grant)
+        return [way.person.name, "cy"]
+
+    def end_share_with_lock(self):
+        """Cy's lock ends with his right."""
+        document, way = self._draw()
+        grant = self._share(document, way.person, users=["cy"], permission="edit")
+        self._office.cy.dav("LOCK", self._model.address_of(document), LOCK)
+        self._end(document, grant)
+        self._save(document, way)
+        return [way.person.name]
+
+    def make_private(self):
+        document, way = self._draw(Mount)
+        os.chown(self._office.on_mount(document.path), way.person.uid, -1)
+        way.person.shell('chmod 600 "$1"', document.path)
+        document.private_to = way.person
+        return ["root", way.person.name]
+
+    # -- quotas, classes and history
+
+    def change_quota(self):
+        folder = self._chance.choice(self._model.folders)
+        self._office.dfs("quota", "set", folder, "--files", self._chance.randint(10_000, 20_000))
+        return []
+
+    def edit_encrypted(self):
+        document, way = self._draw(Editor)
+        self._office.dfs("class", "set", ENCRYPTED, document.path)
+        self._save(document, way, "overtype")
+        self._model.secrets.append(document.contents[-1])
+        return ["root", way.person.name]
+
+    def delete_and_restore(self):
+        document, way = self._draw()
+        deleted = way.person.rest("DELETE", f"/files/{self._model.id_of(document)}")
+        path, document.path = document.path, ""
+        self._model.check([way.person.name])
+        way.person.rest("POST", f"/kept/{deleted['kept_id']}/restore")
+        document.path = path
+        return [way.person.name]
+
+    def restore_version(self):
+        document, way = self._draw()
+        earlier = document.contents[-1]
+        self._save(document, way)
+        way.person.rest("POST", f"/kept/{self._kept_id(document, way.person, earlier)}/restore")
+        document.contents.append(earlier)
+        return [way.person.name]
+
+    def restore_from_snapshot(self):
+        document, way = self._draw()
+        earlier, snapshot = document.contents[-1], f"before-{next(self._numbers)}"
+        self._office.dfs("snapshot", "create", snapshot)
+        self._save(document, way)
+        if self._chance.random() < 0.5:
+            way.delete(document.path)
+        self._office.dfs("versions", document.path, "--restore", f"@{snapshot}")
+        document.contents.append(earlier)
+        return ["root", way.person.name]
+
+    def tidy(self):
+        """Delete the least interesting documents, since each check reads all."""
+        actors = []
+        in_team = [one for one in self._model.present if one.path.startswith(TEAM)]
+        for document in sorted(in_team, key=lambda one: -len(one.grants))[DOCUMENTS_MAX:]:
+            person = self._model.users_of(document)[0]
+            Pages(self._office, person).delete(document.path)
+            document.path = ""
+            actors.append(person.name)
+        return actors

@@ -1,0 +1,140 @@
+"""A real cluster with both gateways, and people who reach it in every way.
+
+It uses only commands and public routes, so it also runs against an earlier release.
+"""
+
+from __future__ import annotations
+
+import csv
+import json
+import os
+import re
+import subprocess
+import sys
+from functools import cached_property
+from urllib.parse import quote, urlencode
+
+import boto3
+import urllib3
+
+from dfs.fsspec import DfsFileSystem
+from tests.drive.laptops import Laptop
+
+PASSWORD = "a long enough password"
+TEAM, BUCKET, ENCRYPTED = "/teams/sales", "sales", "secret"
+OWN_PAGE = {"Sec-Fetch-Site": "same-origin"}
+
+
+class Office:
+    """Ann and Bob are a team, and Cy is not in it."""
+
+    def __init__(self, local, scratch):
+        printed = local.ok(
+            "up", "--masters", 1, "--chunkservers", 1, "--web", "--s3", "--mount", local.mount
+        )
+        exported = dict(re.findall(r"(\w+)='?([^'\s]+)", printed))
+        self.url, self.s3_url = exported["DFS_WEB_URL"], exported["AWS_ENDPOINT_URL"]
+        self.mount, self.scratch = local.mount, scratch
+        self._variables = os.environ | {"DFS_CONFIG": f"{local.root}/client.toml"}
+        self._http = urllib3.PoolManager(retries=False, timeout=60)
+        self.ann = Person(self, "ann", "--groups", "sales", "--role", "admin")
+        self.bob = Person(self, "bob", "--groups", "sales")
+        self.cy = Person(self, "cy")
+        self.members = self.ann, self.bob
+        self.people = *self.members, self.cy
+        self.dfs("user", "folder", TEAM, "--group", "sales")
+        self.team_gid = self.on_mount(TEAM).stat().st_gid
+        self.dfs("s3", "bucket", "add", TEAM)
+        self.dfs("class", "key", "vault")
+        self.dfs("class", "create", ENCRYPTED, "--key", "vault")
+        self.dfs("audit", "on", "--reads")
+        self._records_seen = 0
+
+    def dfs(self, *words, text=""):
+        command = [sys.executable, "-m", "dfs.cli.main", *map(str, words)]
+        done = subprocess.run(
+            command, input=text, env=self._variables, text=True, capture_output=True
+        )
+        assert done.returncode == 0, (words, done.stderr)
+        return done.stdout
+
+    def on_mount(self, path):
+        return self.mount / path.lstrip("/")
+
+    def ask(self, method, target, **how):
+        return self._http.request(method, self.url + target.removeprefix(self.url), **how)
+
+    def new_records(self):
+        """Return what the audit trail has gained since the last call."""
+        export = self.ask("GET", "/admin/audit.csv", headers=self.ann.browser)
+        records = list(csv.DictReader(export.data.decode("utf-8-sig").splitlines()))
+        new, self._records_seen = records[self._records_seen :], len(records)
+        return new
+
+
+class Person:
+    def __init__(self, office, name, *options):
+        self._office, self.name = office, name
+        office.dfs("user", "create", name, "--password-stdin", *options, text=PASSWORD)
+        form = urlencode({"name": name, "password": PASSWORD})
+        login = office.ask("POST", "/login", body=form, headers=OWN_PAGE)
+        self.browser = OWN_PAGE | {"Cookie": login.headers["Set-Cookie"].partition(";")[0]}
+        self.uid = self.rest("GET", "/me")["uid"]
+        self.token = self.rest("POST", "/tokens", name="programs")["token"]
+
+    def __repr__(self):
+        return self.name
+
+    def try_rest(self, method, route, data=None, **fields):
+        body = json.dumps(fields) if fields else data
+        return self._office.ask(method, f"/api/v1{route}", body=body, headers=self.browser)
+
+    def rest(self, method, route, data=None, **fields):
+        answer = self.try_rest(method, route, data, **fields)
+        assert answer.status < 300, (self, method, route, answer.data)
+        return answer.json() if answer.data else None
+
+    def try_dav(self, method, address, data=None, to=None, **headers):
+        headers["Authorization"] = f"Bearer {self.token}"
+        if to is not None:
+            headers["Destination"] = f"/dav/{quote(to)}"
+        return self._office.ask(method, f"/dav/{quote(address)}", body=data, headers=headers)
+
+    def dav(self, method, address, data=None, to=None, **headers):
+        answer = self.try_dav(method, address, data, to, **headers)
+        assert answer.status < 300, (self, method, address, answer.data)
+        return answer
+
+    def shell(self, script, *paths, data=b""):
+        """Run a script on the mount. It gets the paths as $1, $2."""
+        subprocess.run(
+            ["sh", "-ec", script, "sh", *(path.lstrip("/") for path in paths)],
+            input=data,
+            cwd=self._office.mount,
+            user=self.uid,
+            group=self.uid,
+            extra_groups=[self._office.team_gid],
+            check=True,
+        )
+
+    @cached_property
+    def s3(self):
+        access_key = self.name.upper() * 6
+        key = "--access-key", access_key, "--secret-key", PASSWORD.replace(" ", "")
+        self._office.dfs("s3", "key", "create", "--uid", self.uid, *key)
+        return boto3.client(
+            "s3",
+            endpoint_url=self._office.s3_url,
+            aws_access_key_id=access_key,
+            aws_secret_access_key=key[-1],
+            region_name="us-east-1",
+        )
+
+    @cached_property
+    def fsspec(self):
+        return DfsFileSystem(endpoint_url=self._office.url, token=self.token)
+
+    @cached_property
+    def laptop(self):
+        home = self._office.scratch / f"laptop-of-{self.name}"
+        return Laptop(home, (self._office.url, self.token)).begin(self.name, TEAM)

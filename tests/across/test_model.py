@@ -1,0 +1,55 @@
+"""The model test across features: faults lie where two of them meet.
+
+Several people use every way in, in an order that a seed decides. After each action the model checks
+contents, who may read, what is attached to each file, and the audit trail. `DFS_SEEDS=100-120` runs
+other seeds.
+"""
+
+from __future__ import annotations
+
+import os
+from random import Random
+
+import pytest
+
+from tests import marks
+from tests.across.actions import Actions
+from tests.across.model import Model
+from tests.across.office import TEAM, Office
+from tests.across.ways import Device
+from tests.local.driver import Local
+
+FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
+
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),
+]
+
+
+@pytest.fixture
+def office(tmp_path):
+    local = Local(tmp_path)
+    try:
+        yield Office(local, tmp_path)
+    finally:
+        local("down", "--force", "--purge", "--yes")
+
+
+@pytest.mark.parametrize("seed", marks.seeds(range(FIRST, LAST + 1)))
+def test_files_stay_what_people_expect(office, seed):
+    model = Model(office)
+    actions = Actions(model, Random(seed))
+    model.check(actions.begin())
+    for action in actions.deck():
+        print(getattr(action, "func", action).__name__, *getattr(action, "args", ()))
+        model.check(actions.tidy() + action())
+    for person in office.members:
+        device = Device(office, person)
+        device.sync()
+        for document in model.present:
+            if document.path.startswith(TEAM) and person in model.users_of(document):
+                assert device.local(document.path).read_bytes() == document.contents[-1]
+    model.check([])
+    office.dfs("fsck")

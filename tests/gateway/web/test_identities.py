@@ -1,0 +1,282 @@
+"""A file keeps its link and comments through saves and moves, and no other file gets them."""
+
+from __future__ import annotations
+
+import errno
+from posixpath import split
+
+import pytest
+
+from dfs.client import snapshots
+from dfs.errors import Failure
+from dfs.gateway.accounts.team_folders import make_team_folder
+from dfs.messages.common import ROOT
+from dfs.messages.operations import (
+    Create,
+    MakeDirectory,
+    MakeLink,
+    RemoveDirectory,
+    Rename,
+    RenameFlags,
+    Unlink,
+)
+from dfs.messages.trash import SetKeep
+from dfs.upgrade import levels
+from master import upgrade
+from tests.files.access_methods import stat
+from tests.gateway.web.site import ANN, BOB, EVE, on_site
+from tests.support.web_files import with_quota
+from tests.support.web_shares import share
+
+# Steps, and whose contents the link to a.txt sends afterwards. A file has the name under which it
+# was written as its contents; a.txt has "old". The file before.txt is older than the link.
+SEQUENCES = {
+    "write sedXb12; mv sedXb12 a.txt": "sedXb12",
+    "mv a.txt b.txt; write tmp; mv tmp b.txt; mv b.txt c.txt": "tmp",
+    "mv a.txt a.txt~; write a.txt": "a.txt",
+    "mv a.txt a.txt~; write a.txt; mv a.txt~ a.txt": "old",
+    "write ~D.tmp; mv a.txt ~L.tmp; mv ~D.tmp a.txt; rm ~L.tmp": "~D.tmp",
+    "write 1A2B; mv a.txt 3C4D; mv 1A2B a.txt; rm 3C4D": "1A2B",
+    "write a.tmp; rm a.txt; mv a.tmp a.txt": "a.tmp",
+    "rm a.txt; write a.txt": "a.txt",
+    "mv a.txt b.txt; write a.txt": "old",
+    "mv a.txt b.txt; write a.txt; rm b.txt": None,
+    "mv a.txt a.txt.1; write a.txt": "old",
+    "mv a.txt t.tmp; mv before.txt a.txt; mv t.tmp before.txt": "old",
+    "mv before.txt a.txt": None,
+    "rm a.txt; mv before.txt a.txt": None,
+    "rm a.txt; wait; write a.txt": None,
+}
+ONLY_ON_MOUNTS = {
+    "write new; exchange new a.txt; rm new": "new",
+    "exchange before.txt a.txt": "old",
+    "ln a.txt a.bak; write new; mv new a.txt": "new",
+    "mkdir d; ln a.txt d/a.txt; write d/new; mv d/new d/a.txt": "old",
+    "ln a.txt b.txt; rm a.txt; write a.txt": "old",
+}
+
+
+class Mount:
+    def __init__(self, site, top, account=ANN):
+        self.site, self.top, self.caller = site, top, account.credentials
+
+    async def run(self, steps):
+        for step in steps.split("; "):
+            verb, *names = step.split()
+            await getattr(self, verb)(*names)
+
+    async def place(self, path):
+        above, name = split(f"{self.top}/{path}")
+        return (await stat(self.site, above)).inode, name.encode()
+
+    async def wait(self):
+        await self.site.scene.clock.sleep(62)
+
+    async def write(self, path, data=None):
+        file = await self.site.mount.create_file(
+            Create(*await self.place(path), 0o664, True, self.caller)
+        )
+        await file.write(0, (data or path).encode())
+        await file.close()
+
+    async def mv(self, old, new, flags=0):
+        rename = Rename(*await self.place(old), *await self.place(new), flags, self.caller)
+        await self.site.mount.perform(rename)
+
+    async def exchange(self, one, other):
+        await self.mv(one, other, int(RenameFlags.EXCHANGE))
+
+    async def ln(self, old, new):
+        file = await stat(self.site, f"{self.top}/{old}")
+        await self.site.mount.perform(MakeLink(file.inode, *await self.place(new), self.caller))
+
+    async def rm(self, path):
+        await self.site.mount.perform(Unlink(*await self.place(path), self.caller))
+
+    async def mkdir(self, path):
+        await self.site.mount.perform(MakeDirectory(*await self.place(path), 0o755, self.caller))
+
+    async def rmdir(self, path):
+        await self.site.mount.perform(RemoveDirectory(*await self.place(path), self.caller))
+
+
+class Dav(Mount):
+    def __init__(self, site, top, user):
+        super().__init__(site, top.replace("/ann", "/dav"))
+        self.user = user
+
+    async def write(self, path):
+        await self.user.good("PUT", f"{self.top}/{path}", path.encode())
+
+    async def mv(self, old, new):
+        await self.user.good("MOVE", f"{self.top}/{old}", destination=f"{self.top}/{new}")
+
+    async def rm(self, path):
+        await self.user.good("DELETE", f"{self.top}/{path}")
+
+
+async def link_to(user, id):
+    return (await share(user, id, link=True))["url"].removeprefix("http://localhost")
+
+
+async def sent_by(site, link):
+    answer = await site.stranger(1).ask("GET", f"{link}?download")
+    return answer.data.decode() if answer.status == 200 else None
+
+
+@pytest.mark.parametrize(("way", "has_trash"), [("mount", False), ("dav", True), ("dav", False)])
+def test_a_link_follows_saves_and_nothing_else(tmp_path, way, has_trash):
+    wanted = SEQUENCES | ONLY_ON_MOUNTS if way == "mount" else SEQUENCES
+
+    async def work(site):
+        ann, found = await site.user(ANN), {}
+        if not has_trash:
+            await site.mount.cluster_call(SetKeep(site.mount.root_inode, 0, ROOT))
+        for number, steps in enumerate(wanted):
+            top = f"/ann/{number}"
+            await site.folder(ANN, top)
+            await site.put(ANN, f"{top}/before.txt", b"secret")
+            link = await link_to(ann, await site.put(ANN, f"{top}/a.txt", b"old"))
+            await (Mount(site, top) if way == "mount" else Dav(site, top, ann)).run(steps)
+            found[steps] = await sent_by(site, link)
+        assert found == wanted
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_only_somebody_who_may_write_the_old_file_and_read_the_new_one_saves(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), Mount(site, "/open", BOB)
+        await site.folder(ANN, "/open", 0o777)
+        modes = {"read-only": 0o644, "writable": 0o666, "bait": 0o666}
+        links = [
+            await link_to(ann, await site.put(ANN, f"/open/{name}", b"old", mode))
+            for name, mode in modes.items()
+        ]
+        await site.put(ANN, "/open/secret", b"secret", 0o600)
+        await bob.run("write x; mv x read-only; write y; mv y writable; mv secret bait")
+        assert [await sent_by(site, link) for link in links] == [None, "y", None]
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_the_pages_replace_without_saving_and_restores_bring_the_link_back(tmp_path):
+    async def work(site):
+        ann = await site.user(ANN)
+        link = await link_to(ann, await site.put(ANN, "/ann/a", b"first", 0o600))
+        await snapshots.create(site.mount, b"then")
+        await ann.good("PUT", "content/ann/a", b"second")
+        kept = (await ann.good("DELETE", "content/ann/a"))["kept_id"]
+        other = (await ann.good("PUT", "content/ann/a", b"another"))["file_id"]
+        links = link, await link_to(ann, other)
+        assert [await sent_by(site, one) for one in links] == [None, "another"]
+        await ann.good("POST", f"kept/{kept}/restore", {"on_conflict": "replace"})
+        assert [await sent_by(site, one) for one in links] == ["second", None]
+
+        await ann.good("DELETE", "content/ann/a")
+        versions = (await ann.good("GET", "posix/versions?path=/ann/a"))["versions"]
+        (frozen,) = [one for one in versions if one["how"] == "snapshot"]
+        await ann.good("POST", f"kept/{frozen['kept_id']}/restore")
+        assert [await sent_by(site, one) for one in links] == ["first", None]
+        assert (await stat(site, "/ann/a")).mode & 0o777 == 0o600
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_shares_and_versions_follow_mv_into_another_quota(tmp_path):
+    async def work(site):
+        ann, bob, mount = await site.user(ANN), await site.user(BOB, 1), Mount(site, "/ann")
+        await with_quota(site, "/ann/q")
+        await share(ann, await site.folder(ANN, "/ann/d"), users=["bob"])
+        link = await link_to(ann, await site.put(ANN, "/ann/d/a", b"first"))
+        await ann.good("PUT", "content/ann/d/a", b"second")
+        with pytest.raises(Failure) as refusal:
+            await mount.mv("d", "q/e")
+        assert refusal.value.errno == errno.EXDEV
+        await mount.run("mkdir q/e; write q/e/a second; rm d/a; rmdir d")
+        assert await sent_by(site, link) == "second"
+        file = f"files/{(await stat(site, '/ann/q/e/a')).inode}"
+        assert (await bob.good("GET", file))["path"] == "e/a"
+        assert [one["size"] for one in (await ann.good("GET", f"{file}/versions"))["versions"]] == [
+            5
+        ]
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_older_shares_and_comments_get_an_identity_when_the_level_rises(tmp_path, monkeypatch):
+    monkeypatch.setattr(upgrade, "HIGHEST", levels.OFFICE)
+
+    async def work(site):
+        ann, mount, parts = await site.user(ANN), Mount(site, "/ann"), site.gateways[0].parts
+        file = await site.put(ANN, "/ann/a", b"old")
+        link = await link_to(ann, file)
+        await ann.good("POST", f"files/{file}/comments", {"text": "Check the sum"})
+        await mount.run("write x; mv x a")
+        assert [one.identity for one in await parts.shares.all()] == [0]
+        monkeypatch.undo()
+        site.scene.world.restart("master-1")
+        while not parts.share_rights.identities.is_available:
+            await site.scene.clock.sleep(1)
+        await parts.share_rights.replacements.record()
+        await parts.comments.tidy()
+        await mount.run("mv a b; write y; mv y b")
+        assert await sent_by(site, link) == "y"
+        comments = await ann.good("GET", f"files/{(await stat(site, '/ann/b')).inode}/comments")
+        assert len(comments["comments"]) == 1
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_webdav_address_never_leads_to_another_file(tmp_path):
+    async def work(site):
+        ann, bob, eve = [await site.user(one) for one in (ANN, BOB, EVE)]
+        hers = await site.put(EVE, "/eve/notes", b"of eve")
+        given = await share(
+            ann, await site.put(ANN, "/ann/notes"), users=["bob"], permission="edit"
+        )
+        await share(eve, hers, users=["bob"], permission="edit")
+        address = "/dav/Shared%20with%20me/notes"
+        for data in (b"one", b"two"):
+            await bob.good("PUT", address, data)
+            assert (await ann.ask("GET", "content/ann/notes")).data == data
+        await ann.good("DELETE", f"shares/{given['share_id']}")
+        assert (await bob.ask("PUT", address, b"three")).status == 403
+        assert (await bob.ask("GET", f"{address}%20(2)")).data == b"of eve"
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_file_that_is_shared_alone_is_saved_but_never_removed(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        await share(ann, await site.put(ANN, "/ann/a.txt"), users=["bob"], permission="edit")
+        dav = Dav(site, "/dav/Shared%20with%20me", bob)
+        await dav.run("write ~D.tmp; mv a.txt ~L.tmp; mv ~D.tmp a.txt; rm ~L.tmp")
+        assert (await bob.ask("DELETE", f"{dav.top}/a.txt")).status == 403
+        assert (await bob.ask("PUT", f"{dav.top}/holiday.jpg", b"x")).status == 403
+        assert (await ann.ask("GET", "content/ann/a.txt")).data == b"~D.tmp"
+        assert (await bob.good("GET", "posix/list?path=/bob"))["entries"] == []
+        assert (await bob.good("GET", "trash"))["kept"] == []
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_what_is_moved_into_a_team_folder_becomes_the_teams(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        registry = site.gateways[0].parts.people.registry
+        [(_, team)] = [one async for one in make_team_folder(registry, "/team", ANN.groups[0])]
+        project = await site.folder(ANN, "/ann/project", 0o700)
+        await site.put(ANN, "/ann/project/plan", b"", 0o600)
+        await site.put(EVE, "/ann/project/hers", b"", 0o600)
+        await ann.good("PATCH", f"files/{project}", {"parent_folder_id": str(team.inode)})
+        for name in ("plan", "new"):
+            await bob.good("PUT", f"content/team/project/{name}", b"of bob")
+        await ann.good("PUT", "content/team/project/new", b"of ann")
+        assert (await bob.ask("GET", "content/team/project/hers")).status == 403
+        private = await site.put(ANN, "/team/private", b"", 0o600)
+        await ann.good("PATCH", f"files/{private}", {"parent_folder_id": project})
+        assert (await bob.ask("GET", "content/team/project/private")).status == 403
+
+    on_site(tmp_path, work, masters=1)
