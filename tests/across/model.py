@@ -104,8 +104,8 @@ class Model:
         comments = [one["text"] for one in user.rest("GET", f"{file}/comments")["comments"]]
         assert comments == document.comments, f"comments of {document.path}"
         own_sizes = set(map(len, document.contents))  # no two texts have the same length
-        sizes = {one["size"] for one in user.rest("GET", f"{file}/versions")["versions"]}
-        assert sizes <= own_sizes, f"versions of {document.path}"
+        for version in user.rest("GET", f"{file}/versions")["versions"]:
+            assert version["size"] in own_sizes, f"a version of another file: {version}"
 
     def _check_links(self):
         wanted = dict.fromkeys(self.ended_links)

@@ -21,6 +21,7 @@ from dfs.client import Client, OpenFile, origin, versions
 from dfs.client.paging import Pages
 from dfs.client.tree import require
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
@@ -76,10 +77,14 @@ def _of_other_files(lost: Sequence[LostName], file: Attributes) -> set[int]:
     for one in reversed(lost):
         if one.has_moved_on:
             continue
-        is_removed = one.how == How.REMOVED
-        successor_born_by_ns = one.lost_ns + (GAP_NS if is_removed else CLOCKS_DIFFER_NS)
-        is_deleted = one.is_deleted or (is_removed and own_born_ns > successor_born_by_ns)
-        if is_deleted or (other_born_ns is not None and other_born_ns <= successor_born_by_ns):
+        is_deleted = one.is_deleted or (
+            one.how == How.REMOVED and own_born_ns > one.lost_ns + GAP_NS
+        )
+        # Before a deleted file come its own versions, unless ours was restored after it.
+        is_ours = (
+            other_born_ns is None or own_born_ns <= one.lost_ns + CLOCKS_DIFFER_NS < other_born_ns
+        )
+        if is_deleted or not is_ours:
             others.add(one.inode)
             other_born_ns = one.born_ns
         else:
@@ -163,11 +168,20 @@ class History:
             one for one in in_trash if others.isdisjoint((one.lost.inode, one.holder))
         ]
         own = {file.inode, *(one.inode for one in of_name)} - others
+        others_until_ns = max((one.lost_ns for one in of_name if one.inode in others), default=0)
         for frozen in await self.in_snapshots(name):
-            inode = present_of(frozen.attributes.inode)
-            if inode in own or not (inode in others or await self._has_name(inode)):
+            is_later = frozen.snapshot.taken_ns > others_until_ns
+            is_known = present_of(frozen.attributes.inode) in own
+            if is_known or (is_later and await self._may_be_version(frozen, file)):
                 found.append(frozen)
         return found
+
+    async def _may_be_version(self, frozen: InSnapshot, file: Attributes) -> bool:
+        inodes = frozen.attributes.inode, file.inode
+        then, now = await IdentityFinder(self._client).of_versions(inodes)
+        if then.number:
+            return then.number == now.number
+        return not await self._has_name(present_of(frozen.attributes.inode))
 
     async def _has_name(self, inode: int) -> bool:
         with ignoring(errno.ENOENT):

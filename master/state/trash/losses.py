@@ -35,6 +35,7 @@ from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from dfs.upgrade.levels import IDENTITY
 from master.state import copy_moves, name_ages, quota_use, trash_usage
+from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
@@ -160,8 +161,11 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
     has_versions = bool(earlier)
-    if has_versions and not replaced and transaction.level >= IDENTITY:
-        _follow_copy(transaction, at, inode, earlier)
+    is_final = False
+    if not replaced and transaction.level >= IDENTITY:
+        may_have_moved = has_versions or identities.version_of(tables, number) is not None
+        has_moved = may_have_moved and _follow_copy(transaction, at, inode, earlier)
+        is_final = has_moved or _is_by_gateway(transaction)
     if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
@@ -169,7 +173,17 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     if stat.S_ISDIR(inode.mode) and has_trees:
         own = _removal_of(transaction, inode)
         least_ns = max(least_ns, own.ends_ns - transaction.now_ns)
-    lost = _record(transaction, at, how, inode, age, mtime_ns, days_at=directory, least_ns=least_ns)
+    lost = _record(
+        transaction,
+        at,
+        how,
+        inode,
+        age,
+        mtime_ns,
+        days_at=directory,
+        least_ns=least_ns,
+        is_final=is_final,
+    )
     if lost is not None and has_versions:
         _thin_out(transaction, at)
     if lost is None or not has_trees:
@@ -180,11 +194,12 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
 
 
-def _follow_copy(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> None:
-    """Show a removed file's versions under the name of its copy, if the removal ends a move."""
+def _follow_copy(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> bool:
+    """If a removal ends a move, show the file's versions under its copy's name, and return True."""
     copy = copy_moves.copy_of(transaction, at, inode)
     if copy is not None and (versions := _versions_to_move(transaction, at, copy.at, earlier)):
         _move_versions(transaction, at, copy.at, versions)
+    return copy is not None
 
 
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
@@ -194,7 +209,7 @@ def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
     return operation if has_trees and isinstance(operation, (Unlink, RemoveDirectory)) else None
 
 
-def _is_final(transaction: Transaction) -> bool:
+def _is_by_gateway(transaction: Transaction) -> bool:
     removal = transaction.operation
     return type(removal) is Unlink and bool(removal.keep or removal.is_final)
 
@@ -383,6 +398,7 @@ def _record(
     *,
     days_at: int,
     least_ns: int = 0,
+    is_final: bool = False,
 ) -> Lost | None:
     """Record a loss. Returns None if it would be kept for too short a time.
 
@@ -406,7 +422,7 @@ def _record(
     is_alone = transaction.keep == Keep.ALONE
     load = trash_usage.weigh(tables, held)
     lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
-    if transaction.level >= IDENTITY and transaction.keep != Keep.ALONE and _is_final(transaction):
+    if is_final and not is_alone:
         lost = lost._replace(is_final=True)
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost

@@ -96,7 +96,7 @@ class Lost(NamedTuple):
     note: int = 0  # a `Note`
     origin: int = 0  # an `Origin`
     thinned_ns: int = 0  # when the version before this one was lost, if that was thinned out
-    is_final: bool = False  # a gateway has removed it, which is never a step of a save
+    is_final: bool = False  # it was removed by a gateway or a move, so not as a step of a save
 
     @property
     def is_deleted(self) -> bool:

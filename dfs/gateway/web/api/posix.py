@@ -175,6 +175,10 @@ async def rename(call: Call) -> None:
     folder, name = await _place(call, "to")
     if source is None or files.caller not in folder.callers_for(CHANGE):
         raise os_failure(errno.EACCES)
+    if call.request.query.get("by") == "copy":  # as a job does, if it cannot be renamed
+        with Work(call, "fail" if on_conflict == "fail" or node.is_folder else "replace") as work:
+            await work.move(node, folder, name, is_save=True)
+        return
     old = await call.finder.alike(folder.inode, name)
     if old is not None and old.attributes.inode != node.inode:
         name = old.name
@@ -266,7 +270,7 @@ async def change_xattr(call: Call) -> None:
 
 _AT, _PATH = API + "/posix", {"path": str}
 _PAGE, _TO, _NAME = {**_PATH, "after": str}, {**_PATH, "to": str}, {**_PATH, "name": str}
-_RENAME = {**_TO, "on_conflict": Literal["fail", "replace"]}
+_RENAME = {**_TO, "on_conflict": Literal["fail", "replace"], "by": Literal["copy"]}
 ROUTES = (
     Route("GET", _AT, cluster, "Which cluster this is", Cluster),
     Route("GET", f"{_AT}/stat", lstat, "The attributes of a path", Inode, query=_PATH),
