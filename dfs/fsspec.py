@@ -2,30 +2,47 @@
 
 Nothing is cached here, so each call sees what other clients have done. Files that are written
 appear whole when they are closed, and their missing directories are made.
+
+`dfs.library.fsspec_paths` selects paths, `fsspec_moves` moves them, and `fsspec_files` has the open
+files. They replace those of fsspec's generic methods that pass over errors or remove too much.
 """
 
 from __future__ import annotations
 
 import errno
 import functools
+import io
 import os
+import shutil
 import stat
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Any
+from typing import IO, Any
 
-from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
+from fsspec.callbacks import DEFAULT_CALLBACK, Callback
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.implementations.local import LocalFileSystem
+from fsspec.mapping import FSMap
+from fsspec.spec import AbstractFileSystem
+from fsspec.utils import check_contained, isfilelike
 
-from dfs.library import aio
+from dfs.library import aio, fsspec_paths
 from dfs.library.blocking import FileSystem, complete
 from dfs.library.connection import Connection
+from dfs.library.fsspec_files import CompressingFile, DeferredAppend, NestingTransaction, TextWriter
+from dfs.library.fsspec_files import DfsFile as DfsFile
+from dfs.library.fsspec_moves import Move, lstat_or_none
+from dfs.library.fsspec_paths import Pair, Selection, as_text, error_at
 from dfs.library.location import Location
 from dfs.library.records import Stat
 
 PARALLEL_READS = 8
 CONNECTIONS_KEPT = 16
+_USUAL_MODE = 0o755
 _TYPES = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
 
 
@@ -47,6 +64,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     protocol = "dfs"
     root_marker = "/"
+    transaction_type = NestingTransaction
 
     def __init__(
         self,
@@ -79,6 +97,13 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def exists(self, path: str, **_: Any) -> bool:
         return self.fs.exists(self._strip_protocol(path))
 
+    def lexists(self, path: str, **_: Any) -> bool:
+        return lstat_or_none(self.fs, self._strip_protocol(path)) is not None
+
+    def islink(self, path: str) -> bool:
+        found = lstat_or_none(self.fs, self._strip_protocol(path))
+        return found is not None and found.is_symlink
+
     def isdir(self, path: str) -> bool:
         return self._type(path) == "directory"
 
@@ -107,14 +132,58 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
                 found = target if target.is_file else found
         return _info(path, found)
 
+    def walk(
+        self,
+        path: str,
+        maxdepth: int | None = None,
+        topdown: bool = True,
+        on_error: Any = "omit",
+        **options: Any,
+    ) -> Iterator[Any]:
+        """Omits only what is missing, and forbidden subdirectories. Other errors are raised."""
+        # fsspec passes only unknown options on to the walks of subdirectories.
+        is_top = "on_error_below" not in options
+        on_error = options.setdefault("on_error_below", on_error)
+
+        def omit(error: OSError) -> None:
+            is_forbidden_part = isinstance(error, PermissionError) and not is_top
+            if not (isinstance(error, FileNotFoundError) or is_forbidden_part):
+                raise error
+
+        handler = omit if on_error == "omit" else on_error
+        yield from super().walk(path, maxdepth, topdown, handler, **options)
+
+    def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
+        pattern = fsspec_paths.with_literal_directories(self, os.fspath(path))
+        return super().glob(pattern, maxdepth, **options)
+
+    def expand_path(
+        self,
+        path: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        assume_literal: bool = False,
+        **_: Any,
+    ) -> list[str]:
+        """A name that exists is taken literally, also if it looks like a pattern."""
+        selection = Selection(
+            self, recursive, maxdepth, follow_links=True, assume_literal=assume_literal
+        )
+        return selection.expand(path)
+
     def created(self, path: str) -> datetime:
         return datetime.fromtimestamp(self.info(path)["created"], UTC)
 
     def modified(self, path: str) -> datetime:
         return datetime.fromtimestamp(self.info(path)["mtime"], UTC)
 
-    def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
-        self.fs.mkdir(self._strip_protocol(path), parents=create_parents)
+    def mkdir(self, path: str, create_parents: bool = True, **options: Any) -> None:
+        """A `mode` that keeps others out is applied; a gateway refuses it."""
+        mode = options.get("mode")
+        if mode is not None and mode & _USUAL_MODE == _USUAL_MODE:
+            mode = None
+        exist_ok = options.get("exist_ok", False)
+        self.fs.mkdir(self._strip_protocol(path), mode, parents=create_parents, exist_ok=exist_ok)
 
     def makedirs(self, path: str, exist_ok: bool = False) -> None:
         self.fs.mkdir(self._strip_protocol(path), parents=True, exist_ok=exist_ok)
@@ -126,39 +195,137 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         self.fs.remove(self._strip_protocol(path))
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
-        if maxdepth is None:
-            for one in reversed(self.expand_path(path)):
+        is_limited = recursive and maxdepth is not None
+        paths = Selection(self, is_limited, maxdepth).expand(path)
+        if self.root_marker in paths:  # an empty variable, most likely
+            raise error_at(errno.EINVAL, self.root_marker, "The root cannot be removed")
+        for one in reversed(paths):
+            if not is_limited:
                 self.fs.remove(one, recursive=recursive)
-            return
-        for one in reversed(self.expand_path(path, recursive=recursive, maxdepth=maxdepth)):
-            if not self.fs.stat(one, follow_symlinks=False).is_directory:
+            elif not self.fs.stat(one, follow_symlinks=False).is_directory:
                 self.fs.remove(one)
             elif not self.fs.scandir(one):
                 self.fs.rmdir(one)
 
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **_: Any,
+    ) -> None:
+        """Links are followed. A missing file is an error, unless `on_error` is "ignore"."""
+        ignores = on_error == "ignore"
+        selection = Selection(self, recursive, maxdepth, follow_links=True, missing_ok=ignores)
+        pairs = selection.pairs(path1, path2, self)
+        fsspec_paths.must_have_own_targets(pairs, self)
+        fsspec_paths.must_keep_sources(pairs, self)
+        for pair in pairs:
+            try:
+                self.cp_file(*pair)
+            except FileNotFoundError:
+                if not ignores:
+                    raise
+
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
-        if self.fs.stat(source).is_directory:
-            self.makedirs(target, exist_ok=True)
+        if (found := self.fs.stat(source)).is_directory:
+            self._make_like(target, found.mode)
         else:
             self._with_parents(target, lambda: self.fs.copy(source, target))
 
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
     ) -> None:
-        """One path is renamed atomically. Lists, patterns and merges are copied and removed."""
-        if isinstance(path1, str) and isinstance(path2, str) and maxdepth is None:
-            source, target = self._strip_protocol(path1), self._strip_protocol(path2)
-            if source == target:
-                return
-            if self.exists(source) and not (path2.endswith("/") or self.isdir(target)):
-                try:
-                    self._with_parents(target, lambda: self.fs.rename(source, target))
-                    return
-                except OSError as error:
-                    if error.errno != errno.EXDEV:  # another quota
-                        raise
-        super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth)
+        """Rename each path. Only a move to another quota or key copies."""
+        Move(self.fs, Selection(self, recursive, maxdepth), path1, path2).run()
+
+    def _make_like(self, path: str, mode: int) -> None:
+        """Copy a directory without its entries. A private one stays so, if modes can be set."""
+        is_private = not mode & 0o077 and not self.fs._aio._connection.location.url
+        self.fs.mkdir(path, 0o700 if is_private else None, parents=True, exist_ok=True)
+
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Callback = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        local = LocalFileSystem()
+        pairs = Selection(self, recursive, maxdepth, follow_links=True).pairs(rpath, lpath, local)
+        fsspec_paths.must_have_own_targets(pairs, self)
+        if isinstance(top := as_text(lpath), str):
+            check_contained(local._strip_protocol(top), [pair.target for pair in pairs])
+        _transfer(self.get_file, pairs, callback, options)
+
+    def get_file(
+        self,
+        rpath: str,
+        lpath: Any = None,
+        callback: Callback = DEFAULT_CALLBACK,
+        outfile: Any = None,
+        **options: Any,
+    ) -> None:
+        """A download that fails leaves no part, which a cache would take for the whole file."""
+        if outfile is not None or isfilelike(lpath) or self.isdir(rpath):
+            super().get_file(rpath, lpath, callback, outfile, **options)
+        elif os.path.lexists(lpath):
+            with _spool_beside(lpath) as whole:
+                super().get_file(rpath, None, callback, whole, **options)
+                whole.seek(0)
+                with open(lpath, "wb") as local:  # in place: it keeps its owner and links
+                    shutil.copyfileobj(whole, local)
+        else:
+            try:
+                super().get_file(rpath, lpath, callback, **options)
+            except BaseException:
+                with suppress(OSError):
+                    os.remove(lpath)
+                raise
+
+    def put(
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Callback = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        local = LocalFileSystem()
+        pairs = Selection(local, recursive, maxdepth, follow_links=True).pairs(lpath, rpath, self)
+        fsspec_paths.must_have_own_targets(pairs, local)
+        _transfer(self.put_file, pairs, callback, options)
+
+    def put_file(
+        self,
+        lpath: str,
+        rpath: str,
+        callback: Callback = DEFAULT_CALLBACK,
+        mode: str = "overwrite",
+        **options: Any,
+    ) -> None:
+        if os.path.isdir(lpath):
+            self.makedirs(rpath, exist_ok=mode != "create")
+            return
+        with open(lpath, "rb") as local, self.open(rpath, _open_mode(mode), **options) as file:
+            callback.set_size(os.path.getsize(lpath))
+            while data := local.read(self.blocksize):
+                file.write(data)
+                callback.relative_update(len(data))
+
+    def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
+        try:
+            self.pipe_file(path, b"", "overwrite" if truncate else "create", **options)
+        except FileExistsError:
+            if truncate:
+                raise
+            raise NotImplementedError(f"{path} exists, and its time cannot be set") from None
 
     def _with_parents(self, path: str, call: Callable[[], Any]) -> Any:
         try:
@@ -168,8 +335,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return call()
 
     def cat_file(
-        self, path: str, start: int | None = None, end: int | None = None, **_: Any
+        self, path: str, start: int | None = None, end: int | None = None, **options: Any
     ) -> bytes:
+        if options.get("compression"):
+            with self.open(path, compression=options["compression"]) as plain:
+                return bytes(plain.read()[start:end])
         file = complete(self.fs._aio._open(self._strip_protocol(path), "rb"))
         try:
             first, stop, _step = slice(start, end).indices(complete(file.size()))
@@ -196,62 +366,95 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         return [(on_error == "return" and one.exception()) or one.result() for one in reads]
 
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **options: Any) -> None:
-        with self.open(path, "xb" if mode == "create" else "wb", **options) as file:
+        with self.open(path, _open_mode(mode), **options) as file:
             file.write(value)
 
+    def open(
+        self,
+        path: str,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: Any = None,
+        compression: str | None = None,
+        **options: Any,
+    ) -> Any:
+        flags = aio.flags_of(mode)
+        if not flags.writes:
+            return super().open(path, mode, block_size, cache_options, compression, **options)
+        # Wrong arguments are refused before a file is made.
+        text = {name: options.pop(name, None) for name in ("encoding", "errors", "newline")}
+        io.TextIOWrapper(io.BytesIO(), **text)
+        compression = get_compression(self._strip_protocol(path), compression)
+        if compression and (flags.reads or (flags.appends and compression == "zip")):
+            raise ValueError(f"the mode {mode!r} does not work with {compression}")
+        binary_mode = mode.replace("t", "").replace("b", "") + "b"
+        file = super().open(path, binary_mode, block_size, cache_options, **options)
+        layer = file
+        if compression:
+            layer = CompressingFile(compr[compression](file, mode="w"), file)
+        if "b" not in mode:
+            layer = TextWriter(layer, appends=flags.appends, **text)
+        if layer is not file and not getattr(file, "autocommit", True):
+            file.outer_layer = layer
+        return layer
+
     def _open(self, path: str, mode: str = "rb", **options: Any) -> Any:
-        if "+" in mode or "a" in mode:
+        if "+" not in mode and "a" not in mode:
+            return DfsFile(self, path, mode, **options)
+        if options.get("autocommit", True):
             opening = functools.partial(self.fs.open, path, mode)
             return opening() if "r" in mode else self._with_parents(path, opening)
-        return DfsFile(self, path, mode, **options)
+        if "+" in mode:
+            raise error_at(errno.ENOTSUP, path, "A transaction cannot change a file in place")
+        return DeferredAppend(self, path, mode, **options)
+
+    def get_mapper(self, root: str = "", *arguments: Any, **options: Any) -> FSMap:
+        return _Mapping(root, self, *arguments, **options)
+
+    def to_dict(self, *, include_password: bool = True) -> dict[str, Any]:
+        described: dict[str, Any] = super().to_dict(include_password=include_password)
+        if not include_password:
+            described.pop("token", None)
+        return described
 
 
-class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
-    """A file that is read, or one that replaces its path when it is closed or committed."""
+class _Mapping(FSMap):  # type: ignore[misc]
+    def clear(self) -> None:
+        """fsspec's own hides errors, and makes the directory anew, without its permissions."""
+        if self.root == self.fs.root_marker:
+            raise error_at(errno.EINVAL, self.root, "The root cannot be cleared")
+        for path in self.fs.ls(self.root, detail=False) if self.fs.isdir(self.root) else ():
+            self.fs.fs.remove(path, recursive=True, missing_ok=True)
 
-    def __init__(self, fs: DfsFileSystem, path: str, mode: str = "rb", **options: Any) -> None:
-        self._closed, library = True, fs.fs._aio
-        if mode == "rb":
-            self._file = complete(library._open(path, mode))
-            options["size"] = complete(self._file.size())
-        else:
-            self._file = fs._with_parents(
-                path, lambda: complete(library._replacement(path, exclusive="x" in mode))
-            )
-        super().__init__(fs, path, mode, **options)
+    def __delitem__(self, key: str) -> None:
+        """A key is never a pattern, and a refusal is no missing key."""
+        try:
+            self.fs.rm_file(self._key_to_str(key))
+        except self.missing_exceptions as error:
+            raise KeyError(key) from error
 
-    def _fetch_range(self, start: int, end: int) -> bytes:
-        if self._file._loop.is_inherited:
-            self._file = complete(self.fs.fs._aio._open(self.path, "rb"))
-        return complete(self._file.pread(max(0, end - start), start))
 
-    def _upload_chunk(self, final: bool = False) -> bool:
-        complete(self._file.write(self.buffer.getvalue()))
-        if final and self.autocommit:
-            self.commit()
-        return True
+def _open_mode(mode: str) -> str:
+    modes = {"overwrite": "wb", "create": "xb", "append": "ab"}
+    if mode not in (*modes, *modes.values()):
+        raise ValueError(f"mode must be one of {', '.join(modes)}, not {mode!r}")
+    return modes.get(mode, mode)
 
-    def commit(self) -> None:
-        complete(self._file._finish(keeps=True))
 
-    def discard(self) -> None:
-        self._file._abandon()
+def _spool_beside(path: str) -> IO[bytes]:
+    """Return a nameless file, if possible on the disk that has to hold the download anyway."""
+    directory = os.path.dirname(os.path.abspath(path))
+    is_usable = os.path.isfile(path) and os.access(directory, os.W_OK)
+    return tempfile.TemporaryFile(dir=directory if is_usable else None)
 
-    def close(self) -> None:
-        if self.closed:
-            return
-        super().close()
-        if self.mode == "rb":
-            self._file._abandon()
 
-    def __exit__(self, kind: object, *_: object) -> None:
-        if kind is not None and self.mode != "rb":
-            self.discard()
-            self.closed = True
-        self.close()
-
-    def __del__(self) -> None:
-        """A file that was never closed may be incomplete, so it replaces nothing."""
+def _transfer(
+    one_file: Callable[..., None], pairs: list[Pair], callback: Callback, options: dict[str, Any]
+) -> None:
+    callback.set_size(len(pairs))
+    for source, target in callback.wrap(pairs):
+        with callback.branched(source, target) as child:
+            one_file(source, target, callback=child, **options)
 
 
 def _info(path: str, found: Stat) -> dict[str, Any]:

@@ -132,7 +132,7 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/library/web_handles.py", "tempfile"): "the local copy of a file, on any system",
     ("dfs/rest/", ""): "runs on systems where dfs/runtime does not",
     ("dfs/drive/real/", ""): "the seams of the sync client, which runs where dfs/runtime does not",
-    ("dfs/fsspec.py", "concurrent.futures"): "parallel reads for a blocking caller",
+    ("dfs/fsspec.py", ""): "the threads and local files of a blocking caller",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",
     ("master/command.py", "sys.exit"): "the process's exit code",

@@ -14,7 +14,7 @@ import sys
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any, Generic, Self, TypeVar
 
 import trio
@@ -446,10 +446,26 @@ class FileSystem:
 
         await self._change(work, path)
 
-    async def rename(self, source: Path, target: Path, *, replace: bool = True) -> None:
-        """Rename atomically. Without `replace`, an existing target raises FileExistsError."""
+    async def rename(
+        self, source: Path, target: Path, *, replace: bool = True, may_copy: bool = False
+    ) -> None:
+        """Rename atomically. Without `replace`, an existing target raises FileExistsError.
+
+        Another quota or key raises EXDEV. With `may_copy`, the source is then copied with its
+        permissions, and removed if it has not changed meanwhile.
+        """
         old, new = _bytes(source), _bytes(target)
-        await self._change(lambda one: one.rename(old, new, replace=replace), source, target)
+
+        async def work(backend: Backend) -> None:
+            try:
+                await backend.rename(old, new, replace=replace)
+            except Failure as failure:
+                if failure.errno != errno.EXDEV or not may_copy:
+                    raise
+                is_directory = (await backend.stat(old, follow=False)).is_directory
+                await backend.move_by_copy(old, new, replace=replace and not is_directory)
+
+        await self._change(work, source, target)
 
     async def remove(
         self, path: Path, *, recursive: bool = False, missing_ok: bool = False
@@ -568,8 +584,9 @@ class FileSystem:
         """Close the files that are still open, and end the connection."""
         loop = self._connection.detach()
         try:
-            for file in list(self._files):
-                await file.close()
+            async with AsyncExitStack() as closing:  # one file's error must not lose the others
+                for file in list(self._files):
+                    closing.push_async_callback(file.close)
         finally:
             if loop is not None:
                 loop.stop()

@@ -99,6 +99,10 @@ class Backend(Protocol):
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None: ...
 
+    async def move_by_copy(self, source: bytes, target: bytes, *, replace: bool) -> None:
+        """Move a file or tree whose `rename` has raised EXDEV."""
+        ...
+
     async def remove(
         self, path: bytes, tally: Tally, *, recursive: bool, missing_ok: bool
     ) -> None: ...

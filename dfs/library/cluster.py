@@ -38,6 +38,7 @@ from dfs.messages.operations import (
     RemoveXattr,
     Rename,
     RenameFlags,
+    SetAttributes,
     SetXattr,
     Unlink,
 )
@@ -103,6 +104,28 @@ class ClusterBackend:
         flags = int(RenameFlags.NONE if replace else RenameFlags.NOREPLACE)
         operation = Rename(old.parent, old.name, new.parent, new.name, flags, self._caller)
         await self._do(operation, source + b" to " + target)
+
+    async def move_by_copy(self, source: bytes, target: bytes, *, replace: bool) -> None:
+        old = await self._tree.place(source)
+        new = await self._tree.place(target)
+        top = trees.Item(old.parent, old.name, await self._tree.find(source, follow=False))
+        files = files_of(self._access)
+        leftovers = Leftovers(files.env, self._client, is_gateway=False)
+        copier = Copier(files, files, trees.Progress(), leftovers.temporary_name, exact=True)
+        with reading(target, source):
+            items = await trees.survey(files, top, trees.Progress())
+            await trees.must_remove(files, items)
+            async with leftovers.tree(new.parent) as temporary:
+                await copier.tree(items, new.parent, temporary)
+                for item in items if self._caller.uid == 0 else ():  # as mv(1) does for root
+                    like = item.attributes
+                    if copy := copier.made.get(like.inode):
+                        await files.perform(SetAttributes(copy, self._caller, uid=like.uid))
+                await trees.must_be_unchanged(files, items)
+                await files.give_name(
+                    new.parent, temporary, new.parent, new.name, exclusive=not replace
+                )
+            await trees.remove(files, items, trees.Progress(), unchanged=True)
 
     async def _must_be_movable(self, old: Place, new: Place) -> None:
         """Refuse to rename a file to another name of itself, for which rename(2) does nothing.

@@ -141,6 +141,18 @@ class WebBackend:
         to, on_conflict = _normal(_named(target)), "replace" if replace else "fail"
         await self._posix("POST", "rename", _named(source), to=to, on_conflict=on_conflict)
 
+    async def move_by_copy(self, source: bytes, target: bytes, *, replace: bool) -> None:
+        on_conflict = "replace" if replace else "fail"
+        try:
+            await self._posix(
+                "POST", "rename", source, to=_normal(target), on_conflict=on_conflict, by="copy"
+            )
+        except Failure as failure:
+            if failure.errno != errno.EXDEV:
+                raise
+            await self.copy(source, target)  # gateways before 0.10.0 ignore `by`
+            await self.remove(source, Strict(), recursive=True, missing_ok=False)
+
     async def remove(self, path: bytes, tally: Tally, *, recursive: bool, missing_ok: bool) -> None:
         found = await find_or_none(self, _named(path))
         if found is None and missing_ok:
