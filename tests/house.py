@@ -126,6 +126,7 @@ _PATH_METHODS = frozenset({"read_text", "write_text", "read_bytes", "write_bytes
 ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/config/key_file.py", "builtins.open"): "reads the key file, before any Env exists",
     ("dfs/config/text_file.py", "builtins.open"): "reads settings, before any Env exists",
+    ("dfs/gateway/search/embedded.py", "pathlib.Path.read_bytes"): "tantivy's list of segments",
     ("dfs/library/connection.py", ""): "the threads and futures of the program that uses it",
     ("dfs/library/aio.py", ""): "waits in the event loop of the program that uses it",
     ("dfs/library/blocking.py", "concurrent.futures"): "waits in the thread of its caller",

@@ -6,6 +6,7 @@ import io
 import shutil
 import subprocess
 import zipfile
+from contextlib import suppress
 from pathlib import Path
 
 SOFFICE = shutil.which("soffice")
@@ -77,3 +78,12 @@ def hostile() -> dict[str, bytes]:
 
 def word(text: str) -> bytes:
     return docx(f"<document><p><t>{text}</t></p></document>".encode())
+
+
+def words_on_disk(directory: Path, words: list[str]) -> list[str]:
+    """Return those of the words that any file below the directory has."""
+    contents = []
+    for path in directory.rglob("*"):
+        with suppress(FileNotFoundError, IsADirectoryError):
+            contents.append(path.read_bytes())
+    return [word for word in words if any(word.encode() in one for one in contents)]

@@ -106,11 +106,12 @@ class Reader:
             " ".join(gram for name in shown for gram in words.trigrams(name)),
             await self._tokens("\n".join(parts)),
             file.mtime_ns,
+            long_text=text if len(text) > STORED_LETTERS else "",
         )
 
     async def _tokens(self, text: str) -> str:
         def work() -> str:
-            return " ".join(words.tokens(text))
+            return words.indexed(text)
 
         return work() if len(text) < STORED_LETTERS else await self._env.run_blocking(work, "words")
 

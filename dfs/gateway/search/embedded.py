@@ -1,11 +1,21 @@
-"""The engine that needs no server: tantivy, in a directory of its own."""
+"""The engine that needs no server: tantivy, in a directory of its own.
+
+Each `Document` has two entries. The one that is searched stores only `stored`. Its source entry
+stores the whole `Document` as MessagePack, and has a `+` before its inode and labels.
+
+tantivy only marks removed entries, and Python cannot ask it for a merge. But it deletes a segment
+that has no entry left. So `purge` adds the remaining documents of such segments again.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import groupby
+from pathlib import Path
 
+import msgspec
 import tantivy
 from tantivy import Occur
 
@@ -14,6 +24,9 @@ from dfs.gateway.search.engine import PROGRESS, Document, Query
 from dfs.gateway.search.words import Term
 
 HEAP_BYTES = 64 << 20
+PURGE_STEP_DOCUMENTS = 5000
+PURGE_STEP_LETTERS = 8 << 20
+_SOURCE = "+"
 _MIDDLE = 2**63  # times are stored without a sign
 
 
@@ -37,6 +50,7 @@ class Embedded:
         self._directory, self._schema = directory, _schema()
         self._index: tantivy.Index
         self._writer: tantivy.IndexWriter | None = None
+        self._has_remains = True  # of documents other than the progress
 
     @contextmanager
     def _failing(self) -> Iterator[None]:
@@ -51,6 +65,7 @@ class Embedded:
         with self._failing():
             self._writer = None  # which frees its lock, and drops what a failure has left
             self._index = tantivy.Index(self._schema, self._directory)
+            self._has_remains = True
             self._index.config_reader("manual")
             self._writer = self._index.writer(HEAP_BYTES, 1)
             found = self._found(self._is("inode", str(PROGRESS)), 1)
@@ -59,6 +74,7 @@ class Embedded:
     def clear(self) -> None:
         with self._committing() as writer:
             writer.delete_all_documents()
+        self._has_remains = True
 
     @contextmanager
     def _committing(self) -> Iterator[tantivy.IndexWriter]:
@@ -69,19 +85,79 @@ class Embedded:
             self._index.reload()
 
     def change(self, labels: Sequence[str], gone: Sequence[int], new: Sequence[Document]) -> None:
+        inodes = (*gone, *(one.inode for one in new if one.inode != PROGRESS))
         with self._committing() as writer:
+            searcher = self._index.searcher()
+            if labels or any(searcher.doc_freq("inode", str(inode)) for inode in inodes):
+                self._has_remains = True
             for label in labels:
-                writer.delete_documents_by_term("labels", label)
-            for inode in (*gone, *(one.inode for one in new)):
-                writer.delete_documents_by_term("inode", str(inode))
+                _delete(writer, "labels", label)
+            for inode in gone:
+                _delete(writer, "inode", str(inode))
             for one in new:
-                document = tantivy.Document()
-                document.add_text("inode", str(one.inode))
-                document.add_bytes("stored", one.stored.encode())
-                document.add_unsigned("mtime", one.mtime_ns + _MIDDLE)
-                for field in ("labels", "name", "text"):
-                    document.add_text(field, getattr(one, field))
-                writer.add_document(document)
+                _replace(writer, one)
+
+    def long_text(self, inode: int) -> str:
+        with self._failing():
+            source = self._source(inode)
+        return source.long_text if source else ""
+
+    def _source(self, inode: int) -> Document | None:
+        searcher = self._index.searcher()
+        for _, at in searcher.search(self._is("inode", f"{_SOURCE}{inode}"), 1, count=False).hits:
+            return msgspec.msgpack.decode(searcher.doc(at)["stored"][0], type=Document)
+        return None
+
+    def purge(self) -> Iterator[bool]:
+        if not self._has_remains:
+            return
+        self._has_remains = False
+        try:
+            inodes = self._neighbours_of_removed()
+            while self._add_again(inodes):
+                yield True
+            with self._failing():
+                self._finish_merges()
+            with self._committing():
+                pass  # a commit deletes the files that nothing uses any more
+        except BaseException:
+            self._has_remains = True
+            raise
+
+    def _finish_merges(self) -> None:
+        """A merge that began before a removal would carry the removed text into a new segment."""
+        assert self._writer is not None
+        self._writer.wait_merging_threads()
+        self._writer = self._index.writer(HEAP_BYTES, 1)
+        self._index.reload()
+
+    def _neighbours_of_removed(self) -> Iterator[int]:
+        """Return the inodes in the segments that have removed entries now."""
+        with self._failing():
+            self._finish_merges()
+            searcher = self._index.searcher()  # its segments are in the order of meta.json
+            meta = msgspec.json.decode(Path(self._directory, "meta.json").read_bytes())
+        inodes = (
+            int(searcher.doc(tantivy.DocAddress(number, entry))["inode"][0].removeprefix(_SOURCE))
+            for number, segment in enumerate(meta["segments"])
+            if segment["deletes"]
+            for entry in range(segment["max_doc"])
+        )
+        return (inode for inode, _ in groupby(inodes))
+
+    def _add_again(self, inodes: Iterator[int]) -> bool:
+        """Write the next of these documents into a new segment. Returns False after the last."""
+        done = set[int]()
+        letters = 0
+        with self._committing() as writer:
+            for inode in inodes:
+                if inode not in done and (source := self._source(inode)):
+                    _replace(writer, source)
+                    letters += len(source.text)
+                done.add(inode)
+                if len(done) >= PURGE_STEP_DOCUMENTS or letters > PURGE_STEP_LETTERS:
+                    return True
+        return False
 
     def search(self, query: Query) -> list[tuple[int, str]]:
         choices = [_all([self._any(labels) for labels in one]) for one in query.choices]
@@ -102,7 +178,7 @@ class Embedded:
                 yield _read(searcher.doc(at))
 
     def count(self) -> int:
-        return self._index.searcher().num_docs
+        return self._index.searcher().num_docs // 2
 
     def _found(self, query: tantivy.Query, limit: int, offset: int = 0) -> list[tuple[int, str]]:
         searcher = self._index.searcher()
@@ -122,6 +198,27 @@ class Embedded:
         if len(term.tokens) == 1:
             return self._is(field, term.tokens[0])
         return tantivy.Query.phrase_query(self._schema, field, list(term.tokens))
+
+
+def _delete(writer: tantivy.IndexWriter, field: str, token: str) -> None:
+    writer.delete_documents_by_term(field, token)
+    writer.delete_documents_by_term(field, _SOURCE + token)
+
+
+def _replace(writer: tantivy.IndexWriter, document: Document) -> None:
+    _delete(writer, "inode", str(document.inode))
+    searched = tantivy.Document()
+    searched.add_text("inode", str(document.inode))
+    searched.add_bytes("stored", document.stored.encode())
+    searched.add_unsigned("mtime", document.mtime_ns + _MIDDLE)
+    for field in ("labels", "name", "text"):
+        searched.add_text(field, getattr(document, field))
+    writer.add_document(searched)
+    source = tantivy.Document()
+    source.add_text("inode", f"{_SOURCE}{document.inode}")
+    source.add_text("labels", " ".join(_SOURCE + label for label in document.labels.split()))
+    source.add_bytes("stored", msgspec.msgpack.encode(document))
+    writer.add_document(source)
 
 
 def _all(parts: Sequence[tantivy.Query]) -> tantivy.Query:

@@ -11,12 +11,15 @@ from typing import NamedTuple, Protocol
 
 from dfs.gateway.search.words import Term
 
-FORMAT = "dfs-search-1"
+FORMAT = "dfs-search-2"
 PROGRESS = 0
 
 
 class Document(NamedTuple):
-    """`labels`, `name` and `text` are tokens with spaces between. `stored` is only kept."""
+    """`labels`, `name` and `text` are tokens with spaces between. `stored` is only kept.
+
+    So is `long_text`: all of the contents, if `stored` has only their start. Hits do not carry it.
+    """
 
     inode: int
     stored: str
@@ -24,6 +27,7 @@ class Document(NamedTuple):
     name: str = ""
     text: str = ""
     mtime_ns: int = 0
+    long_text: str = ""
 
 
 class Query(NamedTuple):
@@ -65,6 +69,17 @@ class Engine(Protocol):
 
     def each(self, label: str) -> Iterator[tuple[int, str]]:
         """Yield inode and `stored` of all documents with that label."""
+        ...
+
+    def long_text(self, inode: int) -> str:
+        """Return that field of a document; "" if it is gone."""
+        ...
+
+    def purge(self) -> Iterator[bool]:
+        """Take what was removed or replaced so far out of the engine's files, in short steps.
+
+        `change` may be called between them. A step yields whether the next can follow at once.
+        """
         ...
 
     def count(self) -> int: ...

@@ -31,6 +31,7 @@ from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.search.documents import FOLDER, Name, Reader, Stored
 from dfs.gateway.search.engine import FORMAT, PROGRESS, Document, Engine
 from dfs.gateway.search.folders import Folder, Folders, inside
+from dfs.gateway.search.purging import Purger
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
@@ -82,6 +83,7 @@ class Indexer:
     def __init__(self, client: Client, engine: Engine) -> None:
         self._env, self._client, self._engine = client.shared.env, client, engine
         self._reader = Reader(client)
+        self._purger = Purger(self._env, engine)
         self._stamps = Documents(self._env, client, int, "search")
         self._progress = Progress(FORMAT, "", 0, 0, 0)
         self._waiting: dict[int, _Waiting] = {}
@@ -99,7 +101,7 @@ class Indexer:
 
     @property
     def problem(self) -> str:
-        return self._problem or self._reader.problem
+        return self._problem or self._reader.problem or self._purger.problem
 
     async def run(self) -> NoReturn:
         """Index until cancelled. After a failure it goes on from what the engine has."""
@@ -108,6 +110,7 @@ class Indexer:
                 if not self.is_open or self._problem:
                     await self.open()
                 while True:
+                    await self._purger.step()
                     await self._step()
                     self._problem = ""
             except Failure as failure:
@@ -125,7 +128,7 @@ class Indexer:
         with suppress(msgspec.DecodeError):
             progress = msgspec.json.decode(stored, type=Progress)
         if progress is None or progress.format != FORMAT:
-            await self._begin_anew("there is none")
+            await self._begin_anew("it has another format" if stored else "there is none")
             return
         self.folders, self._progress = await self._blocking(self._stored_folders), progress
         self._waiting = {inode: _Waiting(0, 0) for inode in progress.waiting}
@@ -176,6 +179,7 @@ class Indexer:
     async def _follow(self) -> None:
         progress, has_more = self._progress, True
         waits = progress.is_whole and not self._waiting and not progress.unlisted
+        waits = waits and not self._purger.is_busy
         while has_more and len(self._waiting) < WAITING_MAX:
             asked = GetChanges(progress.feed, progress.number, waits, True)
             page: Changed = await self._client.cluster_call(asked)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import logging
 from collections.abc import Iterator, Sequence
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -14,18 +15,28 @@ from dfs.gateway.search.engine import FORMAT, PROGRESS, Document, Query
 from dfs.gateway.search.words import Term
 from dfs.http import json_client
 
+log = logging.getLogger(__name__)
+
 INDEX, PAGE, TIMEOUT_S, ANSWER_MAX_BYTES = "dfs", 5000, 60.0, 256 << 20
+BULK_MAX_BYTES = 5 << 20  # small instances of Amazon's service take 10 MiB
+TOO_LARGE = 413
 Json = dict[str, Any]
 
 _TOKENS = {"type": "text", "analyzer": "whitespace", "norms": False}
 _DEFINITION = {
-    "settings": {"index.max_terms_count": 2**31 - 1, "index.auto_expand_replicas": "0-1"},
+    "settings": {
+        "index.max_terms_count": 2**31 - 1,
+        "index.auto_expand_replicas": "0-1",
+        "index.merge.policy.expunge_deletes_allowed": 0,
+        "index.soft_deletes.retention_lease.period": "5m",  # for a replica that is away
+    },
     "mappings": {
         "_meta": {"format": FORMAT},
-        "_source": {"includes": ["stored"]},
+        "_source": {"includes": ["stored", "long_text"]},
         "properties": {
             "inode": {"type": "long"},
             "stored": {"type": "keyword", "index": False, "doc_values": False},
+            "long_text": {"type": "keyword", "index": False, "doc_values": False},
             "labels": _TOKENS | {"index_options": "docs"},
             "name": _TOKENS,
             "text": _TOKENS,
@@ -89,14 +100,59 @@ class OpenSearch:
     def change(self, labels: Sequence[str], gone: Sequence[int], new: Sequence[Document]) -> None:
         if labels:
             self._ask("POST", "/_delete_by_query", {"query": {"terms": {"labels": labels}}})
-        lines: list[Json] = [{"delete": {"_id": inode}} for inode in gone]
-        for one in new:
-            lines += {"index": {"_id": one.inode}}, one._asdict()
-        encoder = msgspec.json.Encoder()
-        if lines[:-2]:
-            self._ask("POST", "/_bulk", encoder.encode_lines(lines[:-2]))
-        self._ask("POST", "/_bulk", encoder.encode_lines(lines[-2:]))
+        batch = list[int | Document]()
+        batch_bytes = 0
+        actions: list[int | Document] = [*gone, *new]
+        for action in actions[:-1]:
+            size_bytes = len(_bulk_lines(action))
+            if batch_bytes + size_bytes > BULK_MAX_BYTES:
+                self._send(batch)
+                batch, batch_bytes = [], 0
+            batch.append(action)
+            batch_bytes += size_bytes
+        self._send(batch)
+        self._send(actions[-1:])
         self._ask("POST", "/_refresh")
+
+    def _send(self, batch: Sequence[int | Document]) -> None:
+        """Remove inodes and add documents. If the server finds that too large, send halves."""
+        if not batch or self._ask("POST", "/_bulk", b"".join(map(_bulk_lines, batch)), TOO_LARGE):
+            return
+        first = batch[0]
+        if len(batch) > 1:
+            self._send(batch[: len(batch) // 2])
+            self._send(batch[len(batch) // 2 :])
+        elif isinstance(first, Document) and first.long_text:
+            self._send([first._replace(long_text="")])
+        elif isinstance(first, Document) and first.text:
+            log.warning("OpenSearch takes only a part of the text of inode %d", first.inode)
+            self._send([first._replace(text=first.text[: len(first.text) // 2])])
+        else:
+            text = f"OpenSearch at {self._url} answers {TOO_LARGE}: allow larger requests"
+            raise Failure(Code.UNAVAILABLE, text)
+
+    def long_text(self, inode: int) -> str:
+        found = self._ask("GET", f"/_doc/{inode}?_source_includes=long_text", None, 404)
+        return str(found.get("_source", {}).get("long_text", ""))
+
+    def purge(self) -> Iterator[bool]:
+        """OpenSearch keeps what it has removed in the last minute, so a later purge takes that."""
+        self._ask("POST", "/_flush")  # which also empties its transaction log
+        if not self._ask("GET", "/_stats/docs")["_all"]["total"]["docs"]["deleted"]:
+            return
+        self._ask("POST", "/_flush?force=true")
+        try:
+            self._ask("POST", "/_forcemerge?only_expunge_deletes=true")
+        except Failure:
+            if not self._is_merging():  # a long merge outlasts its request
+                raise
+            while self._is_merging():
+                yield False
+        self._ask("POST", "/_refresh")
+        self._ask("POST", "/_flush?force=true")
+
+    def _is_merging(self) -> bool:
+        return bool(self._ask("GET", "/_stats/merge")["_all"]["total"]["merges"]["current"])
 
     def search(self, query: Query) -> list[tuple[int, str]]:
         choices = [_all([{"terms": {"labels": labels}} for labels in one]) for one in query.choices]
@@ -122,8 +178,17 @@ class OpenSearch:
         return int(self._ask("GET", "/_count")["count"])
 
     def _found(self, query: Json, paging: Json) -> list[tuple[int, str]]:
-        answer = self._ask("POST", "/_search", {"query": query, "track_total_hits": False} | paging)
+        request = {"query": query, "track_total_hits": False, "_source": ["stored"]}
+        answer = self._ask("POST", "/_search", request | paging)
         return [(int(one["_id"]), one["_source"]["stored"]) for one in answer["hits"]["hits"]]
+
+
+def _bulk_lines(action: int | Document) -> bytes:
+    if isinstance(action, Document):
+        lines = [{"index": {"_id": action.inode}}, action._asdict()]
+    else:
+        lines = [{"delete": {"_id": action}}]
+    return msgspec.json.Encoder().encode_lines(lines)
 
 
 def _all(parts: list[Json]) -> Json:

@@ -17,7 +17,7 @@ from prometheus_client.core import Metric
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.gateway.search import words
-from dfs.gateway.search.documents import Stored, reader_labels
+from dfs.gateway.search.documents import STORED_LETTERS, Stored, reader_labels
 from dfs.gateway.search.engine import Engine, Query
 from dfs.gateway.search.indexer import Indexer
 from dfs.messages.common import Credentials, Done
@@ -28,6 +28,7 @@ from dfs.rpc import Handlers, Request
 log = logging.getLogger(__name__)
 
 LIMIT_MAX, WINDOW = 1001, 10_000  # hits of one answer, and of all pages
+LONG_SNIPPETS_LETTERS = 4 << 20  # searched for the snippets of one answer, beyond the files' starts
 
 
 class Service:
@@ -71,9 +72,17 @@ class Service:
 
     def _hits(self, query: Query, question: str) -> tuple[Hit, ...]:
         hits, terms = list[Hit](), words.text_terms(question)
+        searched_letters = 0
         for inode, text in self._engine.search(query):
             stored = msgspec.json.decode(text, type=Stored)
-            snippet = words.snippet(stored.text, terms) if query.field == "text" else ""
+            contents = stored.text if query.field == "text" else ""
+            at = words.position_of(contents, terms)
+            if at is None and searched_letters < LONG_SNIPPETS_LETTERS:
+                if len(contents) == STORED_LETTERS:
+                    contents = self._engine.long_text(inode) or contents
+                searched_letters += len(contents)
+                at = words.position_of(contents, terms, in_any_spelling=True)
+            snippet = words.passage_at(contents, at or 0)
             hits.append(Hit(inode, *stored.name, stored.data_version, stored.ctime_ns, snippet))
         return tuple(hits)
 

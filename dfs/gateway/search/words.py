@@ -2,13 +2,20 @@
 
 Tokens have no case and no accents. In scripts without spaces each letter is a token, and a word is
 found as a phrase. A name is also indexed by its trigrams, so that any part of it is found.
+Hyphenated words, numbers and dates are also indexed in their other usual spellings.
 """
 
 from __future__ import annotations
 
+import functools
 import re
 import unicodedata
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
+
+from anyascii import anyascii
 
 TOKEN_MAX, TERMS_MAX, PHRASE_MAX = 40, 16, 64  # letters; terms of a question; tokens of a phrase
 PREFIX_LEAST, BARE_PREFIX_LEAST = 2, 4  # letters, with and without a star
@@ -16,23 +23,53 @@ BEFORE, AFTER = 60, 140  # letters of a snippet
 _UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u9fff\U00020000-\U0003134f"
 _TOKEN = re.compile(rf"[{_UNSPACED}]|[^\W_{_UNSPACED}]{{1,{TOKEN_MAX}}}")
 _PLAIN_TOKEN = re.compile(rf"[a-z0-9]{{1,{TOKEN_MAX}}}")
-_TERM = re.compile(r'["“„]([^"“”]*)["“”]?|(\S+)')
+_TERM = re.compile(r'["“„«»「]([^"“”«»」]*)["“”«»」]?|(\S+)')
+_GAP = "_"  # a token that no question has, so that no phrase goes across it
+_STEP_LETTERS = 4096
+# Forms that Unicode keeps apart, though people type one for the other.
+_ALIKE = {
+    **dict.fromkeys("‘’ʼ´", "'"),
+    **dict.fromkeys("‐‑‒–—−", "-"),
+    "\N{ARABIC TATWEEL}": "",
+    "\N{ARABIC LETTER FARSI YEH}": "\N{ARABIC LETTER YEH}",
+    "\N{ARABIC LETTER ALEF MAKSURA}": "\N{ARABIC LETTER YEH}",
+    "\N{ARABIC LETTER KEHEH}": "\N{ARABIC LETTER KAF}",
+    "\N{ZERO WIDTH SPACE}": " ",
+    "\N{TRADE MARK SIGN}": " ",
+}
+_LINE_END_HYPHEN = re.compile(r"[-\xad‐](?<=[^\W\d].)[ \t]{0,9}\r?\n\s{0,80}(?=[^\W\d])")
+_NUMBER = re.compile(
+    r"(?<![0-9.,])(?:(?P<iso>[0-9]{4}-[01][0-9]-[0-3][0-9])"
+    r"|(?P<dotted>[0-3]?[0-9]\.[01]?[0-9]\.[0-9]{4})"
+    r"|(?P<whole>[0-9]{1,3}(?:[,.'’\xa0\u202f][0-9]{3}){1,5}|[0-9]{4,15}(?=[.,][0-9]))"
+    r"(?P<cents>[.,][0-9]{1,2})?)(?![0-9])"
+)
+_WITH_UMLAUT = re.compile(r"\b\w{0,40}?[äöü]\w{0,40}", re.IGNORECASE)
+_UMLAUTS = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue"})
+SPELLINGS_MAX = 50_000  # of one text
 
 
 class _Folding(dict[int, str]):
-    """A table for `str.translate` that fills itself. With `length` 1, positions stay."""
-
-    def __init__(self, length: int | None = None) -> None:
-        self._length = length
+    """A table for `str.translate` that fills itself."""
 
     def __missing__(self, code: int) -> str:
-        letters = unicodedata.normalize("NFKD", chr(code).casefold()).casefold()
-        plain = "".join(one for one in letters if not unicodedata.combining(one) and one != "\xad")
-        self[code] = plain if self._length is None else (plain or chr(code))[:1]
+        letter = _ALIKE.get(chr(code), chr(code))
+        letters = unicodedata.normalize("NFKD", letter.casefold()).casefold()
+        self[code] = "".join(map(_plain_form, letters))
         return self[code]
 
 
-_FOLDED, _IN_PLACE = _Folding(), _Folding(1)
+def _plain_form(letter: str) -> str:
+    name = unicodedata.name(letter, "")
+    is_invisible = unicodedata.category(letter) == "Cf" or name.startswith("VARIATION SELECTOR")
+    if is_invisible or unicodedata.combining(letter):
+        return ""
+    if name.startswith("LATIN") or letter.isdecimal():  # ı, ł, ø, œ; the digits of all scripts
+        return anyascii(letter).lower()
+    return _ALIKE.get(letter, letter)
+
+
+_FOLDED = _Folding()
 
 
 class Term(NamedTuple):
@@ -50,6 +87,44 @@ def folded(text: str) -> str:
 def tokens(text: str) -> list[str]:
     text = folded(text)
     return (_PLAIN_TOKEN if text.isascii() else _TOKEN).findall(text)
+
+
+def indexed(text: str) -> str:
+    """Return the tokens of a text and of its other spellings, with spaces between."""
+    return f" {_GAP} ".join(" ".join(tokens(one)) for one in (text, *_spellings(text)))
+
+
+def _spellings(text: str) -> dict[str, int]:
+    """Return other spellings of parts of the text, each with its first position."""
+    positions = dict[str, int]()
+    for position, spelling in islice(_respelled(text), SPELLINGS_MAX):
+        positions.setdefault(spelling, position)
+    return positions
+
+
+def _respelled(text: str) -> Iterator[tuple[int, str]]:
+    for found in _LINE_END_HYPHEN.finditer(text):  # with some words around it, for phrases
+        start = max(0, found.start() - BEFORE)
+        stop = found.end() + BEFORE
+        whole_words = _LINE_END_HYPHEN.sub("", text[start:stop]).split()
+        yield found.start(), " ".join(whole_words[bool(start) : -1 if stop < len(text) else None])
+    for found in _NUMBER.finditer(text):
+        yield from ((found.start(), spelling) for spelling in _number_spellings(found))
+    for found in () if text.isascii() else _WITH_UMLAUT.finditer(text):
+        yield found.start(), found[0].lower().translate(_UMLAUTS)
+
+
+def _number_spellings(found: re.Match[str]) -> list[str]:
+    """Tokens have no separators, so 15.03.2026 also stands for 15/03/2026."""
+    if found["whole"]:
+        whole = int(re.sub(r"\D", "", found["whole"]))
+        cents = found["cents"] or ""
+        return [f"{whole:,}{cents}" if found["whole"].isdigit() else f"{whole}{cents}"]
+    if found["dotted"]:
+        day, month, year = map(int, found[0].split("."))
+        return [f"{year}-{month:02}-{day:02}"]
+    year, month, day = map(int, found[0].split("-"))
+    return [f"{day:02}.{month:02}.{year}", f"{month}/{day}/{year}"]
 
 
 def trigrams(name: str) -> list[str]:
@@ -80,12 +155,46 @@ def text_terms(question: str) -> list[Term]:
     return terms[:TERMS_MAX]
 
 
+def position_of(text: str, terms: list[Term], *, in_any_spelling: bool = False) -> int | None:
+    """Return where the text has the first term that is there."""
+    plain = folded(text)
+    patterns = [_pattern(term) for term in terms]
+    for pattern in patterns:
+        if found := pattern.search(plain):
+            return _unfolded_position(text, found.start())
+    for spelling, position in _spellings(text).items() if in_any_spelling else ():
+        if any(pattern.search(folded(spelling)) for pattern in patterns):
+            return position
+    return None
+
+
+@functools.lru_cache(4 * TERMS_MAX)
+def _pattern(term: Term) -> re.Pattern[str]:
+    letter = rf"[^\W_{_UNSPACED}]"
+    first, *others = map(re.escape, term.tokens)
+    if re.match(letter, term.tokens[0]):  # a pattern that begins with plain text is much faster
+        first += f"(?<!{letter}{first})"
+    ends_word = not term.is_prefix and re.match(letter, term.tokens[-1])
+    return re.compile(r"[\W_]*".join((first, *others)) + (f"(?!{letter})" if ends_word else ""))
+
+
+def _unfolded_position(text: str, position: int) -> int:
+    """Folding changes the length of some letters, such as ß."""
+    start = 0
+    while (length := len(folded(text[start : start + _STEP_LETTERS]))) <= position:
+        position -= length
+        start += _STEP_LETTERS
+    stops = range(start + 1, start + _STEP_LETTERS + 1)
+    return start + bisect_right(stops, position, key=lambda stop: len(folded(text[start:stop])))
+
+
 def snippet(text: str, terms: list[Term]) -> str:
     """Return the words around the first term that is there; else the beginning."""
-    plain = text.lower() if text.isascii() else text.translate(_IN_PLACE)
-    patterns = (r"[\W_]*".join(map(re.escape, term.tokens)) for term in terms)
-    places = (re.search(f"(?<![a-z0-9]){one}", plain) for one in patterns)
-    at = next((found.start() for found in places if found), 0)
+    return passage_at(text, position_of(text, terms, in_any_spelling=True) or 0)
+
+
+def passage_at(text: str, at: int) -> str:
+    """Return the words around a position."""
     start, stop = max(0, at - BEFORE), at + AFTER
     before, after = text[start:at], text[at:stop]
     before = "…" + before.partition(" ")[2] if start and " " in before else before

@@ -1,4 +1,4 @@
-"""The worker that reads documents: PDF, Office Open XML, OpenDocument, HTML and mail.
+"""The worker that reads documents: PDF, HTML, mail, and through `office` the others.
 
 It writes the JSON of a list of `Block`s. A document that is damaged halfway gives what came before.
 """
@@ -15,35 +15,29 @@ import pkgutil
 import re
 import resource
 import sys
-import zipfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from email.message import EmailMessage
 from html.parser import HTMLParser
-from typing import IO, NamedTuple
-from xml.etree.ElementTree import Element, iterparse
+from typing import Any
 
 import msgspec
 
+from dfs.gateway.workers.blocks import COLUMNS_MAX as COLUMNS_MAX
+from dfs.gateway.workers.blocks import LETTERS_MAX as LETTERS_MAX
+from dfs.gateway.workers.blocks import Block as Block
 from dfs.gateway.workers.confinement import LIMITS, NO_SECCOMP, confine
 from dfs.gateway.workers.plain_text import decoded
 
 DOCUMENT_MAX_BYTES = 64 << 20
 OUTPUT_MAX_BYTES = 12 << 20
-LETTERS_MAX = 1 << 20  # of one document; the rest is left out
 MEMORY_BYTES = 384 << 20
-COLUMNS_MAX = 256
-
-
-class Block(NamedTuple):
-    """A heading (`h2`), a paragraph (`p`), or a table's row (`tr`) with a text for each cell."""
-
-    tag: str
-    texts: list[str]
+_OFFICE_SIGNATURES = (b"PK", b"\xd0\xcf\x11\xe0", b"{\\rtf")
 
 
 def format_of(name: bytes) -> str:
     """Return the key of `READERS` that a file's name stands for; "" for none."""
-    ending = name.rpartition(b".")[2].lower().decode("latin-1")
+    ending = name.rpartition(b".")[2].lower().decode("latin-1") if b"." in name else ""
     return next((key for key, (endings, _) in READERS.items() if ending in endings.split()), "")
 
 
@@ -57,15 +51,22 @@ def blocks_of(output: bytes) -> list[Block]:
 
 def preload() -> None:
     """Load what the parsers would load on demand."""
+    import chardet.pipeline
     import pypdf
 
-    for package in (encodings, email, pypdf):
+    importlib.import_module("dfs.gateway.workers.office")
+    for package in (encodings, email, pypdf, chardet.pipeline):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             with suppress(ImportError):  # those of other systems, and optional ones
                 importlib.import_module(module.name)
     for codec in pkgutil.iter_modules(encodings.__path__):
         with suppress(LookupError):
             codecs.lookup(codec.name)  # those of East Asia load their tables only now
+    # chardet reads each model at its first use, and a varied text needs other ones than a word.
+    letters = "абвгдеиклмнопрст"
+    varied = " ".join(first + second for first in letters for second in letters)
+    for sample, encoding in ((varied, "cp1251"), ("Łódź", "cp1250"), ("東京", "cp932")):
+        decoded(sample.encode(encoding))
 
 
 def main(format: str) -> None:
@@ -90,126 +91,66 @@ def main(format: str) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(blocks))
 
 
-# -- XML in a zip
+def _office(data: bytes) -> Iterator[Block]:
+    """Many programs export HTML or plain text under the name of an office file."""
+    from dfs.gateway.workers import office  # only workers load anydoc
+
+    start = data.removeprefix(codecs.BOM_UTF8).lstrip()
+    if start.startswith(_OFFICE_SIGNATURES):
+        return office.read(start)
+    text = decoded(data) or ""
+    return _paragraphs(text) if text.lstrip().startswith("<") else _plain(text)
 
 
-def _name(element: Element) -> str:
-    return element.tag.rpartition("}")[2]
-
-
-def _outermost(part: IO[bytes], *names: str) -> Iterator[Element]:
-    """Yield the elements with these names that are in no other one, and free each afterwards."""
-    depth = 0
-    for event, element in iterparse(part, ("start", "end")):
-        if _name(element) in names:
-            depth += 1 if event == "start" else -1
-            if not depth:
-                yield element
-                element.clear()
-
-
-def _parts(archive: zipfile.ZipFile, *patterns: str) -> Iterator[IO[bytes]]:
-    """Yield the parts of one pattern after the other, with slide2 before slide10."""
-    for pattern in patterns:
-        names = [name for name in archive.namelist() if re.fullmatch(pattern, name)]
-        for name in sorted(names, key=lambda name: (len(name), name)):
-            with archive.open(name) as part:
-                yield part
-
-
-def _runs(element: Element) -> str:
-    """The text of Office Open XML, which splits words into runs. Deleted text has another name."""
-    gaps = ("tab", "br", "p")
-    found = ((_name(one), one.text or "") for one in element.iter())
-    return "".join(text if name == "t" else " " * (name in gaps) for name, text in found)
-
-
-def _word(data: bytes) -> Iterator[Block]:
-    """Also PowerPoint, whose paragraphs and tables have the same names."""
-    others = r"word/(header|footer|footnotes|endnotes|comments)\d*\.xml"
-    slides = r"ppt/slides/slide\d+\.xml", r"ppt/notesSlides/notesSlide\d+\.xml"
-    for part in _parts(
-        zipfile.ZipFile(io.BytesIO(data)), r"word/document\d*\.xml", others, *slides
-    ):
-        for element in _outermost(part, "p", "tr"):
-            if _name(element) == "tr":
-                yield Block("tr", [_runs(cell) for cell in element if _name(cell) == "tc"])
-            else:
-                styles = (one.attrib.values() for one in element.iterfind("{*}pPr/{*}pStyle"))
-                is_heading = any(re.match("Heading|Title", "".join(one)) for one in styles)
-                yield Block("h2" if is_heading else "p", [_runs(element)])
-
-
-def _excel(data: bytes) -> Iterator[Block]:
-    archive = zipfile.ZipFile(io.BytesIO(data))
-    shared = _parts(archive, r"xl/sharedStrings\.xml")
-    strings = [_runs(one) for part in shared for one in _outermost(part, "si")]
-    for number, part in enumerate(_parts(archive, r"xl/worksheets/sheet\d+\.xml"), 1):
-        yield Block("h2", [f"Sheet {number}"] * (number > 1))
-        for row in _outermost(part, "row"):
-            cells = list[str]()
-            for cell in row:
-                cells += [""] * (min(_column(cell.get("r", "")), COLUMNS_MAX) - 1 - len(cells))
-                value = cell.findtext("{*}v") or ""
-                cells.append(strings[int(value)] if cell.get("t") == "s" else value or _runs(cell))
-            yield Block("tr", cells)
-
-
-def _column(reference: str) -> int:
-    """Return 28 for AB7."""
-    letters = reversed(reference.rstrip("0123456789")[:3])
-    return sum((ord(letter) - 64) * 26**place for place, letter in enumerate(letters))
-
-
-def _spans(element: Element) -> str:
-    gap = " " * (_name(element) in ("s", "tab", "line-break", "p", "h"))
-    return gap + (element.text or "") + "".join(_spans(one) + (one.tail or "") for one in element)
-
-
-def _open_document(data: bytes) -> Iterator[Block]:
-    for part in _parts(zipfile.ZipFile(io.BytesIO(data)), r"content\.xml"):
-        for element in _outermost(part, "p", "h", "table-row", "tracked-changes"):
-            if _name(element) == "table-row":
-                yield Block("tr", _cells(element))
-            elif _name(element) != "tracked-changes":  # they have what was deleted
-                yield Block("h2" if _name(element) == "h" else "p", [_spans(element)])
-
-
-def _cells(row: Iterable[Element]) -> list[str]:
-    cells = list[str]()
-    for cell in row:
-        repeated = (count for name, count in cell.items() if name.endswith("columns-repeated"))
-        cells += [_spans(cell)] * min(int(next(repeated, 1)), COLUMNS_MAX - len(cells))
-    while cells and not cells[-1]:
-        cells.pop()
-    return cells
-
-
-# -- other formats
+def _plain(text: str) -> Iterator[Block]:
+    return (Block("p", [paragraph]) for paragraph in re.split(r"\r?\n\r?\n", text))
 
 
 def _pdf(data: bytes) -> Iterator[Block]:
     import pypdf
 
     for page in pypdf.PdfReader(io.BytesIO(data)).pages:
-        yield Block("p", [page.extract_text()])
+        with suppress(Exception):  # a damaged page must not hide the following ones
+            yield Block("p", [page.extract_text()])
+        with suppress(Exception):
+            for annotation in page.annotations or ():
+                yield from _annotation(annotation.get_object())
+
+
+def _annotation(annotation: Any) -> Iterator[Block]:
+    """Yield a comment, or what is entered in a form's field."""
+    from pypdf.generic import TextStringObject
+
+    is_field = annotation.get("/Subtype") == "/Widget"
+    value = annotation.get_inherited("/V") if is_field else annotation.get("/Contents")
+    value = value.get_object() if value else None
+    for one in value if isinstance(value, list) else [value]:
+        if isinstance(one, TextStringObject):
+            yield Block("p", [str(one)])
 
 
 class _Html(HTMLParser):
     """Collects the text that a browser would show."""
 
-    _INLINE = "a abbr b code em font i mark s small span strong sub sup u".split()  # noqa: SIM905
+    _INLINE = re.compile(
+        "a|abbr|b|bdi|bdo|big|cite|code|data|dfn|em|font|i|ins|kbd|mark|nobr|rb|ruby|s|samp|small"
+        "|span|strong|sub|sup|time|tt|u|var|wbr|rt|rp"
+    )
+    _HIDDEN = ("script", "style", "rt", "rp")
 
     def __init__(self) -> None:
         super().__init__()
         self.texts, self._is_hidden = list[str](), False
 
-    def handle_starttag(self, tag: str, attrs: object) -> None:
-        self._is_hidden = tag in ("script", "style")
-        self.texts.append("" if tag in self._INLINE else "\n")
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        self._is_hidden = tag in self._HIDDEN
+        self.texts.append("" if self._INLINE.fullmatch(tag) else "\n")
+        attributes = dict(attrs)
+        if tag == "input" and attributes.get("type", "text") == "text":
+            self.texts.append(f"{attributes.get('value') or ''}\n")
 
     def handle_endtag(self, tag: str) -> None:
-        self.handle_starttag(tag, ())
+        self.handle_starttag(tag, [])
         self._is_hidden = False
 
     def handle_data(self, data: str) -> None:
@@ -228,24 +169,60 @@ def _html(data: bytes) -> Iterator[Block]:
 
 
 def _mail(data: bytes) -> Iterator[Block]:
-    message = email.message_from_bytes(data, policy=email.policy.default)
-    yield Block("h2", [str(message["subject"] or "")])
-    for header in ("From", "To", "Cc"):
-        yield Block("p", [f"{header}: {message[header]}"] * (header in message))
-    if (body := message.get_body(("plain", "html"))) is not None:
-        text = body.get_content()
-        is_html = body.get_content_subtype() == "html"
-        yield from (
-            _paragraphs(text) if is_html else (Block("p", [one]) for one in text.split("\n\n"))
-        )
-    yield from (Block("p", [one.get_filename() or ""]) for one in message.iter_attachments())
+    data = data.removeprefix(codecs.BOM_UTF8)
+    return _message(email.message_from_bytes(data, policy=email.policy.default))
+
+
+def _message(message: EmailMessage) -> Iterator[Block]:
+    raw_headers = {name.title(): value for name, value in message.raw_items()}
+    yield Block("h2", [_header_text(raw_headers.get("Subject", ""))])
+    for name in ("From", "To", "Cc"):
+        if name in raw_headers:
+            yield Block("p", [f"{name}: {_header_text(raw_headers[name])}"])
+    yield from _mail_part(message)
+
+
+def _header_text(raw: str) -> str:
+    """Old mail has unmarked 8-bit headers, and addresses that a strict parser refuses."""
+    text = decoded(raw.encode(errors="surrogateescape")) or ""
+    return str(email.policy.default.header_fetch_parse("Subject", text))
+
+
+def _mail_part(part: Any) -> Iterator[Block]:
+    kind = part.get_content_type()
+    name = part.get_filename() or ""
+    yield Block("h2", [name])
+    if not part.is_multipart():
+        with suppress(Exception):  # a damaged attachment must not hide the following ones
+            yield from _mail_contents(part, name)
+    elif kind == "multipart/alternative":  # the plain one often says only "see the HTML"
+        shown = set[str]()
+        for alternative in part.get_payload():
+            blocks = list(_mail_part(alternative))
+            yield from (block for block in blocks if not shown.issuperset(block.words))
+            shown.update(word for block in blocks for word in block.words)
+    else:
+        for inner in part.get_payload():
+            yield from _message(inner) if kind == "message/rfc822" else _mail_part(inner)
+
+
+def _mail_contents(part: Any, name: str) -> Iterator[Block]:
+    data = part.get_payload(decode=True)
+    label = part.get_content_charset("")
+    format = format_of(name.encode(errors="replace"))
+    if part.get_content_type() == "text/html":
+        yield from _paragraphs(decoded(data, label=label) or "")
+    elif format or part.get_content_type() == "application/pdf":
+        yield from READERS[format or "pdf"][1](data)
+    elif part.get_content_maintype() not in ("image", "audio", "video"):
+        yield from _plain(decoded(data, label=label) or "")
 
 
 READERS: dict[str, tuple[str, Callable[[bytes], Iterator[Block]]]] = {
-    "word": ("docx docm dotx pptx pptm ppsx", _word),
-    "excel": ("xlsx xlsm xltx", _excel),
-    "open-document": ("odt ods odp odg ott ots otp", _open_document),
+    "word": ("docx docm dotx dotm doc rtf pptx pptm ppsx potx ppt pps epub", _office),
+    "excel": ("xlsx xlsm xltx xltm xls", _office),
+    "open-document": ("odt ods odp odg ott ots otp", _office),
     "pdf": ("pdf", _pdf),
     "html": ("html htm xhtml", _html),
-    "mail": ("eml", _mail),
+    "mail": ("eml mht mhtml", _mail),
 }

@@ -38,6 +38,7 @@ def opensearch() -> Iterator[str]:
         settings = {"path.data": f"{work}/data", "path.logs": f"{work}/logs", "http.port": port}
         settings |= {
             "discovery.type": "single-node",
+            "http.max_content_length": "10mb",  # as small instances at Amazon
             "network.host": "127.0.0.1",
             "transport.port": free_port(),
         }

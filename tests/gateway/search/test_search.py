@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tarfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from urllib.parse import quote
@@ -16,6 +17,7 @@ from dfs.client.tree import Tree
 from dfs.files.documents import Documents
 from dfs.gateway.search import process
 from dfs.gateway.search.documents import IGNORE
+from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
 from dfs.messages.common import ROOT
 from dfs.messages.feed import TurnFeedOff
@@ -244,6 +246,44 @@ def test_the_index_resumes_and_is_rebuilt_when_it_must(tmp_path: Path, engine: E
         assert (await found(ann, "walrus"), len(cleared)) == (["a", "b walrus", "c"], 2)
 
     searching(tmp_path, engine, work)
+
+
+def test_late_words_get_snippets_and_old_encodings_are_shown(
+    tmp_path: Path, engine: Engine
+) -> None:
+    text = "Договор аренды помещения. " * 2000 + "Подпись"
+
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        file = await site.put(ANN, "/ann/long.txt", text.encode("cp1251"))
+        await rest(site)
+        answer = await ann.good("GET", f"search?q={quote('подпись')}")
+        assert answer["snippets"][file].endswith("помещения. Подпись")
+        assert (await ann.good("GET", f"files/{file}/document?as=text"))["nodes"][0]["text"] == text
+
+    searching(tmp_path, engine, work)
+
+
+def test_an_old_index_and_overwritten_text_leave_the_disk(tmp_path: Path) -> None:
+    (index := tmp_path / "index").mkdir()
+    with tarfile.open(Path(__file__).with_name("index-0.9.0.tar.gz")) as old:
+        for member in old:
+            (index / member.name).write_bytes(old.extractfile(member).read())
+    secrets = ["q7zk2vw9xj4m", "h3nc6dfs1gu8"]
+    assert documents.words_on_disk(index, secrets) == secrets[:1]
+
+    async def work(site: Site) -> None:
+        await site.put(ANN, "/ann/stays", b"walrus")
+        await site.put(ANN, "/ann/pay", secrets[1].encode())
+        await rest(site)
+        assert documents.words_on_disk(index, secrets) == secrets[1:]
+        await site.put(ANN, "/ann/pay", b"walrus")
+        for _ in range(3):
+            await rest(site)
+        assert documents.words_on_disk(index, secrets) == []
+        assert await found(await site.user(ANN), "walrus") == ["pay", "stays"]
+
+    searching(tmp_path, Embedded(str(index)), work)
 
 
 @pytest.mark.long

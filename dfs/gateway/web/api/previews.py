@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 from itertools import groupby
+from typing import Literal
 
 from dfs.files.content import start_of
 from dfs.files.user_files import Files
@@ -15,12 +16,14 @@ from dfs.gateway.web.markdown import Document, Element
 from dfs.gateway.web.thumbnails import PICTURE_MAX_BYTES
 from dfs.gateway.workers import extraction
 from dfs.gateway.workers.extraction import Block
+from dfs.gateway.workers.plain_text import decoded
 from dfs.http.connection import Response
 from dfs.namespace.permissions import READ
 
 SIZE, SIZE_MAX = 256, 2048
 MARKDOWN_MAX_BYTES = 256 << 10
 DOCUMENT_MAX_BYTES = 8 << 20
+TEXT_SHOWN_BYTES = 512 << 10
 BLOCKS_SHOWN = 2000
 _FOR_A_MONTH = "private, max-age=2592000, immutable"
 
@@ -61,6 +64,8 @@ async def markdown(call: Call) -> Response:
 
 async def document(call: Call) -> Document:
     node, workers = await call.node(), call.parts.extraction
+    if call.request.query.get("as") == "text":
+        return await _plain_text(call, node)
     files, blocks = _reading(call, node, extraction.DOCUMENT_MAX_BYTES), list[Block]()
     if format := extraction.format_of(node.name):
         async with workers.turns:
@@ -82,6 +87,15 @@ async def document(call: Call) -> Document:
     return Document(nodes + more)
 
 
+async def _plain_text(call: Call, node: Node) -> Document:
+    """Return the start of a text in any encoding; no element if the file is no text."""
+    files = _reading(call, node, node.attributes.size_bytes)
+    async with call.parts.extraction.turns:
+        data = bytes(await start_of(files, node.inode, TEXT_SHOWN_BYTES))
+        text = decoded(data, is_cut=len(data) < node.attributes.size_bytes)
+    return Document([] if text is None or "\0" in text else [Element("pre", text=text)])
+
+
 def _reading(call: Call, node: Node, most_bytes: int) -> Files:
     files = call.files(node.caller_for(READ))
     if not stat.S_ISREG(node.attributes.mode):
@@ -99,5 +113,12 @@ _FILE, _SMALL = API + "/files/{file_id}", {"size": int, "v": str}
 ROUTES = (
     Route("GET", f"{_FILE}/thumbnail", thumbnail, "A small picture", bytes, query=_SMALL),
     Route("GET", f"{_FILE}/markdown", markdown, "Markdown as a tree of elements", Document),
-    Route("GET", f"{_FILE}/document", document, "An office file's text and tables", Document),
+    Route(
+        "GET",
+        f"{_FILE}/document",
+        document,
+        "An office file's text and tables",
+        Document,
+        query={"as": Literal["text"]},
+    ),
 )

@@ -12,7 +12,7 @@ import { onSwipe } from "./swipe.js";
 const TEXT_BYTES = 512 << 10;
 const EDITED_BYTES = 1 << 20;
 const ORIGINAL_BYTES = 300e3; // a larger picture is shown by a preview
-const DOCUMENTS = /\.(doc[xm]|xls[xm]|ppt[xm]|ppsx|od[tspg]|eml)$/i;
+const DOCUMENTS = /\.(doc[xm]?|dot[xm]|xls[xm]?|xlt[xm]|ppt[xm]?|ppsx?|potx|od[tspg]|ot[tsp]|rtf|epub|eml|mht|mhtml)$/i;
 const TEXTS = /^[^.]*$|\.(txt|md|markdown|rst|org|tex|csv|tsv|log|json|ya?ml|toml|ini|conf|cfg|xml|html?|css|js|ts|py|sh|c|h|cpp|rs|go|java|sql)$/i;
 const PLAIN_PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp|svg\+xml)$/;
 const TAGS = new Set("p h1 h2 h3 h4 h5 h6 ul ol li blockquote pre code em strong s del a hr br table thead tbody tr th td".split(" "));
@@ -98,24 +98,24 @@ async function contentOf(file) {
 /** @type {(file: Entry) => HTMLElement} */
 const noPreview = (file) => h("p", { class: "quiet" }, `This file (${sizeText(file.size)}) cannot be shown here. Download it instead.`);
 
-/** UTF-16 has a byte order mark. What is not UTF-8 either counts as Windows-1252.
- * @param {Uint8Array} bytes @param {boolean} stream whether the last letter may be cut */
-function decoded(bytes, stream) {
-  const wide = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2).join()];
+/** Return plain UTF-8 as text, and null for anything else.
+ * @param {ArrayBuffer} bytes @param {boolean} stream whether the last letter may be cut */
+function asUtf8(bytes, stream) {
   try {
-    return new TextDecoder(wide ?? "utf-8", { fatal: !wide }).decode(bytes, { stream });
+    const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream });
+    return /\0|\x1b\$B/.test(text) ? null : text;
   } catch {
-    return new TextDecoder("windows-1252").decode(bytes);
+    return null;
   }
 }
 
-/** Any file whose beginning has no NUL counts as text. @param {Entry} file @param {string} src */
+/** The server finds out other encodings, as it does for the editor and the search. @param {Entry} file @param {string} src */
 async function textOf(file, src) {
   const isCut = file.size > TEXT_BYTES;
   const response = await fetch(src, { headers: isCut ? { Range: `bytes=0-${TEXT_BYTES - 1}` } : {} });
   if (!response.ok) throw new Refusal(response.status, await response.json().catch(() => null));
-  const text = decoded(new Uint8Array(await response.arrayBuffer()), isCut);
-  if (text.includes("\0")) return noPreview(file);
+  const text = asUtf8(await response.arrayBuffer(), isCut) ?? (await get(`/files/${file.file_id}/document?as=text`)).nodes[0]?.text;
+  if (text === undefined) return noPreview(file);
   return h("article", {}, h("pre", {}, new Text(text)), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
 }
 

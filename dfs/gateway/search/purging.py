@@ -1,0 +1,62 @@
+"""Decides when the engine takes removed text out of its files.
+
+A purge may rewrite the whole index. So the pause after one is ten times as long as its work was,
+within `PAUSE_LEAST_S` and `PAUSE_MAX_S`. Its steps alternate with the indexer's rounds.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+
+from dfs.errors import Code, Failure
+from dfs.gateway.search.engine import Engine
+from dfs.runtime import Env
+
+log = logging.getLogger(__name__)
+
+PAUSE_LEAST_S = 5.0
+PAUSE_MAX_S = 6 * 3600.0
+PAUSE_FACTOR = 10
+
+
+class Purger:
+    """`problem` says why the last purge has failed. If it `is_busy`, a step is due at once."""
+
+    def __init__(self, env: Env, engine: Engine) -> None:
+        self._env = env
+        self._engine = engine
+        self._steps: Iterator[bool] | None = None
+        self._began_s = 0.0
+        self._due_s = 0.0
+        self.is_busy = False
+        self.problem = ""
+
+    async def step(self) -> None:
+        """Do the next step, if one is due. Raises Failure(DISK): the index must be opened again."""
+        if self._steps is None:
+            if self._env.clock.monotonic() < self._due_s:
+                return
+            self._began_s = self._env.clock.monotonic()
+            self._steps = self._engine.purge()
+        steps = self._steps
+        try:
+            goes_on = await self._env.run_blocking(lambda: next(steps, None), "index")
+        except Failure as failure:
+            self._end(f"removed text stays in the index: {failure.message}")
+            if failure.code is Code.DISK:
+                raise
+            return
+        self.is_busy = bool(goes_on)
+        if goes_on is None:
+            self._end("")
+
+    def _end(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            log.warning("%s: %s", self._env.name, problem)
+        self.problem = problem
+        self.is_busy = False
+        self._steps = None
+        now_s = self._env.clock.monotonic()
+        pause_s = PAUSE_FACTOR * (now_s - self._began_s)
+        self._due_s = now_s + min(max(pause_s, PAUSE_LEAST_S), PAUSE_MAX_S)
