@@ -135,8 +135,7 @@ def test_a_move_into_a_quota_keeps_permissions(fs, site, cluster_fs, here):
     make(fs, here, "a/x f limited/f")
     fs.mv([f"{here}/a", f"{here}/f"], f"{here}/limited", recursive=True)
     assert tree(fs, here) == {"limited/a/x": "a/x", "limited/f": "f"}
-    if "config" in fs.storage_options:
-        assert fs.info(f"{here}/limited/a")["mode"] & 0o7777 == 0o1777
+    assert fs.info(f"{here}/limited/a")["mode"] & 0o7777 == 0o1777
 
 
 def test_names_that_exist_are_no_patterns(fs, here, tmp_path):

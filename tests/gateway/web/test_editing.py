@@ -204,6 +204,10 @@ def test_a_file_keeps_its_encoding_and_line_ends(tmp_path: Path) -> None:
             await page.type(6, "5 €\n")
             await site.scene.clock.sleep(5)
             assert await stored(site, path) == "Grüße\r\n5 €\r\n".encode(encoding)
+        await site.put(ANN, "/ann/russian", "Договор аренды".encode("cp1251"))
+        await (await Page(ann, "a").join("/ann/russian")).type(14, " дома")
+        await site.scene.clock.sleep(5)
+        assert await stored(site, "/ann/russian") == "Договор аренды дома".encode("cp1251")
         binary = await site.put(ANN, "/ann/binary", b"\x7fELF\0\0\0\1")
         assert (await ann.ask("POST", f"files/{binary}/edit")).status == 415
 

@@ -264,7 +264,8 @@ async def type_in(call: Call) -> None:
         if is_full or len(since) > BEHIND_MAX or not 0 <= typed.version <= state.number:
             raise _ended()
         if not state.style.can_spell("".join(step for step in steps if isinstance(step, str))):
-            text = "The file's encoding, Windows-1252, lacks a letter that you have typed."
+            encoding = state.style.encoding.upper().replace("CP125", "Windows-125")
+            text = f"The file's encoding, {encoding}, lacks a letter that you have typed."
             raise invalid(text, "Save a copy, which is UTF-8.")
         for change in since:
             steps = operations.transformed(steps, change.steps)[0]

@@ -58,16 +58,16 @@ class Style(NamedTuple):
             text = data.decode(encoding) if encoding else None
         except UnicodeDecodeError:
             return None
-        if text is None or encoding is None:
+        if text is None or encoding is None or text.encode(encoding, "replace") != data:
             return None
         ends = Counter(re.findall(r"\r\n?|\n", text))
         about = text.startswith("\ufeff"), max(ends, key=ends.__getitem__, default="\n")
         return plain(text.removeprefix("\ufeff")), cls(encoding, *about, len(ends) > 1)
 
     def can_spell(self, text: str) -> bool:
-        return (
-            self.encoding != "cp1252" or text.encode("cp1252", "replace").decode("cp1252") == text
-        )
+        if self.encoding.startswith("utf"):
+            return True
+        return text.encode(self.encoding, "replace").decode(self.encoding, "replace") == text
 
     def written(self, text: str) -> bytes:
         """A letter that the encoding lacks makes it UTF-8."""
