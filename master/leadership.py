@@ -169,6 +169,8 @@ class Leadership:
         packs, limits = self.packs, self.trash.limits
         self.maintenance.check_drain = packs.check_drain
         packs.on_defined = self.idleness.read_classes
+        packs.erasure.freeze = self.snapshots.freeze
+        packs.until_reaped = self.reaper.until_reaped
         self.snapshots.on_frozen = packs.wake
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes

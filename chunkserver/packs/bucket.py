@@ -11,21 +11,25 @@ A `put` or `delete` that failed or was cancelled may still take effect later.
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import re
 import ssl
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
+from contextlib import suppress
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime
+from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote_plus
 
 from chunkserver.packs.http_client import Answer, HttpClient
-from dfs.config import Rpc, loader, toml_text, unknown_keys
+from dfs.config import Rpc, loader, text_file, toml_text, unknown_keys
 from dfs.errors import Code, Failure, printable
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.errors import S3Error
+from dfs.http import authorities
 from dfs.rpc.retry import Backoff, retry
 from dfs.runtime import Buffer, Env
 
@@ -36,10 +40,11 @@ ATTEMPTS = 5
 RETRY_FOR_S = 45.0  # no attempt begins later
 DOCUMENT_BYTES = 64 << 10  # of an error
 PAGE_BYTES = 8 << 20  # of a listing, which has up to 1,000 keys
+VERSION_PAGES_MAX = 100  # of one object
 QUOTED_MAX = 200  # characters of the server's own text
 
 _PAUSES = Rpc(retry_first_s=0.25, retry_max_s=2.0)
-_ENDPOINT = re.compile(r"(https?)://([-\w.]{1,253}|\[[0-9A-Fa-f:.]+\])(?::(\d{1,5}))?/?", re.ASCII)
+_ENDPOINT = re.compile(r"(https?)://([-\w.]{1,253}|\[[0-9A-Fa-f:.]+\])(?::(\d{1,5}))?/*", re.ASCII)
 _NAME = r"[0-9A-Za-z][-\w.]*"
 _FORMS = (
     ("bucket", _NAME, "the bucket's name alone; a path in it is the `prefix`"),
@@ -47,7 +52,7 @@ _FORMS = (
     ("secret_key", r"\S+", "the key without spaces: copy it again"),
     ("region", _NAME, 'a name like "us-east-1"'),
     ("prefix", r"(?!/)(?!.*//)(?!(.*/)?\.\.?/).*", 'a relative path like "packs/"'),
-    ("ca_file", r"(/.*)?", "an absolute path"),
+    ("ca_file", r".*", "a path"),
 )
 # Refusals below the status 500 that may pass.
 _PASSING_STATUSES = (408, 409, 429)
@@ -58,10 +63,13 @@ _PASSING_CODES = (
     "RequestTimeout",
     "XAmzContentSHA256Mismatch",
 )
+_MISSING_CODES = ("NoSuchKey", "NoSuchVersion")
+_ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")  # storage classes whose objects cannot be read at once
 _REMEDIES = {
-    "AccessDenied": "allow this key to put, get, delete and list objects",
+    "AccessDenied": "allow this key to put, get, delete and list objects and their versions",
     "AuthorizationHeaderMalformed": "check `region`",
     "InvalidAccessKeyId": "check `access_key`",
+    "InvalidObjectState": "restore the archived object, and end the rule that has moved it",
     "NoSuchBucket": "create it, or check `bucket` and `path_style`",
     "RequestTimeTooSkewed": "set this machine's clock",
     "SignatureDoesNotMatch": "check `secret_key`",
@@ -82,8 +90,11 @@ class BucketSettings:
     ca_file: str = ""  # the authorities to trust instead of the system's
 
 
-def parse_settings(name: str, text: bytes) -> BucketSettings:
-    """Read the TOML file of a bucket. Raises Failure(CONFIG), which shows none of its values."""
+def parse_settings(name: str, text: bytes, directory: str = "/") -> BucketSettings:
+    """Read the TOML file of a bucket. Raises Failure(CONFIG), which shows none of its values.
+
+    A relative `ca_file` begins at the `directory` of the file.
+    """
     about = f"bucket {name}"
     try:
         table = toml_text.parse(text)
@@ -95,12 +106,15 @@ def parse_settings(name: str, text: bytes) -> BucketSettings:
     if problem := unknown_keys.problem(known, table):
         raise Failure(Code.CONFIG, f"{about}: {problem}")
     settings = loader.from_table(BucketSettings, table, about)
+    settings = replace(settings, bucket=settings.bucket.removeprefix("s3://").rstrip("/"))
     for key, form, expected in _FORMS:
         value = getattr(settings, key)
         is_text = value.isprintable() and (value.isascii() or not key.endswith("_key"))
         if not (is_text and re.fullmatch(form, value, re.ASCII)):
             raise Failure(Code.CONFIG, f"{about}: {key}: expected {expected}")
     _origin(name, settings)
+    if settings.ca_file:
+        return replace(settings, ca_file=text_file.absolute_path(settings.ca_file, base=directory))
     return settings
 
 
@@ -127,16 +141,18 @@ class Bucket:
         self._http = HttpClient(env, host, port, self._trusted if is_secure else None)
         self._host = host if port == (443 if is_secure else 80) else f"{host}:{port}"
         self._root = f"/{settings.bucket}" if settings.path_style else ""
+        self._keeps_versions = False  # True once a deletion has left a marker
 
     async def put(self, key: str, data: Buffer) -> None:
         """Store an object. The server verifies its SHA-256. The data must not change meanwhile."""
-        digest = await self._env.run_blocking(lambda: hashlib.sha256(data).hexdigest(), "bucket")
+        digest, md5 = await self._env.run_blocking(lambda: _digests(data), "bucket")
 
         def stored(answer: Answer) -> None:
             if answer.status != 200 or "etag" not in answer.headers:
                 raise self._refusal(answer, key)
 
-        await self._ask("PUT", self._path(key), stored, body=data, digest=digest)
+        headers = {"content-md5": md5}  # buckets with Object Lock demand it
+        await self._ask("PUT", self._path(key), stored, headers=headers, body=data, digest=digest)
 
     async def get(self, key: str, offset: int, length_bytes: int) -> bytes:
         """Return a part of an object; it is shorter at the object's end."""
@@ -147,6 +163,9 @@ class Bucket:
             if answer.status == 416 and _error(answer).get("Code") == "InvalidRange":
                 return b""
             if answer.status == 200:
+                is_page = answer.headers.get("content-type", "").startswith("text/html")
+                if not is_page and not offset and len(answer.body) <= length_bytes:
+                    return answer.body  # the range covers all of it (RFC 9110, 14.2)
                 raise self._failure(Code.CONFIG, "its server ignores Range: check `endpoint`")
             if answer.status != 206:
                 raise self._refusal(answer, key)
@@ -163,20 +182,74 @@ class Bucket:
         return await self._ask("GET", self._path(key), part, headers=wanted, most_bytes=most_bytes)
 
     async def delete(self, key: str) -> None:
-        """Remove an object, if it exists."""
+        """Remove an object with all its versions, if it exists.
 
-        def removed(answer: Answer) -> None:
-            if answer.status not in (200, 204):
-                failure = self._refusal(answer, key)
-                if failure.code is not Code.NO_REPLICA:
-                    raise failure
+        A bucket that keeps versions would only hide an object that is deleted by its name.
+        """
+        versions = await self._versions(key)
+        if all(version == "null" for version in versions):
+            if not await self._delete_version(key, ""):
+                return
+            self._keeps_versions = True
+            versions = await self._versions(key)
+        for _ in range(VERSION_PAGES_MAX):
+            for version in versions:
+                await self._delete_version(key, version)
+            before, versions = versions, await self._versions(key)
+            if not versions:
+                return
+            if versions == before:
+                break
+        raise self._failure(
+            Code.UNAVAILABLE, f"it still has versions of {key} after their deletion"
+        )
 
-        await self._ask("DELETE", self._path(key), removed)
+    async def _delete_version(self, key: str, version: str) -> bool:
+        """Delete by name if `version` is "". Returns whether the answer names a delete marker."""
+
+        def removed(answer: Answer) -> bool:
+            is_gone = answer.status == 404 and _error(answer).get("Code") in _MISSING_CODES
+            if answer.status not in (200, 204) and not is_gone:
+                raise self._refusal(answer, key)
+            return answer.headers.get("x-amz-delete-marker") == "true"
+
+        query = f"?versionId={quote(version, safe='')}" if version else ""
+        return await self._ask("DELETE", self._path(key) + query, removed)
+
+    async def _versions(self, key: str) -> tuple[str, ...]:
+        """Return the first page of an object's versions and delete markers.
+
+        Some services and keys cannot list them. That matters only if the bucket keeps versions.
+        """
+        name = self._settings.prefix + key
+
+        def ids(answer: Answer) -> tuple[str, ...]:
+            if answer.status == 200:
+                with suppress(S3Error), xml.expected("listing"):
+                    listing = xml.read(answer.body, "ListVersionsResult")
+                    entries = [*xml.items(listing.get("Version"))]
+                    entries += xml.items(listing.get("DeleteMarker"))
+                    own = (entry for entry in entries if _key_of(entry, listing) == name)
+                    return tuple(str(entry.get("VersionId") or "null") for entry in own)
+            failure = self._refusal(answer, "")
+            if failure.retryable and answer.status != HTTPStatus.NOT_IMPLEMENTED:
+                raise failure
+            if _error(answer).get("Code") in _REMEDIES.keys() - {"AccessDenied"}:
+                raise failure  # the settings are wrong
+            if self._keeps_versions:
+                text = f"it keeps old versions, and answers {answer.status} when asked for them"
+                raise self._failure(
+                    Code.CONFIG, f"{text}: allow this key to list and delete versions"
+                )
+            return ()
+
+        query = f"encoding-type=url&prefix={quote(name, safe='')}&versions="
+        return await self._ask("GET", f"{self._root or '/'}?{query}", ids, most_bytes=PAGE_BYTES)
 
     async def list(self, prefix: str, token: str = "") -> Page:
         """Return a page of keys with their sizes, and the token of the next; "" after the last.
 
-        A page may be empty though more follow.
+        A page may be empty though more follow. An archived object has the size 0.
         """
 
         def page(answer: Answer) -> Page:
@@ -202,8 +275,8 @@ class Bucket:
         """Raises KeyError, ValueError and the like if the listing is not the one asked for."""
         own, found = self._settings.prefix, []
         for entry in xml.items(listing.get("Contents")):
-            key, size = entry["Key"], int(entry["Size"])
-            key = unquote_plus(key) if listing.get("EncodingType") == "url" else key
+            key = _key_of(entry, listing)
+            size = 0 if entry.get("StorageClass") in _ARCHIVES else int(entry["Size"])
             if not key.startswith(own + prefix) or size < 0:
                 raise ValueError(key)
             found.append((key.removeprefix(own), size))
@@ -271,10 +344,9 @@ class Bucket:
     def _trusted(self) -> ssl.SSLContext:
         """Read the certificates of the authorities. Blocks."""
         try:
-            return ssl.create_default_context(cafile=self._settings.ca_file or None)
-        except OSError as error:
-            why = "it has no certificate" if isinstance(error, ssl.SSLError) else error.strerror
-            raise self._failure(Code.CONFIG, f"ca_file {self._settings.ca_file}: {why}") from None
+            return authorities.client_context(self._settings.ca_file)
+        except Failure as failure:
+            raise self._failure(Code.CONFIG, failure.message) from None
 
     # -- errors
 
@@ -296,6 +368,17 @@ class Bucket:
 
     def _failure(self, code: Code, text: str) -> Failure:
         return Failure(code, printable(f"bucket {self._name}: {text}"))
+
+
+def _digests(data: Buffer) -> tuple[str, str]:
+    """Return SHA-256 and MD5, each in the form of its header."""
+    md5 = hashlib.md5(data, usedforsecurity=False).digest()
+    return hashlib.sha256(data).hexdigest(), base64.b64encode(md5).decode()
+
+
+def _key_of(entry: dict[str, Any], listing: dict[str, Any]) -> str:
+    key: str = entry["Key"]
+    return unquote_plus(key) if listing.get("EncodingType") == "url" else key
 
 
 def _error(answer: Answer) -> dict[str, str]:

@@ -167,7 +167,9 @@ class PackJob:
         encoded = tuple((number, item_sets.encode(items)) for number, items in uses.items())
         about = recipe.handle, cut.location.version, pack, item, cut.shape.data_bytes
         hooks = cut.probes[: segments.HOOKS]
-        self._chunks.append(PackedChunk(*about, hooks, encoded, cut.shape.length_bytes))
+        self._chunks.append(
+            PackedChunk(*about, hooks, encoded, cut.shape.length_bytes, cut.location.cut_bytes or 0)
+        )
         self._trailer_bytes += len(encode(self._chunks[-1]))
 
     async def _add(self, item: bytes, entry_bytes: int = 0) -> Key:

@@ -157,6 +157,7 @@ class PackService:
             ReadLabels: self._labels,
             ReadContents: lambda request: labels.contents(self.access, request.message),
             CheckBody: lambda request: verifying.check_body(self.access, request.message.place),
+            ReadTable: self._from_packs,
             CheckItems: lambda request: verifying.check_items(self._parts, request.message),
             CheckRecipes: lambda r: verifying.check_recipes(self._sources()[1], r.message),
         }

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from chunkserver.disk.format import extent, unpack_bitmap
 from chunkserver.packs.access import STEP_BYTES, together
 from chunkserver.packs.reader import PackReader
+from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums, verify
 from dfs.chunk.recipes import Shape
 from dfs.config import ChunkserverLimits
@@ -63,7 +64,8 @@ class Sources:
         found: list[Shape | Failure] = []
         for chunk in chunks:
             try:
-                found.append(await self._shape(chunk, described))
+                whole = await self._shape(chunk, described)
+                found.append(await self._without_tail(chunk, whole))
             except Failure as failure:
                 found.append(failure)
         return found
@@ -101,6 +103,18 @@ class Sources:
                 await self._fill(layer.location, shape, start, own_part)
                 checksums.append(piece_checksums(padded, 0))
         return Shape(length, blocks, b"".join(checksums))
+
+    async def _without_tail(self, chunk: ChunkLocation, whole: Shape) -> Shape:
+        """Return the shape of what lies before `cut_bytes`."""
+        end = chunk.cut_bytes
+        if end is None or end >= whole.length_bytes:
+            return whole
+        last, within = divmod(end, BLOCK_BYTES)
+        checksums = whole.checksums_of(0, last * BLOCK_BYTES)
+        if within:
+            block = await self.data(chunk, whole._replace(blocks=whole.blocks & 1 << last))
+            checksums += piece_checksums(block[:within] or _ZEROS[:within], 0)
+        return Shape(end, whole.blocks & bitmaps.touched(0, end), checksums)
 
     async def _own_shape(self, chunk: ChunkLocation, described: Described) -> Shape:
         if chunk.recipe is not None:

@@ -19,13 +19,12 @@ import errno
 import logging
 import math
 import posixpath
-import re
 from collections.abc import Callable
 from functools import partial
 
 from chunkserver.packs.bucket import Bucket, BucketSettings, parse_settings
 from dfs.chunk.segments import key_digest
-from dfs.config import Chunkserver
+from dfs.config import Chunkserver, text_file
 from dfs.errors import Code, Failure
 from dfs.messages.classes import BucketState, Storage
 from dfs.runtime import Env
@@ -37,7 +36,7 @@ OUTAGE_S = 45.0  # from then on reads fail at once, until a probe reaches the bu
 LABEL = ".label"
 FAILED_S, FAILED_MAX = 30.0, 64  # for how long packs with a failed read are reported, and how many
 _MARKER = b"This prefix has packs of a dfs cluster. Do not change or delete anything in it.\n"
-_KEY = re.compile(rb"[0-9a-fA-F]{64}")
+KEY_BYTES = 32
 
 
 class PackStorage:
@@ -131,7 +130,7 @@ class PackStorage:
         except OSError as error:
             log.warning("%s: keys and buckets are not read: %s", self._env.name, error)
             return
-        self._take_keys({name: text.strip() for name, text in keys.items()})
+        self._take_keys(keys)
         self._take_buckets(buckets)
 
     def _read_files(self) -> tuple[dict[str, bytes], dict[str, bytes]]:
@@ -140,7 +139,7 @@ class PackStorage:
     def _files(self, directory: str, suffix: str) -> dict[str, bytes]:
         disk, found = self._env.disk, {}
         for name in sorted(disk.list_directory(directory)) if disk.exists(directory) else ():
-            if name.endswith(suffix):
+            if name.endswith(suffix) and name.isprintable() and not name.startswith("._"):
                 try:
                     found[name.removesuffix(suffix)] = disk.read_file(f"{directory}/{name}")
                 except (PermissionError, IsADirectoryError, FileNotFoundError) as error:
@@ -150,8 +149,8 @@ class PackStorage:
     def _take_keys(self, files: dict[str, bytes]) -> None:
         keys = {}
         for name, text in files.items():
-            if _KEY.fullmatch(text):
-                keys[name] = bytes.fromhex(text.decode())
+            if key := _parse_key(text):
+                keys[name] = key
             else:
                 warning = "%s: %s/%s.key is no key: a key has 64 hexadecimal digits"
                 log.warning(warning, self._env.name, self._keys_dir, name)
@@ -164,7 +163,7 @@ class PackStorage:
         before, problems, self._buckets = self._buckets, {}, {}
         for name, text in files.items():
             try:
-                settings = parse_settings(name, text)
+                settings = parse_settings(name, text, self._buckets_dir)
             except Failure as error:
                 problems[name] = error.message
                 continue
@@ -186,6 +185,7 @@ class PackStorage:
             if writes:
                 await bucket.put(marker, _MARKER)
                 await bucket.delete(f"{marker}-{self._config.id}")
+                await bucket.list(marker)
             await self.get(name, marker, 0, 1)
         except Failure as error:
             problem = error.message
@@ -193,3 +193,12 @@ class PackStorage:
                 problem = f"bucket {name} lacks {marker}: it was emptied, or is another one"
         if name in self._problems:
             self._problems[name] = problem
+
+
+def _parse_key(data: bytes) -> bytes:
+    """Return the key in a file as any editor saves it, or b"". White space does not count."""
+    try:
+        key = bytes.fromhex("".join(text_file.decode(data).split()))
+    except ValueError:
+        return b""
+    return key if len(key) == KEY_BYTES else b""

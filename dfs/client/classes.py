@@ -24,6 +24,7 @@ from dfs.messages.classes import (
     ListClasses,
     Remaining,
     StorageClass,
+    Unapplied,
 )
 from dfs.messages.common import Credentials
 from dfs.messages.metadata import ClassSet
@@ -88,20 +89,44 @@ async def freeze(client: Client) -> None:
 
 async def apply(
     client: Client, inodes: Sequence[int] | None, on_progress: Progress = lambda _: None
-) -> None:
-    """Return when the frozen chunks of these files, or with None all, have their classes' form."""
+) -> Unapplied:
+    """Return when the frozen chunks of these files, or with None all, have their classes' form.
+
+    Packing an overlay releases its bases, which may then follow other files. So after any work
+    there is a second pass.
+    """
     some = tuple(inodes or ())
-    await _repeat(client, lambda below: ApplyClasses(some, inodes is None, below), on_progress)
+    firsts: list[Remaining] = []  # the first answer of each pass
+
+    def note(left: Remaining) -> None:
+        if left.unapplied is not None:
+            firsts.append(left)
+        on_progress(left)
+
+    def request(below: int) -> ApplyClasses:
+        return ApplyClasses(some, inodes is None, below)
+
+    await _repeat(client, request, note)
+    if not firsts:  # the leader is of an older release
+        return Unapplied()
+    if firsts[0].count:
+        await _repeat(client, request, note)
+    return firsts[-1].unapplied or Unapplied()
 
 
 async def compact(
     client: Client, numbers: Sequence[int], on_progress: Progress = lambda _: None
-) -> None:
-    """Return when the packs of these classes have no dead items, and their present code."""
-    await _repeat(client, lambda below: CompactClasses(tuple(numbers), below), on_progress)
+) -> Remaining:
+    """Return when the packs of these classes have no dead items, and their present code.
+
+    The result has a `problem` if that cannot be done for now, and the `keepers` of removed data.
+    """
+    return await _repeat(client, lambda below: CompactClasses(tuple(numbers), below), on_progress)
 
 
-async def _repeat(client: Client, ask: Callable[[int], Message], on_progress: Progress) -> None:
+async def _repeat(
+    client: Client, ask: Callable[[int], Message], on_progress: Progress
+) -> Remaining:
     """Raises Failure UNAVAILABLE if jobs fail and nothing moves."""
     clock = client.shared.env.clock
     left, since = Remaining(-1, 0, 0), clock.monotonic()
@@ -109,7 +134,7 @@ async def _repeat(client: Client, ask: Callable[[int], Message], on_progress: Pr
         before, left = left, await _call(client, ask(left.below))
         on_progress(left)
         if not left.count:
-            return
+            return left
         if left.count != before.count or not left.problem:
             since = clock.monotonic()
         elif clock.monotonic() > since + STUCK_S:

@@ -92,6 +92,7 @@ class Classes(Message, tag=515):
     classes: tuple[StorageClass, ...]
     uses: tuple[ClassUse, ...] = ()
     has_schedule: bool = False
+    obstacles: tuple[tuple[int, str], ...] = ()  # classes whose key or bucket servers lack
 
 
 class ApplyClasses(Message, tag=516):
@@ -117,6 +118,14 @@ class CompactClasses(Message, tag=517):
     below: int = 0
 
 
+class Unapplied(Message, tag=524):
+    """What `ApplyClasses` cannot change. It names up to `INODES_MAX` files of each kind."""
+
+    shared: tuple[tuple[int, int], ...] = ()  # a file, and the class in which others keep its data
+    written: tuple[int, ...] = ()  # files that are being written, and have data of another key
+    historic: tuple[int, ...] = ()  # the classes in which snapshots or the trash have data
+
+
 class Remaining(Message, tag=518):
     """How many chunks or packs are left. `problem`: why the last job for them has failed."""
 
@@ -124,6 +133,8 @@ class Remaining(Message, tag=518):
     bytes: int
     below: int
     problem: str = ""
+    unapplied: Unapplied | None = None  # in the first answer to `ApplyClasses`
+    keepers: tuple[str, ...] = ()  # in the last one to `CompactClasses`: what keeps removed data
 
 
 class BucketState(Message, tag=519):

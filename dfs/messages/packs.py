@@ -61,6 +61,7 @@ class PackedChunk(Message, tag=532):
     hooks: tuple[bytes, ...]
     uses: tuple[tuple[int, bytes], ...]
     length_bytes: int = 0
+    cut_bytes: int = 0  # what lay beyond was left out; 0: nothing. From level 9 on
 
 
 class Trailer(Message, tag=533):

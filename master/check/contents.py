@@ -32,6 +32,7 @@ from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, d
 from master.check.overlays import Maps, impossible_map
 from master.check.packs import PackRows, impossible_packing
 from master.state import records
+from master.state.chunkmap import ERASED_TAIL
 from master.state.commands import AdjustInode, MendRecords
 from master.state.identities.records import Version
 from master.state.records import Chunk
@@ -199,6 +200,10 @@ def _check_extent(inode: Inode, index: int, extent: Extent, chunk: Chunk | None)
     if chunk is None:
         text = f"{about} is not in the chunk map: what it held is lost"
         yield _of_chunk(Kind.DANGLING_EXTENT, text, inode.number, index, extent.handle)
+    elif not chunk.reaches(extent.cut_bytes):
+        kept_bytes = index * CHUNK_BYTES + chunk.cut_bytes
+        text = f"{about} {ERASED_TAIL}: truncate the file to {kept_bytes} bytes to read the rest"
+        yield _of_chunk(Kind.LOST_CHUNK, text, inode.number, index, extent.handle)
 
 
 @dataclass(slots=True)

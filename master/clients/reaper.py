@@ -36,6 +36,7 @@ WATCHED_BATCHES = 8
 # Seconds until an unreadable orphan is tried again; the state may be repaired (`dfs fsck
 # --repair`).
 UNREADABLE_RETRY_S = 600.0
+AWAITED_S = 30.0  # for so long `until_reaped` waits without progress
 
 
 class Reaper:
@@ -57,6 +58,21 @@ class Reaper:
     def is_reaping(self, inode: int) -> bool:
         """Whether the inode is being removed, and must not be opened any more."""
         return inode in self._reaping and not is_named(self._tables, inode)  # again, at a mirror
+
+    async def until_reaped(self) -> None:
+        """Wait until the orphans that are closed now are gone, or until that stalls."""
+        clock = self._env.clock
+        limit = WATCHED_BATCHES * self._limits.reap_batch
+        awaited = self._closed_orphans(limit)
+        give_up_at = clock.monotonic() + AWAITED_S
+        while awaited and clock.monotonic() < give_up_at:
+            await clock.sleep(self._limits.reap_interval_s / 2)
+            left = self._closed_orphans(limit)
+            if len(awaited) < limit:  # so all others are newer
+                left = sorted(frozenset(awaited).intersection(left))
+            if left != awaited:
+                give_up_at = clock.monotonic() + AWAITED_S
+            awaited = left
 
     async def run(self) -> None:
         """Work until cancelled."""

@@ -3,7 +3,8 @@
 Only frozen chunks are packed, so no writer is in the way. A chunk is due once it is as old as its
 class says, unless it is busy. A packed chunk is unpacked if it is busy, or if its class never
 packs. It is packed again if its class has changed. A chunk without extents is left alone: it is
-only a base, and goes when its overlays are packed.
+only a base, and goes when its overlays are packed. In a class with a key no chunk counts as busy,
+since its replicas would be plaintext.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Rules:
         if one is None or chunk.handle >= self.frontier:
             return None
         is_busy = not is_asked and chunk.busy_s and self.now_s < chunk.busy_s + self._limits.quiet_s
-        if one.after_s == NEVER or is_busy:
+        if one.after_s == NEVER or (is_busy and not one.key):
             return Goal.UNPACK if chunk.packing else None
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
         if one.key and is_mirror(self._tables):  # the source may have encrypted it already
@@ -92,6 +93,7 @@ class Census:
     waiting: Counter[int] = field(default_factory=Counter)
     left: Counter[int] = field(default_factory=Counter)
     left_bytes: int = 0
+    began_s: float = 0.0  # monotonic
 
 
 async def take(shared: Shared, census: Census) -> Census:

@@ -7,9 +7,11 @@ clock matters, readers have time to learn the new place, and an upload that was 
 from __future__ import annotations
 
 import logging
+from collections.abc import Container
 from itertools import islice
 
 from dfs.errors import Failure
+from dfs.messages.classes import Remaining
 from dfs.messages.packs import DeleteBodies
 from master.packs.jobs import Jobs
 from master.shared import Shared
@@ -47,6 +49,17 @@ class ObjectDeletions:
                     log.info(text, self._env.name, bucket, error.message)
                     problems[bucket] = error.message
             self.problems = problems
+
+    def remaining(self, spared: Container[str], below: int) -> Remaining:
+        """Return the bodies below a number that wait for deletion, except in `spared` buckets."""
+        count, problem, bucket = 0, "", ""
+        while bucket := packs.next_bucket(self._tables, bucket):
+            numbers = packs.unneeded_in(self._tables, bucket, leftovers.held_below(self._tables))
+            waiting = sum(number < below for number in islice(numbers, SEEN_MAX))
+            if waiting and bucket not in spared:
+                count += waiting
+                problem = problem or self.problems.get(bucket, "")
+        return Remaining(count, 0, below, problem and f"dead data cannot be deleted: {problem}")
 
     async def _delete_due(self, bucket: str) -> None:
         jobs, now, before = self._jobs, self._env.clock.monotonic(), self._seen.get(bucket, {})

@@ -11,7 +11,7 @@ Unpacking makes ordinary replicas from the recipe, and then drops the recipe.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -36,7 +36,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
-from master.packs.following import follow
+from master.packs.following import Followed, follow
 from master.packs.jobs import Job, Jobs
 from master.packs.similar import Similar
 from master.packs.walks import Repeated, interval_s, walk
@@ -83,6 +83,8 @@ class Packer:
         self._asked = 0, 0.0  # all chunks below a handle, until a time
         self.done = 0, 0  # chunks that were packed or unpacked, and their bytes
         self.on_committed: Callable[[], None] = lambda: None
+        self.followed = Followed()  # by the last walk
+        self.on_followed: Callable[[Followed], Awaitable[None]] | None = None
 
     def handlers(self) -> Handlers:
         return {FindSimilar: self._similar.find, ReportBusy: self._busy}
@@ -128,7 +130,9 @@ class Packer:
                 await self._env.clock.sleep(WAIT_S)
 
         if rules.classes and rules.frontier:
-            await follow(self._shared, self._jobs)
+            self.followed = await follow(self._shared, self._jobs)
+            if self.on_followed is not None:
+                await self.on_followed(self.followed)
             await walk(self._env, partial(chunks_after, self._tables), visit)
             self._queue_jobs()
         for number in rules.classes:
@@ -247,7 +251,14 @@ class Packer:
 
     async def _pack_batch(self, job: Job, worker: int, batch: Sequence[Chunk]) -> None:
         jobs, one = self._jobs, job.storage_class
-        locations = {chunk.handle: chunkmap.locate(self._tables, chunk) for chunk in batch}
+        locations = {}
+        for chunk in batch:
+            try:
+                locations[chunk.handle] = chunkmap.locate(self._tables, chunk)
+            except Failure as failure:  # one lost chunk must not hold up its class
+                why = LeftOut(chunk.handle, failure.code, failure.message)
+                self._left_out(one.number, chunk.version, why)
+                jobs.failed(one.number, Goal.PACK.name, failure.message)
         about = job.number, one.number, one.key_digest, await jobs.numbers(PACKS_PER_JOB)
         order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes, one)
         packed: Packed = await jobs.order(worker, order)

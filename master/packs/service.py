@@ -7,9 +7,10 @@ left, so it goes on under a new leader.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 
 import trio
+from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
 from dfs.messages.classes import (
@@ -26,8 +27,8 @@ from dfs.messages.classes import (
     PackStatus,
     Remaining,
     StorageClass,
+    Unapplied,
 )
-from dfs.namespace import extents
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
@@ -36,8 +37,10 @@ from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.packs import census, readability
+from master.packs.chunk_uses import Use, walk_uses
 from master.packs.classes import ClassDefinitions
-from master.packs.following import follow
+from master.packs.erasure import Erasure
+from master.packs.following import chunks_in_class, follow
 from master.packs.jobs import LASTING_FAILURES, Jobs
 from master.packs.objects import ObjectDeletions
 from master.packs.packer import Packer
@@ -47,7 +50,8 @@ from master.packs.search import PackSearch
 from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
 from master.packs.walks import Repeated
 from master.shared import Shared
-from master.state import packs, queries, snapshots, storage_classes
+from master.state import leftovers, packs, snapshots, storage_classes
+from master.state.chunkmap import ERASED_TAIL
 from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.recovery import recovering
@@ -72,6 +76,10 @@ class PackService:
         self._census = Repeated(shared.env, self._take_census, self._census_interval_s)
         self._deletions = ObjectDeletions(shared, self.jobs)
         self._checks = ReadChecks(shared, self.jobs, self._buckets, self.upkeep.surveys.wake)
+        self.erasure = Erasure(shared, self.jobs, self.packer)
+        self.until_reaped: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self._followed_s = 0.0  # a census from before may lack chunks that `apply` has made due
+        self.packer.on_followed = self.erasure.repack_due
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
         repair.cancel_piece_moves = self.upkeep.rebuilding.cancel_moves
@@ -110,6 +118,8 @@ class PackService:
                 self._census.wake()
                 self._checks.listings.wake()
             before = now
+            if self.packer.followed.lost:  # so that the finding ends soon after its files do
+                self.packer.finding.wake()
 
     def _buckets(self) -> list[str]:
         """Return the buckets that have packs."""
@@ -132,7 +142,12 @@ class PackService:
 
     async def _take_census(self) -> census.Census:
         return await census.take(
-            self._shared, census.Census(self.packer.asked_below(), self.packer.done)
+            self._shared,
+            census.Census(
+                self.packer.asked_below(),
+                self.packer.done,
+                began_s=self._shared.env.clock.monotonic(),
+            ),
         )
 
     def _must_be_possible(self) -> None:
@@ -160,13 +175,20 @@ class PackService:
         classes = tuple(storage_classes.by_number(self._tables).values())
         has_schedule = bool(snapshots.schedules(self._tables))
         if not request.message.counts:
-            return Classes(classes, (), has_schedule)
+            return Classes(classes, (), has_schedule, tuple(self._obstacles(classes)))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._census.fresh)
             nursery.start_soon(self.upkeep.surveys.fresh)
         if self._census.last is None or self.upkeep.surveys.last is None:
             raise Failure(Code.OVERLOADED, "the leader is counting chunks and packs")
         return Classes(classes, tuple(map(self.use_of, classes)), has_schedule)
+
+    def _obstacles(self, classes: tuple[StorageClass, ...]) -> Iterator[tuple[int, str]]:
+        storages = self.placing.storages()
+        for one in classes:
+            found = self._packs_of(one).readability
+            for problem in readability.obstacles(one, found, storages, has_packs=False):
+                yield one.number, problem.text
 
     def use_of(self, one: StorageClass) -> ClassUse:
         """Return what the last walks have found."""
@@ -186,27 +208,56 @@ class PackService:
         below = message.below or snapshots.catalog(self._tables).frontier
         if len(message.inodes) > INODES_MAX or not all(0 < n < NUMBER_END for n in message.inodes):
             raise Failure(Code.BAD_MESSAGE, f"a request names up to {INODES_MAX} inodes")
-        if not message.below:
-            files = None if message.everything else message.inodes
-            await at_work(self._shared.env.clock, request, follow(self._shared, self.jobs, files))
-        if message.everything:
-            return await self._apply_to_all(below)
-        count, size, problem = 0, 0, ""
-        for page in self._chunks_of(message.inodes):
-            for chunk in self.packer.ask_for(chunk for chunk in page if chunk.handle < below):
-                count, size = count + 1, size + census.plain_bytes(self._tables, chunk)
+        clock = self._shared.env.clock
+        files = None if message.everything else message.inodes
+        unapplied = None if message.below else await at_work(clock, request, self._follow(files))
+        if files is None:
+            left = await self._apply_to_all(below)
+        else:
+            left = await at_work(clock, request, self._apply_to_files(files, below))
+        return replace(left, unapplied=unapplied)
+
+    async def _follow(self, files: tuple[int, ...] | None) -> Unapplied:
+        found = await follow(self._shared, self.jobs, files)
+        if found.shared:  # perhaps with a file that has just been erased
+            await self.until_reaped()
+            found = await follow(self._shared, self.jobs, files)
+        if files is None:
+            self.packer.followed = found
+            self._followed_s = self._shared.env.clock.monotonic()
+        return Unapplied(
+            tuple(found.shared.items()), tuple(found.written), tuple(self.packer.followed.historic)
+        )
+
+    async def _apply_to_files(self, files: tuple[int, ...], below: int) -> Remaining:
+        rules = census.Rules(self._shared)
+        page: list[Chunk] = []
+        count, size_bytes, problem = 0, 0, ""
+
+        def ask_for_page() -> None:
+            nonlocal count, size_bytes, problem
+            for chunk in self.packer.ask_for(page):
+                count += 1
+                size_bytes += census.plain_bytes(self._tables, chunk)
                 problem = problem or self.jobs.problem(chunk.storage_class)
-            request.is_at_work()
-            await trio.lowlevel.checkpoint()
-        return Remaining(count, size, below, problem)
+            page.clear()
+
+        async def visit(use: Use) -> None:
+            page.extend(chunk for chunk in chunks_in_class(use, rules) if chunk.handle < below)
+            if len(page) >= EXTENTS_AT_ONCE:
+                ask_for_page()
+
+        await walk_uses(self._shared, visit, files)
+        ask_for_page()
+        return Remaining(count, size_bytes, below, problem)
 
     async def _apply_to_all(self, below: int) -> Remaining:
         """Walks are costly. So while jobs get on, their work is taken off the last count."""
         packer, found = self.packer, self._census.last
         is_at_work = packer.ask_for_all(below) and found is not None and found.below >= below
-        if not is_at_work:
+        if not is_at_work or (found is not None and found.began_s < self._followed_s):
             found = await self._census.fresh()
-        if found is None or found.below < below:
+        if found is None or found.below < below or found.began_s < self._followed_s:
             return Remaining(1, 0, below)
         count, size = found.left.total(), found.left_bytes
         if is_at_work:
@@ -217,26 +268,19 @@ class PackService:
         problems = (self.jobs.problem(number) for number in found.left)
         return Remaining(count, size, below, next(filter(None, problems), ""))
 
-    def _chunks_of(self, inodes: tuple[int, ...]) -> Iterator[list[Chunk]]:
-        """Yield the chunks of these files, a page at a time."""
-        page: list[Chunk] = []
-        for inode in inodes:
-            first = 0
-            while found := extents.some(self._tables, inode, first, EXTENTS_AT_ONCE):
-                first = found[-1][0] + 1
-                chunks = (queries.readable_chunk(self._tables, e.handle) for _, e in found)
-                page += filter(None, chunks)
-                if len(page) >= EXTENTS_AT_ONCE:
-                    yield page
-                    page = []
-        yield page
-
     async def _compact(self, request: Request) -> Remaining:
         message: CompactClasses = request.message
         self._must_be_possible()
         if not message.below and next(snapshots.deleting(self._tables), None):
             return Remaining(1, 0, 0)  # a removed snapshot is about to release its chunks
-        below = message.below or queries.next_handle(self._tables)
+        if not message.below:
+            clock = self._shared.env.clock
+            await at_work(clock, request, self.until_reaped())
+            left = await at_work(clock, request, self.erasure.repack_now(message.numbers))
+            if left.count:
+                return left
+        # A new number, so that no walk from before this request can answer it.
+        below = message.below or await self.jobs.numbers(1) + 1
         classes = [storage_classes.find(self._tables, number) for number in message.numbers]
         for one in filter(None, classes):
             self.upkeep.ask_to_compact(one.number, below)
@@ -245,9 +289,22 @@ class PackService:
         if any(tally.below < below for tally in found):
             return Remaining(1, 0, below)
         problem = next(filter(None, (self.jobs.problem(n, REWRITE) for n in message.numbers)), "")
-        return Remaining(
-            sum(p.left for p in found), sum(p.left_bytes for p in found), below, problem
-        )
+        if count := sum(tally.left for tally in found):
+            return Remaining(count, sum(tally.left_bytes for tally in found), below, problem)
+        return self._after_rewriting(message.numbers, below)
+
+    def _after_rewriting(self, numbers: tuple[int, ...], below: int) -> Remaining:
+        """A bucket may refuse deletions, so they are awaited."""
+        known = storage_classes.by_number(self._tables).values()
+        chosen = {one.bucket for one in known if one.number in numbers}
+        left = self._deletions.remaining({one.bucket for one in known} - chosen, below)
+        if left.count:
+            return left
+        problem = ""
+        if leftovers.held_below(self._tables):
+            why = self.search.waits_for() or "try again in some minutes"
+            problem = f"nothing is erased from old packs while the recovery searches them: {why}"
+        return Remaining(0, 0, below, problem, keepers=tuple(self.erasure.keepers()))
 
     # -- for the rest of the leader
 
@@ -266,22 +323,37 @@ class PackService:
         problems += self._bucket_problems(list(classes), problems)
         last = self.upkeep.surveys.last
         counts = (last.lacking, last.endangered, last.unreadable) if last else (0, 0, 0)
+        notes = tuple(note for one in classes if one.key for note in self._exposures(one))
         is_counting = last is None and next(packs.after(self._tables), None) is not None
-        return PackStatus(*counts, tuple(problems), is_counting)
+        return PackStatus(*counts, tuple(problems), is_counting, notes)
 
     def _problems(self, one: StorageClass, storages: readability.Storages) -> list[ClassProblem]:
         """A class without data needs neither its key nor its bucket."""
         tally = self._packs_of(one)
         has_packs = tally.packs > 0
-        counted = self._census.last
-        is_waiting = counted is not None and counted.waiting[one.number] > 0
         found = list(readability.losses(one, tally.readability))
-        if has_packs or is_waiting or self.jobs.problem(one.number):
+        if self.packer.followed.lost[one.number]:
+            found.append(
+                ClassProblem(one.name, "data", f"a file {ERASED_TAIL}", is_unreadable=True)
+            )
+        if has_packs or self._has_replicas(one) or self.jobs.problem(one.number):
             found += readability.obstacles(one, tally.readability, storages, has_packs=has_packs)
         why = self.jobs.problem(one.number, least=LASTING_FAILURES)
         if why and not found:
             found.append(ClassProblem(one.name, "jobs", why))
         return found
+
+    def _has_replicas(self, one: StorageClass) -> bool:
+        return self._census.last is not None and self._census.last.waiting[one.number] > 0
+
+    def _exposures(self, one: StorageClass) -> Iterator[ClassProblem]:
+        """Yield why data of a class with a key will not get that key by itself."""
+        if self.packer.followed.exposed[one.number]:
+            text = "copies share data with files that lack its key; `dfs class apply /` names them"
+            yield ClassProblem(one.name, "exposed", text)
+        if self._has_replicas(one) and not snapshots.schedules(self._tables):
+            text = "without a snapshot schedule, only `dfs class apply` encrypts its new data"
+            yield ClassProblem(one.name, "exposed", text)
 
     def _bucket_problems(
         self, classes: list[StorageClass], known: list[ClassProblem]

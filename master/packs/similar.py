@@ -76,6 +76,8 @@ class Similar:
             matches.update(islice(packs.with_hook(tables, number, hook), PER_HOOK))
         chunk = queries.readable_chunk(tables, handle)
         handles = [base.handle for base in chunk.bases] if chunk else []
+        if chunk and chunk.has_tail:
+            handles.append(handle)
         handles += sorted(matches, key=lambda one: (-matches[one], -one))[:SIMILAR_MAX]
         found = (queries.readable_chunk(tables, one) for one in dict.fromkeys(handles))
         return [one for one in found if one is not None]

@@ -10,6 +10,7 @@ import errno
 from itertools import chain
 
 from dfs.chunk import bitmaps
+from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
 from dfs.namespace import extents, queries
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key, key_number
@@ -20,6 +21,7 @@ from master.state import packs, records, snapshots
 from master.state.records import Chunk
 
 READERS_MAX = 8  # for a pack in a bucket, which any server can read
+ERASED_TAIL = "was truncated after the loaded dump was made, and its end is erased"
 
 
 def find_chunk(tables: Readable, handle: int) -> Chunk | None:
@@ -45,6 +47,8 @@ def chunk_behind(tables: Readable, inode: Inode, index: int, extent: Extent) -> 
     if chunk is None:
         where = f"chunk {extent.handle:x} (chunk {index} of inode {inode.number})"
         raise refusal(errno.EIO, f"{where} is not in the chunk map")
+    if not chunk.reaches(extent.cut_bytes):
+        raise refusal(errno.EIO, f"{chunk.about} {ERASED_TAIL}")
     return chunk
 
 
@@ -72,7 +76,8 @@ def describe_in(tables: Readable, rows: Readable, number: int, index: int) -> Ch
 
 def locate(tables: Readable, chunk: Chunk) -> ChunkLocation:
     """Return the location of a chunk as it is stored, without what any file's extent says."""
-    return _location(tables, chunk.index, Extent(chunk.handle), chunk, {})
+    extent = Extent(chunk.handle, cut_bytes=chunk.cut_bytes or None)
+    return _location(tables, chunk.index, extent, chunk, {})
 
 
 def _bases(
@@ -85,6 +90,8 @@ def _bases(
         if base is None:
             text = f"base {handle:x} of chunk {overlay.handle:x} is not in the chunk map"
             raise refusal(errno.EIO, text)
+        if not base.reaches(blocks.bit_length() * BLOCK_BYTES):
+            raise refusal(errno.EIO, f"{base.about} {ERASED_TAIL}")
         base.shared = True
         location = _location(tables, index, extent, base, addresses)
         found.append(Borrowed(bitmaps.encode(blocks), location))

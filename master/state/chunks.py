@@ -11,7 +11,7 @@ import errno
 from dfs.chunk import bitmaps
 from dfs.chunk.redundancy import PIECES_MAX, Redundancy
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCKS_PER_CHUNK
+from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.mirror import NewChunk
@@ -122,9 +122,9 @@ def _checked_map(
 
 def _can_lend(transaction: Transaction, bases: tuple[Base, ...]) -> bool:
     """Whether all bases still exist. Raises EINVAL for one that may change, or has no data."""
-    for handle, _ in bases:
+    for handle, blocks in bases:
         base = chunkmap.find_chunk(transaction.tables, handle)
-        if base is None:
+        if base is None or not base.reaches(blocks.bit_length() * BLOCK_BYTES):
             return False
         if base.fresh or not _is_fixed(transaction, base):
             raise refusal(errno.EINVAL, f"chunk {handle:x} as the base of an overlay")
@@ -212,6 +212,8 @@ def _truncate_map(transaction: Transaction, inode: int, index: int, generation: 
         if extent.generation != generation or extent.cut_bytes is None:
             continue
         chunk = chunkmap.find_chunk(transaction.tables, extent.handle)
+        if chunk is not None and chunk.cut_bytes:
+            return False
         if chunk is None or not chunk.borrowed & bitmaps.cut_off(extent.cut_bytes):
             continue
         if _is_fixed(transaction, chunk):

@@ -2,6 +2,7 @@
 
 A chunk follows a file only if it was made for that file, or if nothing else needs it. Otherwise
 anybody who may read a file could clone it, and then give its data a weaker code or take its key.
+From level 9 on it also follows several files that agree (`master.packs.following`).
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
 from master.state import effects, storage_classes
 from master.state.chunkmap import find_chunk
-from master.state.pack_commands import FollowClasses
+from master.state.pack_commands import FollowClasses, SetChunkClasses
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 from master.tables import CHUNKS
@@ -89,4 +90,17 @@ def follow_classes(transaction: Transaction, command: FollowClasses) -> Done:
         inode = find_inode(transaction.tables, number)
         if inode is not None:
             change_chunks(transaction, number, inode.storage_class, index, limit=1)
+    return Done()
+
+
+def set_chunk_classes(transaction: Transaction, command: SetChunkClasses) -> Done:
+    """See `SetChunkClasses`."""
+    tables = transaction.tables
+    for agreed in command.chunks:
+        chunk = find_chunk(tables, agreed.handle)
+        if chunk is None or storage_classes.find(tables, agreed.storage_class) is None:
+            continue
+        if (chunk.references, chunk.borrowers) == (agreed.references, agreed.borrowers):
+            chunk.storage_class = agreed.storage_class
+            tables.put(CHUNKS, key(chunk.handle), chunk.encode())
     return Done()

@@ -32,6 +32,7 @@ from master.history.snapshots import view  # as a module: it imports this packag
 from master.state import (
     access_times,
     audit,
+    chunk_tails,
     chunks,
     clock_jumps,
     copy_moves,
@@ -252,6 +253,8 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.CommitUnpacked: packing.commit_unpacked,
     pack_commands.FollowClasses: inode_classes.follow_classes,
     pack_commands.NoteReadCheck: unreadable_packs.note_read_check,
+    pack_commands.SetChunkClasses: inode_classes.set_chunk_classes,
+    pack_commands.CutTail: chunk_tails.cut_tail,
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
     pack_commands.PassOnIdle: idleness.pass_on,

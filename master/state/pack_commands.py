@@ -191,3 +191,29 @@ class NoteReadCheck(Message, tag=587):
     body: int = 0
     problem: str = ""
     item: int = 0
+
+
+class ChunkClass(Message, tag=588):
+    """The class that all users of a chunk have, and how many the leader has found."""
+
+    handle: int
+    storage_class: int
+    references: int
+    borrowers: int
+
+
+class SetChunkClasses(Message, tag=589):
+    """Give each chunk its class, if it has that many users. Answers Done. From level 9 on."""
+
+    chunks: tuple[ChunkClass, ...]
+
+
+class CutTail(Message, tag=593):
+    """Give up the end of a frozen chunk. Answers Done. From level 9 on.
+
+    It is skipped unless the extents at these `positions` are all its users, and all are truncated.
+    """
+
+    handle: int
+    positions: tuple[bytes, ...]
+    length_bytes: int  # according to its recipe

@@ -123,14 +123,7 @@ def adopt_packed(transaction: Transaction, command: AdoptPacked) -> Done:
 
 
 def _take_recipe(transaction: Transaction, chunk: Chunk, number: int, packed: PackedChunk) -> None:
-    tables, numbers = transaction.tables, [pack for pack, _ in packed.uses]
-    if chunk.packing is not None:  # packs that both recipes use must not go in between
-        for pack in filter(
-            None, (packs.find(tables, n) for n in numbers if n in chunk.packing.packs)
-        ):
-            packs.put(tables, replace(pack, users=pack.users - 1, is_counted=False))
-        others = tuple(n for n in chunk.packing.packs if n not in numbers)
-        chunk.packing = chunk.packing._replace(packs=others)
+    tables = transaction.tables
     if key_of(chunk.storage_class) in (0, key_of(number)):
         chunk.storage_class = number  # or the class of the dump would undo the packing
     chunk.shared = chunk.shared or chunk.handle >= snapshots.catalog(tables).frontier

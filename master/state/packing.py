@@ -48,6 +48,7 @@ def may_pack(tables: Tables, chunk: Chunk, storage_class: int) -> bool:
     One that stores a deferred size has appends that the masters do not know yet.
     """
     is_there = chunk.packing is not None and chunk.packing.storage_class == storage_class
+    is_there = is_there and not chunk.has_tail
     is_empty = chunk.fresh and not chunk.bases
     if is_there or is_empty or not chunk.references or chunk.storage_class != storage_class:
         return False
@@ -122,7 +123,12 @@ def add_pack(transaction: Transaction, storage_class: int, new: NewBody) -> None
 def take_recipe(
     transaction: Transaction, chunk: Chunk, storage_class: int, packed: PackedChunk
 ) -> None:
-    """Replace the chunk's present form. Its packs exist, and are not those that it has now."""
+    """Replace the chunk's present form. The recipe's packs exist."""
+    _keep_common_packs(transaction, chunk, packed)
+    if packed.cut_bytes and chunk.reaches(packed.cut_bytes):
+        chunk.cut_bytes = packed.cut_bytes
+    if chunk.cut_bytes:
+        chunk.length_bytes = packed.length_bytes
     references.release_packs(transaction, chunk)
     chunk.packing = packs.use(transaction, storage_class, packed)
     references.drop_map(transaction, chunk)
@@ -130,6 +136,20 @@ def take_recipe(
     chunk.redundancy, chunk.fresh, chunk.busy_s = NO_COPIES, False, 0
     chunk.version = next_version(transaction.tables, max(chunk.version, packed.version))
     _put(transaction, chunk)
+
+
+def _keep_common_packs(transaction: Transaction, chunk: Chunk, packed: PackedChunk) -> None:
+    """Release the packs that both recipes use in such a way that they do not go in between."""
+    if chunk.packing is None:
+        return
+    common = [number for number, _ in packed.uses if number in chunk.packing.packs]
+    for pack in filter(None, (packs.find(transaction.tables, number) for number in common)):
+        released = replace(pack, users=pack.users - 1, is_counted=False)
+        if packed.cut_bytes and not pack.released_s:
+            released = replace(released, released_s=transaction.now_ns // NS)
+        packs.put(transaction.tables, released)
+    others = tuple(number for number in chunk.packing.packs if number not in common)
+    chunk.packing = chunk.packing._replace(packs=others)
 
 
 def replace_body(transaction: Transaction, command: ReplaceBody) -> Done:

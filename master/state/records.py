@@ -6,7 +6,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
     table         key              value after the format byte
     chunks        # handle         the fields of `Chunk`, fixed layout, then its servers; from
                                    level 4 on also the fields from `storage_class` on, unless all
-                                   are empty
+                                   are empty; from level 9 on `cut_bytes` and `length_bytes`
     replica_sets  u8 redundancy, sorted u32 servers    # number of chunks with that replica set
     sessions      # session        the fields of `SessionRecord`, then the client's description
     answers       # session, # sequence   the answer, encoded as a message
@@ -57,6 +57,7 @@ _CHUNK = struct.Struct(">B2Q2I2Q??BB")
 _AT_REST = struct.Struct(">I2qIB?")  # class, two times, borrowers, number of bases, is it packed
 _BASE = struct.Struct(f">Q{BLOCKS_PER_CHUNK // 8}s")
 _PACKING = struct.Struct(">QHIIBB")  # followed by the hooks, and by the packs (#)
+_TAIL = struct.Struct(">II")
 HOOK_BYTES = 8
 _SESSION = struct.Struct(">B3Qq?")
 _ORPHAN = struct.Struct(">BB3Q")
@@ -135,6 +136,17 @@ class Chunk:
     borrowers: int = 0  # number of overlays that have it as a base; it stays while there are any
     bases: tuple[Base, ...] = ()  # the map of an overlay
     packing: Packing | None = None  # a packed chunk has no servers
+    cut_bytes: int = 0  # nothing reads beyond this (`master.state.chunk_tails`); 0: no limit
+    length_bytes: int = 0  # as it is stored; known only once its extents are truncated
+
+    @property
+    def has_tail(self) -> bool:
+        """Whether it still stores what lies beyond `cut_bytes`."""
+        return 0 < self.cut_bytes < self.length_bytes
+
+    def reaches(self, stop: int | None) -> bool:
+        """Whether it can be read up to that offset, or with None to its original end."""
+        return not self.cut_bytes or (stop is not None and stop <= self.cut_bytes)
 
     @property
     def borrowed(self) -> int:
@@ -172,12 +184,16 @@ class Chunk:
 
     def _encode_at_rest(self) -> bytes:
         numbers = self.storage_class, self.made_s, self.busy_s, self.borrowers
-        if not (any(numbers) or self.bases or self.packing):
+        if not (any(numbers) or self.bases or self.packing or self.length_bytes):
             return b""
         parts = [_AT_REST.pack(*numbers, len(self.bases), self.packing is not None)]
         for handle, blocks in self.bases:
             parts.append(_BASE.pack(handle, blocks.to_bytes(BLOCKS_PER_CHUNK // 8, "big")))
-        return b"".join(parts) + (b"" if self.packing is None else self.packing.encode())
+        if self.packing is not None:
+            parts.append(self.packing.encode())
+        if self.length_bytes:
+            parts.append(_TAIL.pack(self.cut_bytes, self.length_bytes))
+        return b"".join(parts)
 
     @staticmethod
     def decode(value: bytes) -> Chunk:
@@ -199,8 +215,12 @@ class Chunk:
         if bases:
             found = (_BASE.unpack_from(value, at + i * _BASE.size) for i in range(bases))
             self.bases = tuple(Base(handle, int.from_bytes(bits, "big")) for handle, bits in found)
+        at += bases * _BASE.size
         if is_packed:
-            self.packing = Packing.decode(value, at + bases * _BASE.size)
+            self.packing = Packing.decode(value, at)
+            at += _PACKING.size + HOOK_BYTES * len(self.packing.hooks) + 8 * len(self.packing.packs)
+        if len(value) > at:
+            self.cut_bytes, self.length_bytes = _TAIL.unpack_from(value, at)
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ It checks signatures and checksums, but not the time of a signature. The world m
 
 from __future__ import annotations
 
+import base64
 import hashlib
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -86,6 +87,15 @@ async def ignore_range(request: Request, serve: Serve) -> Response:
     return await serve()
 
 
+def denying(is_denied: Callable[[Request], bool]) -> Fault:
+    """The fault of a key that lacks the permission for some requests."""
+
+    async def fault(request: Request, serve: Serve) -> Response:
+        return error(403, "AccessDenied") if is_denied(request) else await serve()
+
+    return fault
+
+
 FAULTS = (fail, throttle, cut_request, lose_answer, cut_answer)  # those that may pass
 
 
@@ -98,6 +108,9 @@ class SimBucket:
         self.faults: deque[Fault] = deque()
         self.fault: Fault | None = None
         self.requests = 0
+        self.keeps_versions = False
+        self.hidden: dict[tuple[str, str], bytes | None] = {}  # by key and version; None: a marker
+        self.archived: set[str] = set()
 
     async def run(self, env: Env, *, task_status=trio.TASK_STATUS_IGNORED) -> None:
         address = self.settings.endpoint.removeprefix("http://")
@@ -120,9 +133,34 @@ class SimBucket:
         if request.method == "PUT":
             return await self._put(request, key)
         if request.method == "DELETE":
-            self.objects.pop(key, None)
-            return Response(204)
+            return self._delete(key, request.query.get("versionId", ""))
+        if "versions" in request.query:
+            return self._list_versions(request.query["prefix"])
         return self._get(request, key) if key else self._list(request)
+
+    def _hide(self, key: str) -> None:
+        if self.keeps_versions and key in self.objects:
+            self.hidden[key, f"old+{self.requests}"] = self.objects.pop(key)
+
+    def _delete(self, key: str, version: str) -> Response:
+        if self.keeps_versions and not version:
+            self._hide(key)
+            self.hidden[key, f"marker+{self.requests}"] = None
+            return Response(204, {"x-amz-delete-marker": "true"})
+        if version in ("", "current"):
+            self.objects.pop(key, None)
+        self.hidden.pop((key, version), None)
+        return Response(204)
+
+    def _list_versions(self, prefix: str) -> Response:
+        current = "current" if self.keeps_versions else "null"
+        every = self.hidden | {(key, current): data for key, data in self.objects.items()}
+        found = sorted(name for name in every if name[0].startswith(prefix))
+        listing = {"EncodingType": "url", "IsTruncated": len(found) > self.page_keys}
+        for key, version in found[: self.page_keys]:
+            kind = "DeleteMarker" if every[key, version] is None else "Version"
+            listing.setdefault(kind, []).append({"Key": quote_plus(key), "VersionId": version})
+        return Response(200, body=xml.write("ListVersionsResult", listing))
 
     def _denial(self, request: Request) -> Response | None:
         claim = sigv4.claim_of(request)
@@ -141,6 +179,12 @@ class SimBucket:
         digest = hashlib.sha256(data).hexdigest()
         if digest != request.headers["x-amz-content-sha256"]:
             return error(400, "XAmzContentSHA256Mismatch")
+        if (
+            request.headers.get("content-md5")
+            != base64.b64encode(hashlib.md5(data).digest()).decode()
+        ):
+            return error(400, "InvalidRequest", "Object Lock needs Content-MD5")
+        self._hide(key)
         self.objects[key] = bytes(data)
         return Response(200, {"ETag": f'"{digest[:32]}"'})
 
@@ -148,6 +192,8 @@ class SimBucket:
         data = self.objects.get(key)
         if data is None:
             return error(404, "NoSuchKey")
+        if key in self.archived:
+            return error(403, "InvalidObjectState")
         wanted = byte_range(request.headers.get("range", ""), len(data))
         if wanted is None:
             return Response(200, body=data)
@@ -165,7 +211,14 @@ class SimBucket:
             "EncodingType": "url",
             "IsTruncated": goes_on,
             "NextContinuationToken": page[-1] if goes_on else None,
-            "Contents": [{"Key": quote_plus(key), "Size": len(self.objects[key])} for key in page],
+            "Contents": [
+                {
+                    "Key": quote_plus(key),
+                    "Size": len(self.objects[key]),
+                    "StorageClass": "GLACIER" if key in self.archived else "STANDARD",
+                }
+                for key in page
+            ],
         }
         return Response(200, body=xml.write("ListBucketResult", listing))
 

@@ -10,12 +10,15 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from chunkserver.disk.format import DATA_OFFSET
+from dfs.admin.findings import Health
+from dfs.admin.health import judge
 from dfs.chunk.handles import is_of_pack
 from dfs.client import Client, classes
+from dfs.client.masters.direct_queries import ask_all
 from dfs.messages.classes import ClassUse, StorageClass
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Unlink
+from dfs.messages.operations import SetAttributes, Unlink
 from dfs.upgrade.levels import AT_REST
 from master.state import packs, storage_classes
 from master.state.commands import KeepLost
@@ -55,6 +58,38 @@ class Packs:
         self.files[name] = data
         return await write_file(self.client, name, data, sync=sync)
 
+    async def inode(self, name: bytes) -> int:
+        return (await self.client.lookup(self.client.root_inode, name)).inode
+
+    async def clone(self, name: bytes, new_name: bytes) -> int:
+        data = self.files[name]
+        source = await self.client.open_file(await self.inode(name), ROOT, write=False)
+        copy = await self.client.open_file(await self.write(new_name, b""), ROOT, write=True)
+        assert await copy.clone(source, 0, 0, len(data)) == len(data)
+        self.files[new_name] = data
+        await source.close()
+        await copy.close()
+        return copy.inode
+
+    async def overwrite(self, name: bytes, offset: int, data: bytes) -> None:
+        file = await self.client.open_file(await self.inode(name), ROOT, write=True)
+        await file.write(offset, data)
+        await file.sync()
+        await file.close()
+        old = self.files[name].ljust(offset, b"\0")
+        self.files[name] = old[:offset] + data + old[offset + len(data) :]
+
+    async def truncate(self, name: bytes, size_bytes: int) -> None:
+        change = SetAttributes(await self.inode(name), ROOT, size_bytes=size_bytes)
+        await self.client.set_attributes(change)
+        await self.client.commit()
+        self.files[name] = self.files[name][:size_bytes].ljust(size_bytes, b"\0")
+
+    async def set_class(self, number: int, *names: bytes) -> None:
+        """Give these files a class; without names, the root directory."""
+        for inode in [await self.inode(name) for name in names] or [self.client.root_inode]:
+            await classes.set_class(self.client, inode, number, ROOT)
+
     async def remove(self, name: bytes) -> None:
         del self.files[name]
         await self.client.perform(Unlink(self.client.root_inode, name, ROOT))
@@ -83,6 +118,10 @@ class Packs:
             disk.make_directory(KEYS_DIR)
             key = random.Random(seed).randbytes(32).hex().encode()
             disk.write_file(f"{KEYS_DIR}/{name}.key", key + b"\n")
+
+    def remove_key(self, name: str, servers=None) -> None:
+        for server in servers or self.cluster.chunkservers:
+            self.world.env(f"chunkserver-{server}").disk.unlink(f"{KEYS_DIR}/{name}.key")
 
     async def put_bucket(self, name: str) -> SimBucket:
         """Start an outside bucket, and give all chunkservers its settings."""
@@ -113,6 +152,21 @@ class Packs:
 
     async def status(self) -> ClusterStatus:
         return await self.client.cluster_call(GetClusterStatus())
+
+    async def health(self) -> Health:
+        """Return the verdict of `dfs status`."""
+        shared = self.client.shared
+        return judge(await ask_all(shared.env, shared.config, 3.0, repair=True))
+
+    def is_on_disks(self, part: bytes) -> bool:
+        """Whether a chunkserver has these bytes, unencrypted."""
+        for server in self.cluster.chunkservers:
+            media = self.world.disk(f"chunkserver-{server}")
+            for path in media.files("/"):
+                pages = media.inode(path).content(0, 4 << 20)
+                if part in b"".join(page for _, page in sorted(pages.items())):
+                    return True
+        return False
 
     def packs(self) -> list[Pack]:
         return [packs.find(self.tables, number) for number, _ in packs.after(self.tables)]

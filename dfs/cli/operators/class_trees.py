@@ -15,29 +15,37 @@ from contextlib import contextmanager
 
 import trio
 
+from dfs.admin.storage_classes import name_of
 from dfs.cli import output
+from dfs.cli.operators import class_versions
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import CommandSession
 from dfs.client import classes
-from dfs.client.tree import join, naming
-from dfs.errors import Failure, ignoring
-from dfs.messages.classes import INODES_MAX, Remaining
-from dfs.messages.common import Attributes
+from dfs.client.tree import Tree, join, naming
+from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.layout import CONTENTS_MAX_BYTES
+from dfs.messages.classes import INODES_MAX, Classes, Remaining, Unapplied
+from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.storage_classes import key_of
 
 SET_AT_ONCE = 64  # files
+SHARED = (
+    "its data stays in class {}, shared with a file elsewhere, in the trash or in a snapshot:"
+    " give both one class, erase the other, or copy this one with `cp --reflink=never`"
+)
+WRITTEN = "it was written meanwhile, and some of its data lacks the class's key: apply again"
 
 Found = tuple[bytes, Attributes]
 
 
-async def _walk(session: CommandSession, top: Found, outcome: Outcome) -> AsyncIterator[Found]:
+async def _walk(tree: Tree, top: Found, outcome: Outcome) -> AsyncIterator[Found]:
     """Yield everything at and below `top`. A directory is listed after it was yielded."""
     yield top
     waiting = [top] if stat.S_ISDIR(top[1].mode) else []
     while waiting:
         path, directory = waiting.pop()
         try:
-            async for entry in session.tree.entries(directory, path):
+            async for entry in tree.entries(directory, path):
                 found = join(path, entry.name), entry.attributes
                 yield found
                 if stat.S_ISDIR(entry.attributes.mode):
@@ -45,6 +53,16 @@ async def _walk(session: CommandSession, top: Found, outcome: Outcome) -> AsyncI
         except Failure as failure:
             if failure.errno != errno.ENOENT:  # otherwise it was removed meanwhile
                 outcome.fail(failure)
+
+
+async def _old_versions(
+    session: CommandSession, path: bytes, outcome: Outcome
+) -> AsyncIterator[Found]:
+    """Yield the old S3 versions of what is at and below the path."""
+    for directory in await class_versions.directories(session, path):
+        async for found in _walk(Tree(session.client, ROOT), directory, outcome):
+            if stat.S_ISREG(found[1].mode) and found[1].size_bytes:
+                yield found
 
 
 async def set_class(
@@ -58,12 +76,16 @@ async def set_class(
         return
     batch, encrypted = [] if recursive else [(path, top)], 0
     if recursive:
-        async for found in _walk(session, (path, top), outcome):
+        async for found in _walk(session.tree, (path, top), outcome):
             batch.append(found)
             if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
                 encrypted += await _set_all(session, batch, number, outcome)
                 batch = []
     encrypted += await _set_all(session, batch, number, outcome)
+    if recursive or stat.S_ISREG(top.mode):
+        async for found in _old_versions(session, path, outcome):
+            if key_of(found[1].storage_class) != key_of(number):  # else S3's own choice stays
+                encrypted += await _set_all(session, [found], number, outcome)
     if encrypted and not key_of(number):
         text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
         output.remark(f"warning: {text}: that data will be stored unencrypted")
@@ -93,32 +115,106 @@ async def _set_all(
 
 
 async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[int] | None:
-    """Bring a tree into the form of its classes. Returns their numbers; None for the root."""
+    """Bring a tree into the form of its classes. Returns their numbers; None for the root.
+
+    Each file whose data stays in another class is a failure in `outcome`.
+    """
     client, top = session.client, await session.tree.find(path)
     # These signals take effect afterwards, when the snapshot is removed again.
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         await classes.freeze(client)
+    applying = _Applying(session, await classes.listed(client), outcome)
     if top.inode == client.root_inode:
+        await applying.to_everything((path, top))
+    else:
+        await applying.to_files(_walk(session.tree, (path, top), outcome))
+        await applying.to_files(_old_versions(session, path, outcome))
+    await applying.warn_of_other_keys()
+    return None if top.inode == client.root_inode else applying.numbers
+
+
+class _Applying:
+    """One `apply`, and what it has to say about data that it could not change."""
+
+    def __init__(self, session: CommandSession, known: Classes, outcome: Outcome) -> None:
+        self._session = session
+        self._known = known
+        self._outcome = outcome
+        self._files = 0
+        self._small: int | None = 0  # files of a class with a key on the masters; None: not counted
+        self._historic: tuple[int, ...] = ()
+        self.numbers: set[int] = set()  # the classes of the files
+
+    async def to_everything(self, root: Found) -> None:
         with progress("applying", "chunk") as show:
-            await classes.apply(client, None, show)
-        return None
-    numbers, batch, files = set[int](), list[int](), 0
+            left = await classes.apply(self._session.client, None, show)
+        self._outcome.succeed()
+        self._small = None
+        self.numbers.update(one.number for one in self._known.classes)
+        reasons = self._reasons(left)
+        if reasons:
+            async for path, found in _walk(self._session.tree, root, self._outcome):
+                if found.inode in reasons:
+                    self._fail(quoted(path), reasons.pop(found.inode))
+        for inode, reason in reasons.items():
+            self._fail(f"inode {inode}", reason)
 
-    async def apply_batch() -> None:
-        with progress(f"files {files - len(batch) + 1} to {files}", "chunk") as show:
-            await classes.apply(client, batch, show)
-        outcome.succeed()
-        batch.clear()
+    async def to_files(self, entries: AsyncIterator[Found]) -> None:
+        batch: dict[int, bytes] = {}  # paths by inode
+        async for path, found in entries:
+            if not stat.S_ISREG(found.mode):
+                continue
+            self.numbers.add(found.storage_class)
+            batch[found.inode] = path
+            is_small = 0 < found.size_bytes <= CONTENTS_MAX_BYTES
+            if is_small and key_of(found.storage_class) and self._small is not None:
+                self._small += 1
+            if len(batch) == INODES_MAX:
+                await self._to_batch(batch)
+                batch = {}
+        if batch:
+            await self._to_batch(batch)
 
-    async for _, found in _walk(session, (path, top), outcome):
-        if stat.S_ISREG(found.mode):
-            numbers.add(found.storage_class)
-            batch.append(found.inode)
-            files += 1
-        if len(batch) == INODES_MAX:
-            await apply_batch()
-    await apply_batch()
-    return numbers
+    async def _to_batch(self, paths: dict[int, bytes]) -> None:
+        first = self._files + 1
+        self._files += len(paths)
+        with progress(f"files {first} to {self._files}", "chunk") as show:
+            left = await classes.apply(self._session.client, list(paths), show)
+        reasons = self._reasons(left)
+        for inode, path in paths.items():
+            if inode in reasons:
+                self._fail(quoted(path), reasons[inode])
+            else:
+                self._outcome.succeed()
+
+    def _reasons(self, left: Unapplied) -> dict[int, str]:
+        self._historic = left.historic
+        reasons = dict.fromkeys(left.written, WRITTEN)
+        for inode, number in left.shared:
+            reasons[inode] = SHARED.format(name_of(self._known.classes, number))
+        return reasons
+
+    def _fail(self, name: str, reason: str) -> None:
+        self._outcome.fail(Failure(Code.ERRNO, f"{name}: {reason}", errno=errno.EBUSY))
+
+    async def warn_of_other_keys(self) -> None:
+        """Say where data of encrypted files may still lie without their key."""
+        keys = {key_of(number) for number in self.numbers} - {0}
+        if not keys:
+            return
+        if self._small != 0:
+            files = "files" if self._small is None else output.counted(self._small, "file")
+            output.remark(f"note: not encrypted: {files} of up to 16 KiB, which the masters store")
+        known = await classes.listed(self._session.client, counts=True)
+        for one, use in zip(known.classes, known.uses, strict=True):
+            if keys == {key_of(one.number)}:
+                continue
+            if one.number in self._historic:
+                text = f"snapshots or the trash have data in class {one.name}"
+                output.remark(f"note: {text}; files that were removed or replaced stay in it")
+            if use.dead_bytes:
+                text = f"class {one.name} has dead data, perhaps of these files"
+                output.remark(f"note: {text}; `dfs class compact {one.name}` erases it")
 
 
 @contextmanager

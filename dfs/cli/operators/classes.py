@@ -5,6 +5,7 @@ The leader checks a definition. `class_trees` works on paths, and `class_keys` m
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 from collections.abc import Callable
@@ -23,6 +24,7 @@ from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.client import classes
 from dfs.config import units
+from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -31,7 +33,7 @@ NO_SCHEDULE = (
     "there is no snapshot schedule, so only `dfs class apply` packs:"
     " add one with `dfs snapshot schedule --every 1d --keep 7`"
 )
-HELD = "what snapshots and the trash still hold is not dead, and stays"
+HELD = "data is dead only when no file, no snapshot and nothing in the trash has it"
 
 json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
@@ -152,8 +154,15 @@ async def _define(
     for warning in made.warnings:
         output.remark(f"warning: {warning}")
     output.line(f"class {one.name} {storage_classes.in_words(made.storage_class, known.classes)}")
+    _warn_of_obstacles(await classes.listed(session.client), made.storage_class)
     if not known.has_schedule and one.after_s != NEVER:
         output.remark(f"note: {NO_SCHEDULE}")
+
+
+def _warn_of_obstacles(known: Classes, one: StorageClass) -> None:
+    for number, obstacle in known.obstacles:
+        if number == one.number:
+            output.remark(f"warning: data may not follow class {one.name} for now: {obstacle}")
 
 
 @command.command("key")
@@ -246,10 +255,12 @@ async def set_command(
     """Give files or directories a class. Their owner and root may.
 
     New files get the class of their directory. Data follows in the background, or with `apply`.
-    What only snapshots or the trash have keeps its old class, and so does a copy's data while its
-    source needs it.
+    Removed files in snapshots or the trash keep their old class, and so does a copy's data while a
+    file of another class shares it. Old S3 versions follow if the key changes.
     """
-    one, outcome = named((await classes.available(session.client)).classes, name), Outcome()
+    known = await classes.available(session.client)
+    one, outcome = named(known.classes, name), Outcome()
+    _warn_of_obstacles(known, one)
     for path in await all_in_cluster(session, paths, "setting"):
         await class_trees.set_class(session, path, one.number, outcome, recursive=recursive)
     return outcome.exit_code()
@@ -263,7 +274,8 @@ async def apply_command(session: CommandSession, path: str) -> int:
 
     Files of a class that never packs are unpacked. This takes a snapshot and removes it at once, so
     writers pause for a moment. The old copies leave the disks some minutes later. Only for / does
-    it include what snapshots and the trash alone still hold.
+    it include what snapshots and the trash alone still hold. It fails for each file whose data
+    has to stay in another class.
     """
     await classes.available(session.client)
     top, outcome = await in_cluster(session, path, "setting"), Outcome()
@@ -273,7 +285,7 @@ async def apply_command(session: CommandSession, path: str) -> int:
         if (numbers is None or one.number in numbers) and (use.plain_bytes or use.waiting_bytes):
             output.line(storage_classes.saving(one, use))
             said = True
-    if not said:
+    if not (said or outcome.failed):
         output.line("nothing to pack: files of up to 16 KiB stay with the masters")
     return outcome.exit_code()
 
@@ -285,14 +297,19 @@ async def compact_command(session: CommandSession, name: str | None) -> None:
     """Rewrite all packs that have dead data or an outdated code, and wait.
 
     Data is dead once no file, no snapshot and nothing in the trash has it. Without this command,
-    packs are rewritten when over 5 % of a class is dead.
+    packs are rewritten when over 5 % of a class is dead. It also waits for the deletions in outside
+    buckets, and says what still keeps removed data.
     """
     known = await classes.available(session.client, counts=True)
     chosen = known.classes if name is None else (named(known.classes, name),)
     numbers = [one.number for one in chosen]
     with class_trees.progress("compacting", "pack") as show:
-        await classes.compact(session.client, numbers, show)
+        left = await classes.compact(session.client, numbers, show)
+    if left.problem:
+        raise Failure(Code.ERRNO, left.problem, errno=errno.EBUSY)
     found = known, await classes.available(session.client, counts=True)
     before, after = (sum(u.stored_bytes for u in k.uses if u.number in numbers) for k in found)
     sizes = output.human_bytes(after), output.human_bytes(before)
     output.line(f"packs take {sizes[0]}, and took {sizes[1]} before; {HELD}")
+    for keeper in left.keepers:
+        output.line(keeper)

@@ -189,6 +189,16 @@ class SnapshotService:
         assert record is not None, "only its taker removes a new mark"
         return record
 
+    async def freeze(self) -> None:
+        """Freeze all present chunks, by a snapshot that is never shown."""
+        self._must_be_possible()
+        async with self.turn:
+            await self._drop_hidden()
+            command = TakeSnapshot(b"", 0, 0, self._raft.lineage)
+            await self._taking().run(command, self._limits.hand_over_s)
+            await self._drop_hidden()
+        self._changed.notify_all()
+
     async def name_mark(self, mark: snapshots.Record, name: bytes) -> None:
         """Make an ordinary snapshot of a mark, unless it is one, or its slot is taken by now."""
         with ignoring(errno.EEXIST, errno.ENOSPC):

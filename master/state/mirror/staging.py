@@ -150,6 +150,8 @@ def stage_extent(transaction: Transaction, command: StageExtent) -> Done:
         chunks.add_copy(transaction, command.handle, inode, site_rows.index_of(at), command.new)
     elif (chunk := find_chunk(tables, command.handle)) is None or not chunk.references:
         raise refusal(errno.ENOENT, f"chunk {command.handle:x}")
+    elif not chunk.reaches(Extent.decode(command.value).cut_bytes):
+        raise refusal(errno.ENOENT, f"the end of chunk {command.handle:x}")
     if not command.is_lost:
         records.note_copy(tables, site.epoch, Extent.decode(command.value), command.handle)
     value = site_rows.with_handle(command.value, command.handle)

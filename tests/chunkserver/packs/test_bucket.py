@@ -69,10 +69,9 @@ def test_settings_are_read_and_do_not_show_the_secret() -> None:
         ("s3.test", "s3.test/b", "endpoint: expected https://HOST"),
         ("s3.test", "s3..test", "endpoint: its host's name"),
         ("s3.test", "127.0.0.1", "path_style: an IP address needs true"),
-        ('"b"', '"s3://b"', "bucket: expected the bucket's name alone"),
+        ('"b"', '"s3://b/packs"', "bucket: expected the bucket's name alone"),
         ('"a"', '"ä"', "access_key: expected"),
         ('prefix = ""', 'prefix = "a/../"', "prefix: expected a relative path"),
-        ('ca_file = ""', 'ca_file = "ca.pem"', "ca_file: expected an absolute path"),
     ],
 )
 def test_a_mistake_in_the_settings_gets_one_line(right: str, wrong: str, said: str) -> None:
@@ -215,5 +214,52 @@ def test_few_connections_are_kept_and_a_cancelled_request_leaves_no_answer_behin
         bucket.close()
         await world.clock.sleep(1.0)
         assert not world.are_connected("server", NODE)
+
+    play(scenario)
+
+
+def test_settings_are_read_as_people_write_them() -> None:
+    text = FILE.replace('"b"', '"s3://b/"').replace('s3.test"', 's3.test/"')
+    text = text.replace('ca_file = ""', 'ca_file = "ca.pem"').replace("\n", "\r\n")
+    settings = parse_settings("cold", text.encode("utf-8-sig"), "/etc/dfs/buckets")
+    assert (settings.bucket, settings.ca_file) == ("b", "/etc/dfs/buckets/ca.pem")
+
+
+def test_a_range_that_covers_the_object_may_be_answered_with_all_of_it() -> None:
+    async def scenario(bucket: Bucket, outside: SimBucket, world: World) -> None:
+        await bucket.put("k", b"label")
+        outside.fault = sim_bucket.ignore_range
+        assert await bucket.get("k", 0, 5) == b"label"
+        await fails(bucket.get("k", 0, 4), Code.CONFIG, "ignores Range")
+
+    play(scenario)
+
+
+def test_all_versions_of_an_object_are_deleted_and_none_of_another() -> None:
+    async def scenario(bucket: Bucket, outside: SimBucket, world: World) -> None:
+        outside.keeps_versions = True
+        for key in ["k"] * 5 + ["k.label"] * 2:
+            await bucket.put(key, b"data")
+        await bucket.delete("k")
+        await bucket.delete("absent")
+        assert list(outside.objects) == [key for key, _ in outside.hidden] == ["dfs/k.label"]
+
+    play(scenario)
+
+
+def test_listing_versions_has_to_be_allowed_only_if_the_bucket_keeps_them() -> None:
+    async def scenario(bucket: Bucket, outside: SimBucket, world: World) -> None:
+        outside.fault = sim_bucket.denying(lambda request: "versions" in request.query)
+        await bucket.put("k", b"data")
+        await bucket.delete("k")
+        assert not outside.objects
+        outside.keeps_versions = True
+        await bucket.put("k", b"data")
+        for _ in range(3):
+            await fails(bucket.delete("k"), Code.CONFIG, "keeps old versions")
+        assert list(outside.hidden.values()) == [b"data", None]
+        outside.fault = None
+        await bucket.delete("k")
+        assert not outside.hidden
 
     play(scenario)

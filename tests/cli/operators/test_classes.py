@@ -66,6 +66,35 @@ def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -
     assert "stored unencrypted" in dfs.err
 
 
+def test_apply_names_a_copy_whose_data_stays_in_another_class(dfs: Dfs) -> None:
+    assert dfs("class", "create", "copies") == Exit.OK
+    dfs.write(":/source", DATA)
+    dfs.ok("cp", ":/source", ":/copy")
+    dfs.ok("class", "set", "copies", ":/copy")
+    for path, code in ((":/copy", Exit.FAILURE), ("/", Exit.PARTIAL)):
+        assert dfs("class", "apply", path) == code
+        assert re.search("/copy.*: its data stays in class standard", dfs.err)
+    dfs.ok("class", "set", "copies", ":/source")
+    assert dfs("class", "apply", ":/copy") == Exit.OK
+
+
+def test_old_s3_versions_get_the_key_of_their_objects(dfs: Dfs) -> None:
+    assert dfs("class", "key", "objects") == Exit.OK
+    assert dfs("class", "create", "objects", "--key", "objects") == Exit.OK
+    dfs.ok("mkdir", "-p", ":/site/a", ":/site/b")
+    assert dfs("s3", "bucket", "add", ":/site", "--name", "site") == Exit.OK
+    versions = [f"/.dfs-s3/buckets/site/versions/{name}/f/1o" for name in "ab"]
+    for path in versions:
+        dfs.ok("mkdir", "-p", os.path.dirname(path))
+        dfs.write(path, DATA)
+    dfs.write(":/site/a/f", b"small")
+    dfs.ok("class", "set", "-r", "objects", ":/site/a")
+    assert [one["class"] for one in dfs.json("class", "list", *versions)] == ["objects", "standard"]
+    assert dfs("class", "apply", ":") == Exit.OK
+    assert "not encrypted: 1 file of up to 16 KiB" in dfs.err
+    assert listed(dfs)["objects"]["plain_bytes"] == len(DATA)
+
+
 def test_apply_says_which_class_never_packs(dfs: Dfs) -> None:
     dfs.ok("class", "set", "hot", ":")
     dfs.write(":/f", DATA)

@@ -33,7 +33,7 @@ from master.upgrade import Upgrade
 from tests.simulation.cluster import PORT, Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_bucket, sim_recovery
-from tests.support.scenarios import content
+from tests.support.scenarios import content, read_file
 from tests.support.sim_packs import CHUNKS, Packs, simulate
 from tests.support.sim_recovery import make_dump
 
@@ -553,3 +553,28 @@ def test_a_broken_rule_is_noticed(tmp_path, monkeypatch, expected_logs, rule) ->
     monkeypatch.setattr(*planted)
     with pytest.raises((AssertionError, Failure)):
         test(tmp_path)
+
+
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_status_shows_what_was_erased_after_the_dump(tmp_path, is_truncated: bool) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"kept", content(1, 70_000))
+        await p.write(b"erased", content(2, 300_000))
+        await p.apply()
+        dump = await dumped(p)
+        await (p.truncate(b"erased", 70_000) if is_truncated else p.remove(b"erased"))
+        await p.compact()
+        async with recovering(p, dump):
+            await end(p)
+            await p.world.clock.sleep(5)
+            assert "UNREADABLE" in [one.code for one in (await p.health()).problems]
+            found = (await p.cluster.fsck(p.client)).findings
+            assert {one.path for one in found if one.kind == "lost-chunk"} == {b"/erased"}
+            with pytest.raises(Failure):
+                await read_file(p.client, b"erased")
+            p.files.setdefault(b"erased", b"")
+            await (p.truncate(b"erased", 70_000) if is_truncated else p.remove(b"erased"))
+            await p.world.clock.sleep(10)
+            assert "UNREADABLE" not in [one.code for one in (await p.health()).problems]
+
+    simulate(tmp_path, 3, scenario)
