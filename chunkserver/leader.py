@@ -526,8 +526,12 @@ class ControlConnection:
             await self._look_at_self()
             await self._env.clock.sleep(self._env.clock.about(self._board.heartbeat_s))
 
-    async def _look_at_self(self) -> None:
+    def note_setup(self) -> None:
+        """Have the next heartbeat carry the present keys and buckets."""
         self._board.setup = setup_of(self._endpoint.keyring, self._loopback, self.storage())
+
+    async def _look_at_self(self) -> None:
+        self.note_setup()
         self._board.disks = await self._store.measure()
 
 

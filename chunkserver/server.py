@@ -114,6 +114,7 @@ class ChunkServer:
             moving = ReplicaMover(self._env, self._config.limits, self.store)
             control.on_drained = moving.drain
             control.on_registered, control.storage = packs.registered, packs.storage.report
+            packs.on_inspected = control.note_setup
             self.metrics.control = control
             data_path.fence.confirmed_at = control.confirmed_at
             data_path.fence.returned_at = control.returned_at

@@ -43,7 +43,7 @@ from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
-from master.chunks import repair_plan
+from master.chunks import margins, repair_plan
 from master.chunks.deletions import Deletions
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import MissingReplicas
@@ -128,7 +128,8 @@ class Operators:
             chunks=counts.chunks,
             under_replicated=lacks.lacking,
             endangered=lacks.endangered,
-            unreadable=lacks.unreadable,
+            unreadable=lacks.unreadable
+            + (margins.count_damaged(self._tables, heard) if heard else 0),
             copies=self._limits.chunk_replicas,
             gathering=heard is not None and heard.gathering(),
             recovering="" if state is None else state.source,
@@ -151,6 +152,10 @@ class Operators:
             mirror=self._mirror(),
             audit=audit,
             search=search,
+            fits_bytes=heard.space()[1] if heard else None,
+            spare_machines=margins.spare_machines(self._tables, heard, self._limits.chunk_replicas)
+            if heard
+            else None,
         )
 
     def _mirror(self) -> MirrorStatus | None:

@@ -23,13 +23,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import trio
+from msgspec.structs import replace
 
-from dfs.messages.cluster import Suspicion
+from dfs.chunk import bitmaps
+from dfs.messages.cluster import DiskReport, Suspicion
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
 LOST_REPORTS = 8
+NAMED_MAX = 32  # damaged replicas in the report of one disk
 VersionOf = Callable[[int], int | None]  # the present version of a replica; None if there is none
 
 
@@ -138,6 +141,12 @@ class Damage:
         now = self._env.clock.monotonic()
         for due in self._due.values():
             due.at, due.reports = now, 0
+
+
+def with_damage(report: DiskReport, damaged: dict[int, int]) -> DiskReport:
+    """Add a disk's damaged blocks, by handle. All servers name their lowest handles."""
+    named = tuple((one, bitmaps.encode(damaged[one])) for one in sorted(damaged)[:NAMED_MAX])
+    return replace(report, damaged_blocks=sum(map(int.bit_count, damaged.values())), damaged=named)
 
 
 def _suspicion(handle: int, due: _Due) -> Suspicion:

@@ -8,6 +8,7 @@
     DIR/arriving/HANDLE        replicas that are being moved here from another disk, see `incoming`
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
+    DIR/damaged                blocks that are known to be damaged; see `scrub.damage_file`
     DIR/masters, DIR/lineage, DIR/cluster
                                what the server knows of its masters, see `masters`
     DIR/epoch                  "dfsepoch 1 ", a number that rises, a newline; 0 without the file:
@@ -51,6 +52,7 @@ from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.replica import Replica
+from chunkserver.disk.usage import Usage
 from dfs.chunk.handles import BODY, is_of_pack
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure, unknown_format
@@ -101,6 +103,7 @@ class DataDir:
         self.scrubbed_ns, self.scrub_fraction = 0, 0.0  # set by `scrub`
         self.unreadable: list[int] = []  # handles of files that `scan` could not read
         self._space = DiskSpace(0, 0)
+        self._usage = Usage(env, self.path)
         self._encryption = Encryption(UNKNOWN, UNKNOWN)
         self._written_bytes = 0  # bytes written since `_space` was measured
         self._made: dict[str, None] = {}  # subdirectories that exist
@@ -488,6 +491,8 @@ class DataDir:
         self._space = self._env.disk.space(self.path)
         self._encryption = self._env.disk.encryption(self.path)
         self._written_bytes = 0
+        if not self.problem:
+            self._usage.step(self._space.free_bytes)
 
     def _is_in_place(self) -> bool:
         """Whether the path still leads to the directory that was claimed."""
@@ -596,6 +601,8 @@ class DataDir:
             missing=self.is_missing,
             slow_sync_s=self.slow_sync_s,
             pack_reserve_bytes=self.free_for(BODY) - free if is_usable else 0,
+            held_bytes=self._usage.held_bytes,
+            file_system=self._space.file_system,
         )
 
 

@@ -26,12 +26,11 @@ from itertools import groupby, islice
 from typing import TypeVar
 
 import trio
-from msgspec.structs import replace
 
 from chunkserver.disk import changes
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
-from chunkserver.disk.damage import Damage
+from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
@@ -261,10 +260,7 @@ class Store:
             directory.failure(error)
 
     def disk_reports(self) -> tuple[DiskReport, ...]:
-        return tuple(
-            replace(d.report(), damaged_blocks=sum(map(int.bit_count, self.damaged_on(d).values())))
-            for d in self.directories
-        )
+        return tuple(with_damage(d.report(), self.damaged_on(d)) for d in self.directories)
 
     def damaged_on(self, directory: DataDir) -> dict[int, int]:
         """Return handle -> bitmap of the known damaged blocks on one disk."""

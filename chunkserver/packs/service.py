@@ -88,6 +88,7 @@ class PackService:
         self._busy = BusyChunks(env, config.limits.busy_hour_s, ask)
         self._building, self._verifying = trio.Semaphore(1), trio.Semaphore(1)
         self.read_bytes = 0  # of packed chunks, for clients
+        self.on_inspected: Callable[[], None] = lambda: None
 
     def registered(self, answer: Registered) -> None:
         """A leader has accepted this server. It may have been founded from an old dump."""
@@ -210,6 +211,7 @@ class PackService:
     async def _inspect(self, request: Request) -> Storage:
         await self.storage.load()
         await self.storage.probe(request.message.bucket, writes=True)
+        self.on_inspected()
         return self.storage.report()
 
     async def _delete(self, request: Request) -> Done:

@@ -15,6 +15,7 @@ import trio
 from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
+from chunkserver.scrub.damage_file import remember_damage
 from chunkserver.scrub.walk import Walk, verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
@@ -66,6 +67,8 @@ class Scrub:
         async with trio.open_nursery() as nursery:
             for walk in self.walks:
                 nursery.start_soon(walk.run)
+            for directory in self._store.directories:
+                nursery.start_soon(remember_damage, self._env, self._store, directory)
             nursery.start_soon(self._verify_complaints)
 
     async def stop(self) -> None:

@@ -123,6 +123,11 @@ class Chunkserver:
         return max(0, self.total_bytes - self.free_bytes)
 
     @property
+    def held_bytes(self) -> int | None:
+        """The part of `used_bytes` that is dfs's own, if known."""
+        return held_on(self.status.disks)
+
+    @property
     def takes_replicas(self) -> bool:
         return self.alive and self.mode == ServerMode.IN_SERVICE
 
@@ -146,6 +151,17 @@ class Chunkserver:
             down = "" if self.alive else ", down"
             return f"maintenance{down}{_time_in_brackets(left_s, ' left')}"
         return "in service"
+
+
+def held_on(disks: Sequence[DiskReport]) -> int | None:
+    """Return what dfs holds on these disks; None while a working one has not counted that."""
+    if any(disk.healthy and disk.held_bytes is None for disk in disks):
+        return None
+    return sum(disk.held_bytes or 0 for disk in disks)
+
+
+def _size(size_bytes: int | None) -> str:
+    return "?" if size_bytes is None else formatting.human_bytes(size_bytes)
 
 
 def _time_in_brackets(seconds: float, after: str = "") -> str:
@@ -210,12 +226,12 @@ def unit_of(servers: Iterable[ServerStatus]) -> str:
 
 def server_table(servers: Sequence[Chunkserver]) -> list[str]:
     """Return a table with a line for each server."""
-    rows = [["id", "address", "zone", "state", "chunks", "used", "free", "use", "disks", "version"]]
+    rows = [["id", "address", "zone", "state", "chunks", "held", "free", "use", "disks", "version"]]
     for server in servers:
         status, total = server.status, server.total_bytes
         healthy = sum(disk.healthy for disk in status.disks)
         space = [
-            formatting.human_bytes(server.used_bytes),
+            _size(server.held_bytes),
             formatting.human_bytes(server.free_bytes),
         ]
         rows.append(
@@ -245,7 +261,7 @@ def _count(replicas: int | None) -> str:
 
 def disk_table(servers: Sequence[Chunkserver]) -> list[str]:
     """Return a table with a line for each disk of each server."""
-    rows = [["server", "disk", "state", "chunks", "used", "free", "use", "encrypted", "problem"]]
+    rows = [["server", "disk", "state", "chunks", "held", "free", "use", "encrypted", "problem"]]
     for server in servers:
         rows += [_disk_row(server, disk) for disk in server.disks]
     return formatting.table(rows, right=frozenset({3, 4, 5, 6}))
@@ -261,7 +277,7 @@ def _disk_row(server: Chunkserver, disk: Disk) -> list[str]:
         if not problem and disk.report.slow_sync_s:
             problem = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"
         used = max(0, total - disk.report.free_bytes)
-        space = [formatting.human_bytes(used), formatting.human_bytes(disk.report.free_bytes)]
+        space = [_size(disk.report.held_bytes), formatting.human_bytes(disk.report.free_bytes)]
         space.append(f"{100 * used // total}%" if total else "-")
         encrypted = _encrypted(disk.report)
     path, problem = printable(disk.path), printable(problem)
@@ -292,6 +308,7 @@ def as_dict(server: Chunkserver) -> dict[str, Any]:
         "total_bytes": server.total_bytes,
         "free_bytes": server.free_bytes,
         "used_bytes": server.used_bytes,
+        "held_bytes": server.held_bytes,
         "maintenance_left_s": repair.until_s if repair else None,
         "dead_for_s": repair.dead_for_s if repair else None,
         "repaired_in_s": repair.repaired_in_s if repair else None,
@@ -315,6 +332,7 @@ def disk_as_dict(disk: Disk) -> dict[str, Any]:
         "scrubbed_ns": report.scrubbed_ns if report else None,
         "total_bytes": report.total_bytes if report else None,
         "free_bytes": report.free_bytes if report else None,
+        "held_bytes": report.held_bytes if report else None,
         "encrypted": (report.encrypted or UNKNOWN) if report else None,
         "swap_encrypted": (report.swap_encrypted or UNKNOWN) if report else None,
     }

@@ -129,9 +129,11 @@ async def _repeat(
 ) -> Remaining:
     """Raises Failure UNAVAILABLE if jobs fail and nothing moves."""
     clock = client.shared.env.clock
-    left, since = Remaining(-1, 0, 0), clock.monotonic()
+    left: Remaining = Remaining(-1, 0, 0)
+    since = clock.monotonic()
     while True:
-        before, left = left, await _call(client, ask(left.below))
+        before = left
+        left = await _call(client, ask(left.below))
         on_progress(left)
         if not left.count:
             return left

@@ -246,6 +246,12 @@ def _with_absolute_paths(made: C, base: str) -> C:
     for name in ("key_file", "data_dir"):
         if hasattr(made, name):
             changes[name] = os.path.join(base, getattr(made, name))
+    for name in ("keys_dir", "buckets_dir"):
+        if given := os.path.expanduser(getattr(made, name, "")):
+            beside = os.path.join(base, given)
+            # Releases before 0.10.0 began at the working directory.
+            is_as_before = os.path.isdir(given) and not os.path.isdir(beside)
+            changes[name] = os.path.abspath(given if is_as_before else beside)
     if hasattr(made, "data_dirs"):
         changes["data_dirs"] = tuple(os.path.join(base, d) for d in made.data_dirs)
     return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))

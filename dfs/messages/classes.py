@@ -183,6 +183,7 @@ class PackStatus(Message, tag=522):
     problems: tuple[ClassProblem, ...] = ()
     is_counting: bool = False  # a new leader has not judged its packs yet
     notes: tuple[ClassProblem, ...] = ()  # they do not change the cluster's state
+    spare_pieces: int | None = None  # of the coded pack that has fewest; None without any
 
 
 class ReportUse(Message, tag=600):

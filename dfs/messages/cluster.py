@@ -48,6 +48,10 @@ class DiskReport(Message, tag=140):
     missing: bool = False  # the directory is empty, and is not used in place of a missing disk
     slow_sync_s: float = 0.0  # how long a small sync takes, if that is too long; otherwise 0
     pack_reserve_bytes: int = 0  # free space beyond `free_bytes` that only packs may use
+    # The following are from release 0.10.0 on.
+    held_bytes: int | None = None  # what the directory takes; None until that is counted
+    file_system: str = ""  # as in `DiskSpace`
+    damaged: tuple[tuple[int, bytes], ...] = ()  # some replicas, each with a bitmap of such blocks
 
 
 class Setup(Message, tag=453):
@@ -441,6 +445,9 @@ class ClusterStatus(Message, tag=173):
     mirror: MirrorStatus | None = None  # None without a second site
     audit: AuditStatus | None = None  # from the leader, if the trail was ever on
     search: SearchStatus | None = None  # from the leader
+    # From the leader, from release 0.10.0 on:
+    fits_bytes: int | None = None  # of new files, with their copies
+    spare_machines: int | None = None  # that may fail before a replicated chunk is unreadable
 
 
 class GetStateDigest(Message, tag=174):

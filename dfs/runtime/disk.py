@@ -21,6 +21,7 @@ class DiskSpace:
     total_bytes: int
     free_bytes: int
     lacks_inodes: bool = False  # no further file can be created
+    file_system: str = ""  # "KERNEL:DEVICE", equal for all its users until a reboot; "": unknown
 
 
 ENCRYPTED, IN_THE_CLEAR, UNKNOWN, NO_SWAP = "yes", "no", "unknown", "none"
@@ -176,6 +177,10 @@ class Disk(Protocol):
     def sync_directory(self, path: str) -> None: ...
 
     def space(self, path: str) -> DiskSpace: ...
+
+    def allocated_sizes(self, path: str) -> Iterator[int]:
+        """Yield what each file below a directory takes of the disk. Errors skip files."""
+        ...
 
     def encryption(self, path: str) -> Encryption: ...
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import logging
 from array import array
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -244,11 +245,21 @@ class Chunkservers:
         return tuple(disk for s, disk in drained if s == server and disk)
 
     def space(self) -> tuple[int, int]:
-        """(total, free) bytes of user data, with replication taken into account."""
+        """(total, free) bytes of user data, with replication taken into account.
+
+        Data directories on one file system get equal shares of it.
+        """
         alive, copies = by_machine(self.alive()), self._limits.chunk_replicas
         fewest = min(self._limits.min_replicas, copies)
-        total = placement.capacity([sum(s.total_bytes for s in m) for m in alive], copies, fewest)
-        free = placement.capacity([sum(s.free_bytes for s in m) for m in alive], copies, fewest)
+        machines = [[disk for live in machine for disk in live._in_use()] for machine in alive]
+        users = Counter(d.file_system for disks in machines for d in disks if d.file_system)
+
+        def capacity(size: Callable[[DiskReport], int]) -> int:
+            shares = [sum(size(d) // users.get(d.file_system, 1) for d in on) for on in machines]
+            return placement.capacity(shares, copies, fewest)
+
+        total = capacity(lambda disk: disk.total_bytes)
+        free = capacity(lambda disk: disk.free_bytes)
         return max(total, free), free
 
     def find(self, server: int) -> LiveServer | None:

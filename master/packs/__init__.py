@@ -8,6 +8,8 @@
 - `packer` packs and unpacks chunks; `similar` finds what they can share.
 - `upkeep` walks through the packs, and has them rewritten; `rebuilding` replaces lost pieces.
 - `following` and `idleness` change the classes of chunks and files.
+- `erasure` frees truncated and overwritten data; `chunk_uses` finds the users of chunks.
+- `readability` judges whether packs can be read, and `read_checks` tries the suspect ones.
 - `census` counts what each class holds, and `walks` paces the walks.
 - `search` finds what a recovered state lacks, with `inventory` and `adoption`.
 - `objects` deletes bodies from outside buckets.

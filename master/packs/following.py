@@ -130,6 +130,9 @@ class _Following:
         if inode is None or chunk.storage_class == inode.storage_class:
             return
         is_direct = chunk is use.chunk and not use.is_past
+        lacks_key = key_of(inode.storage_class) not in (0, key_of(chunk.storage_class))
+        if is_direct and chunk.inode == inode.number and not (chunk.shared or lacks_key):
+            return  # a recovery has found it in a class that the file got after the dump
         if is_direct and inode_classes.may_follow(chunk, inode.number, inode.storage_class):
             self._own.append((inode.number, key_number(use.position, 8)))
             return

@@ -255,10 +255,10 @@ class Packer:
         for chunk in batch:
             try:
                 locations[chunk.handle] = chunkmap.locate(self._tables, chunk)
-            except Failure as failure:  # one lost chunk must not hold up its class
-                why = LeftOut(chunk.handle, failure.code, failure.message)
+            except Failure as error:  # one lost chunk must not hold up its class
+                why = LeftOut(chunk.handle, error.code, error.message)
                 self._left_out(one.number, chunk.version, why)
-                jobs.failed(one.number, Goal.PACK.name, failure.message)
+                jobs.failed(one.number, Goal.PACK.name, error.message)
         about = job.number, one.number, one.key_digest, await jobs.numbers(PACKS_PER_JOB)
         order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes, one)
         packed: Packed = await jobs.order(worker, order)

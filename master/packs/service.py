@@ -325,7 +325,9 @@ class PackService:
         counts = (last.lacking, last.endangered, last.unreadable) if last else (0, 0, 0)
         notes = tuple(note for one in classes if one.key for note in self._exposures(one))
         is_counting = last is None and next(packs.after(self._tables), None) is not None
-        return PackStatus(*counts, tuple(problems), is_counting, notes)
+        return PackStatus(
+            *counts, tuple(problems), is_counting, notes, last.spare_pieces if last else None
+        )
 
     def _problems(self, one: StorageClass, storages: readability.Storages) -> list[ClassProblem]:
         """A class without data needs neither its key nor its bucket."""

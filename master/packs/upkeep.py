@@ -90,6 +90,7 @@ class Survey:
     storages: Storages = field(default_factory=dict)
     incomplete: set[int] = field(default_factory=set)  # packs that lack items which are in use
     is_early: bool = False  # servers were still registering with a new leader
+    spare_pieces: int | None = None
 
 
 class Upkeep:
@@ -246,6 +247,8 @@ class Upkeep:
         survey.lacking += verdict.sound < len(pieces)
         survey.endangered += verdict.sound <= body.k <= verdict.readable
         survey.unreadable += verdict.readable < body.k
+        if survey.spare_pieces is None or verdict.sound - body.k < survey.spare_pieces:
+            survey.spare_pieces = max(0, verdict.sound - body.k)
         if not verdict.work:
             return False
         kind = verdict.work[0][0]

@@ -22,7 +22,7 @@ from dfs.upgrade.levels import Release
 
 M = TypeVar("M", bound=Message)
 
-DISK = DiskReport("/data", 100, 50, 8, healthy=True)
+DISK = DiskReport("/data", 100, 50, 8, healthy=True, held_bytes=50)
 SERVERS = tuple(ServerStatus(i, f"s{i}", "z", True, (DISK,), 8, "9.1") for i in (1, 2, 3))
 MASTERS = tuple(
     MasterStatus(i, f"m{i}", "leader" if i == 1 else "follower", True) for i in (1, 2, 3)

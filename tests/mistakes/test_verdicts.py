@@ -420,6 +420,7 @@ async def all_servers_have_lost_the_key_of_a_class(site: Site) -> None:
 
 @row(DEGRADED, "BUCKET_FAILING", "far.toml", masters=1)
 async def the_settings_of_a_bucket_are_gone(site: Site) -> None:
+    await pack_a_file(site)
     await site.leading().raft.propose(PutClass(StorageClass(2, "cold", 0, bucket="far")))
 
 

@@ -26,10 +26,11 @@ from dfs.messages.operations import Create
 from dfs.messages.packs import PackChunks, VerifyBodies
 from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from dfs.messages.snapshots import Schedule, SetSchedule
+from dfs.namespace.records import key2
 from master.packs.jobs import Jobs
 from master.packs.upkeep import Upkeep
 from master.state import packing, queries
-from master.state.pack_commands import CommitPacked, ReplaceBody
+from master.state.pack_commands import CommitPacked, CutTail, ReplaceBody
 from master.state.records import Chunk
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR, SYNC_CHUNKS
@@ -559,6 +560,30 @@ def test_a_key_is_used_once_all_servers_have_it_and_hides_the_hooks(tmp_path: Pa
         assert plain != (await chunk_of(p, inode)).packing.hooks
 
     play(tmp_path, 4, scenario)
+
+
+def test_a_tail_stays_as_far_as_a_copy_or_a_snapshot_has_it(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        data = content(1, 300_000)
+        inode = await p.write(b"f", data)
+        await p.clone(b"f", b"copy")
+        await p.apply()
+        await snapshots.create(p.client, b"before")
+        await p.truncate(b"f", 100)
+        await p.truncate(b"copy", 200_000)
+        [chunk] = (await p.client.chunk_map(inode, 0, 1)).chunks
+        outdated = CutTail(chunk.handle, (key2(inode, 0),) * 4, len(data))
+        await p.cluster.leading().raft.propose(outdated)
+        [keeper] = (await classes.compact(p.client, [0])).keepers
+        assert "snapshots" in keeper
+        await p.cluster.until_clean()
+        assert p.is_on_disks(data[200_000:200_032])
+        for snapshot in (await snapshots.listed(p.client)).snapshots:
+            await snapshots.remove(p.client, snapshot)
+        await p.compact()
+        assert not p.is_on_disks(data[200_000:200_032])
+
+    simulate(tmp_path, 3, scenario)
 
 
 def test_a_clone_does_not_change_the_class_of_its_source(tmp_path: Path) -> None:

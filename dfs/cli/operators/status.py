@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import asdict
 from functools import partial
 from typing import Any
 
 import click
 import trio
 
-from dfs.admin import chunkservers
+from dfs.admin import chunkservers, reserves
 from dfs.admin.health import Health, State, judge
 from dfs.cli import output
 from dfs.cli.exits import Exit
@@ -109,11 +110,14 @@ def as_dict(cluster: str, answers: Sequence[Answer], health: Health) -> dict[str
     view = leader.status if leader else None
     repair = leader.repair if leader else None
     servers = chunkservers.joined(view, repair) if view else ()
+    survival = reserves.survival(view) if view and health.state < State.ENDANGERED else None
     return {
         "cluster": cluster,
         "state": health.state.word,
         "problems": [problem.as_dict() for problem in health.problems],
         "notes": [note.as_dict() for note in health.notes],
+        "survives": asdict(survival) if survival else None,
+        "space": asdict(reserves.space(view)) if view else None,
         "leader": view,
         "repair": repair,
         "chunkservers": [chunkservers.as_dict(server) for server in servers],

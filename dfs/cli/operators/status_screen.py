@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import click
 
-from dfs.admin import chunkservers
+from dfs.admin import chunkservers, reserves
 from dfs.admin.chunkservers import Chunkserver
 from dfs.admin.health import Finding, Health, State
 from dfs.cli import output
@@ -44,6 +44,7 @@ def report(
     return [
         *made,
         "",
+        *_reserve_lines(leader.status, health),
         *(repair_lines(leader.repair) if leader.repair is not None else ()),
         *(queue_lines(leader.repair) if leader.repair is not None else ()),
         scrub_line(servers, now_ns),
@@ -56,7 +57,7 @@ def report(
         "chunkservers",
         *_indented(_servers(servers)),
         "",
-        _totals(leader.status, servers),
+        _totals(leader.status),
     ]
 
 
@@ -204,9 +205,25 @@ def _servers(servers: Sequence[Chunkserver]) -> list[str]:
     return [*made, f"and {hidden} more"] if hidden > 0 else made
 
 
-def _totals(status: ClusterStatus, servers: Sequence[Chunkserver]) -> str:
-    free = human_bytes(sum(s.free_bytes for s in servers if s.alive))
-    total = human_bytes(sum(s.total_bytes for s in servers if s.alive))
+def _reserve_lines(status: ClusterStatus, health: Health) -> list[str]:
+    made = []
+    survival = reserves.survival(status)
+    if survival is not None and health.state < State.ENDANGERED:
+        made.append(f"survives: {survival.text}")
+    space = reserves.space(status)
+    if space.fits_bytes is not None:
+        fits = f"{human_bytes(space.fits_bytes)} more of files fit"
+        if space.held_bytes is None:
+            made.append(f"space: {fits}")
+        else:
+            made.append(f"space: dfs holds {human_bytes(space.held_bytes)} with all copies; {fits}")
+    return made
+
+
+def _totals(status: ClusterStatus) -> str:
+    space = reserves.space(status)
+    free = human_bytes(space.free_bytes)
+    total = human_bytes(space.total_bytes)
     return (
         f"{counted(status.inodes, 'inode')}, {counted(status.chunks, 'chunk')} "
         f"({status.under_replicated} with fewer copies than wanted), "

@@ -15,7 +15,9 @@ import errno
 import fcntl
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
 
 import xxhash
 
@@ -216,7 +218,19 @@ class RealDisk:
             total_bytes=status.f_blocks * status.f_frsize,
             free_bytes=status.f_bavail * status.f_frsize,
             lacks_inodes=status.f_files > 0 and status.f_favail == 0,
+            file_system=f"{self._kernel:x}:{os.stat(path).st_dev:x}",
         )
+
+    @cached_property
+    def _kernel(self) -> int:
+        return self.boot()
+
+    def allocated_sizes(self, path: str) -> Iterator[int]:
+        for directory, _, names in os.walk(path):
+            yield 0  # so that the caller can pause among empty directories
+            for name in names:
+                with suppress(OSError):
+                    yield 512 * os.lstat(os.path.join(directory, name)).st_blocks
 
     def encryption(self, path: str) -> Encryption:
         return encryption(path)

@@ -125,7 +125,7 @@ def test_an_administrator_replaces_a_disk(office: Office, tmp_path: Path) -> Non
         tab.press(tab.page.get_by_role("button", name="Accept the new disk"))
         enter(tab, "Your password", f"{PASSWORD}\n")
         expect(tab.page.get_by_role("status")).to_be_visible()
-        local.until(lambda: shows("/admin", "Your data is safe"))
+        local.until(lambda: shows("/admin", "Everything works"))
         assert any(path.stat().st_size >= len(data) for path in disk.rglob("*"))
     finally:
         local("down", "--force", "--purge", "--yes")

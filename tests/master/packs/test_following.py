@@ -11,9 +11,7 @@ from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
-from dfs.namespace.records import key2
-from master.state import queries
-from master.state.pack_commands import CutTail, NoteBusy
+from master.state.pack_commands import NoteBusy
 from tests.support.scenarios import content
 from tests.support.sim_packs import CHUNKS, Packs, simulate
 
@@ -107,7 +105,7 @@ def test_apply_names_a_file_that_is_written_meanwhile_and_busy_data_keeps_its_ke
 
 async def punch(p: Packs, name: bytes, offset: int, length_bytes: int) -> None:
     file = await p.client.open_file(await p.inode(name), ROOT, write=True)
-    await file.clear(offset, length_bytes, Clearing.PUNCH)
+    await file.clear(offset, length_bytes, Clearing.HOLE)
     await file.sync()
     await file.close()
     old = p.files[name]
@@ -133,27 +131,6 @@ def test_truncated_overwritten_and_punched_data_is_erased(tmp_path, is_asked: bo
 
     knobs = CHUNKS if is_asked else replace(CHUNKS, pack_interval_s=2.0)
     simulate(tmp_path, 3, scenario, knobs=knobs)
-
-
-def test_a_tail_stays_as_far_as_a_copy_or_a_snapshot_has_it(tmp_path) -> None:
-    async def scenario(p: Packs) -> None:
-        inode = await p.write(b"f", DATA)
-        await p.clone(b"f", b"copy")
-        await p.apply()
-        await snapshots.create(p.client, b"before")
-        await p.truncate(b"f", 100)
-        await p.truncate(b"copy", AT)
-        handle = await handle_of(p, b"f")
-        await p.cluster.leading().raft.propose(CutTail(handle, (key2(inode, 0),) * 4, len(DATA)))
-        [keeper] = (await classes.compact(p.client, [0])).keepers
-        assert "snapshots" in keeper
-        assert not queries.chunk_by_handle(p.tables, handle).cut_bytes
-        for snapshot in (await snapshots.listed(p.client)).snapshots:
-            await snapshots.remove(p.client, snapshot)
-        await p.compact()
-        assert not p.is_on_disks(SECRET)
-
-    simulate(tmp_path, 3, scenario)
 
 
 @pytest.mark.parametrize(

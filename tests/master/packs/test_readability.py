@@ -18,7 +18,7 @@ from dfs.messages.cluster import ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from tests.support import sim_bucket
 from tests.support.scenarios import content
-from tests.support.sim_packs import BUCKETS_DIR, CHUNKS, KEYS_DIR, Packs, simulate
+from tests.support.sim_packs import BUCKETS_DIR, CHUNKS, DATA_OFFSET, KEYS_DIR, Packs, simulate
 
 SERVERS = 5
 NOTICED_S = 15.0  # servers look at their keys and buckets every ten seconds
@@ -64,6 +64,13 @@ async def restart_leader(p: Packs) -> None:
     await p.cluster.until_leader()
 
 
+async def restart_everything(p: Packs) -> None:
+    for server in p.cluster.chunkservers:
+        p.world.crash(f"chunkserver-{server}", power_loss=False)
+        p.world.restart(f"chunkserver-{server}")
+    await restart_leader(p)
+
+
 class Breaker:
     """Fills a cluster with data of every form, and breaks and repairs things at random."""
 
@@ -102,7 +109,9 @@ class Breaker:
 
     async def strike(self) -> str:
         p, chance = self.p, self.chance
-        fault = chance.choice(("servers", "key", "settings", "bucket", "object", "class", "leader"))
+        fault = chance.choice(
+            ("servers", "key", "settings", "bucket", "object", "class", "rot", "leader")
+        )
         if fault == "servers":
             for server in self.some_servers():
                 p.world.crash(f"chunkserver-{server}", power_loss=False)
@@ -119,6 +128,8 @@ class Breaker:
             self.outside.fault = chance.choice((sim_bucket.fail, sim_bucket.denying(bool)))
         elif fault == "object":
             self.harm_object()
+        elif fault == "rot":
+            self.damage_blocks()
         elif fault == "class":
             with suppress(Failure):  # it is refused without the key
                 await p.change("far", bucket="")
@@ -131,6 +142,14 @@ class Breaker:
             data = self.originals.setdefault(key, self.outside.objects.pop(key))
             if harmed := self.chance.choice((b"", data[:-1], flip(data))):
                 self.outside.objects[key] = harmed
+
+    def damage_blocks(self) -> None:
+        """Damage the first block of all that some servers have."""
+        for server in self.some_servers():
+            media = self.p.world.disk(f"chunkserver-{server}")
+            for path in media.files("/"):
+                if "/replicas/" in path and media.inode(path).size > DATA_OFFSET + 100:
+                    media.flip_bit(path, DATA_OFFSET + self.chance.randrange(100))
 
     async def repair(self) -> None:
         p = self.p
@@ -172,6 +191,9 @@ def test_status_says_unreadable_exactly_when_a_file_is(tmp_path, seed: int) -> N
             await p.world.clock.sleep(5)
             health = await p.health()
             assert says_unreadable(health) != is_readable, (faults, health.findings)
+        if "rot" in faults:  # which may be for good
+            p.files.clear()
+            return
         await breaker.repair()
         with p.world.clock.move_on_after(300):
             while await codes(p):
@@ -205,10 +227,7 @@ def test_a_new_leader_never_calls_a_damaged_object_safe(tmp_path) -> None:
         outside.objects[key] = flip(outside.objects[key])
         await p.cluster.fsck(p.client, deep=True)
         await p.world.clock.sleep(5)
-        for server in p.cluster.chunkservers:
-            p.world.crash(f"chunkserver-{server}", power_loss=False)
-            p.world.restart(f"chunkserver-{server}")
-        await restart_leader(p)
+        await restart_everything(p)
         for _ in range(25):
             assert await codes(p)
             await p.world.clock.sleep(0.2)
@@ -271,10 +290,11 @@ def test_replicas_that_are_all_damaged_cannot_be_read_or_packed(tmp_path) -> Non
             await p.check()
         await p.world.clock.sleep(5)
         assert says_unreadable(health := await p.health()), health
-        await restart_leader(p)
+        await restart_everything(p)
+        await p.world.clock.sleep(NOTICED_S)
+        assert says_unreadable(health := await p.health()), health
         with p.world.clock.fail_after(120), pytest.raises(Failure, match="not in order"):
             await classes.apply(p.client, [inode])
-        assert says_unreadable(health := await p.health()), health
         await p.remove(b"f")
         await p.world.clock.sleep(NOTICED_S)
         assert not says_unreadable(await p.health())
@@ -292,6 +312,6 @@ def test_taking_back_a_drain_that_pieces_cannot_follow_ends_it(tmp_path) -> None
             for disk in server.disks:
                 await p.client.cluster_call(SetServerMode(server.id, mode, disk.path))
             await p.world.clock.sleep(NOTICED_S)
-            assert await codes(p) == expected
+            assert await codes(p) == expected, (await p.health()).findings
 
     simulate(tmp_path, 4, scenario)

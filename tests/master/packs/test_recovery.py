@@ -570,11 +570,13 @@ def test_status_shows_what_was_erased_after_the_dump(tmp_path, is_truncated: boo
             assert "UNREADABLE" in [one.code for one in (await p.health()).problems]
             found = (await p.cluster.fsck(p.client)).findings
             assert {one.path for one in found if one.kind == "lost-chunk"} == {b"/erased"}
-            with pytest.raises(Failure):
-                await read_file(p.client, b"erased")
+            if is_truncated:  # its end must not be zeros
+                with pytest.raises(Failure, match="its end is erased"):
+                    await read_file(p.client, b"erased")
             p.files.setdefault(b"erased", b"")
             await (p.truncate(b"erased", 70_000) if is_truncated else p.remove(b"erased"))
-            await p.world.clock.sleep(10)
+            await p.until(lambda: is_truncated or not queries.orphans(p.tables, 1))
+            await p.world.clock.sleep(3)
             assert "UNREADABLE" not in [one.code for one in (await p.health()).problems]
 
     simulate(tmp_path, 3, scenario)

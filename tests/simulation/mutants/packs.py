@@ -27,7 +27,7 @@ from master.packs.packer import Packer
 from master.packs.placing import Placing
 from master.packs.search import PackSearch
 from master.packs.upkeep import Upkeep
-from master.state import inode_classes, packing, recovery, references
+from master.state import chunk_tails, inode_classes, packing, recovery, references
 from tests.simulation.mutants.kinds import Plant, directed, mutant
 from tests.simulation.taps import Taps
 
@@ -378,6 +378,12 @@ def leave_hooks_plain(taps: Taps) -> None:
 def set_the_class_of_shared_chunks(taps: Taps) -> None:
     """P13: whoever clones a file can give its chunks another class."""
     taps.edit(inode_classes.may_follow, "chunk.inode == inode or", "True or")
+
+
+@directed("a_tail_stays_as_far_as_a_copy_or_a_snapshot_has_it")
+def cut_a_tail_that_others_need(taps: Taps) -> None:
+    """P14: a chunk loses its end although not all its extents are truncated."""
+    taps.edit(chunk_tails.cut_tail, " or len(cuts) != chunk.references", "")
 
 
 # -- old dumps

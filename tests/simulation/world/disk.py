@@ -14,7 +14,7 @@ import errno
 import os
 import posixpath
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import trio
@@ -428,6 +428,9 @@ class SimDisk:
         if not self._media.exists(path):
             self._media.inode(path)
         return DiskSpace(self._media.capacity_bytes, self._media.free_bytes())
+
+    def allocated_sizes(self, path: str) -> Iterator[int]:
+        return iter([self._media.inode(name).used_bytes for name in self._media.files(f"{path}/")])
 
     def encryption(self, path: str) -> Encryption:
         return Encryption(UNKNOWN, UNKNOWN)

@@ -48,7 +48,9 @@ class Chart(NamedTuple):
 
 def sample_of(view: Overview, now_s: int, saved: int) -> Sample:
     moved = (view.repair.client_bytes, view.repair.copied_bytes) if view.repair else (0, 0)
-    return Sample(now_s, sum(server.used_bytes for server in view.servers), saved, *moved)
+    # A server that has not counted its files yet most likely has large disks of its own.
+    held = (one.used_bytes if one.held_bytes is None else one.held_bytes for one in view.servers)
+    return Sample(now_s, sum(held), saved, *moved)
 
 
 class Samples:
@@ -102,7 +104,7 @@ def charts_of(samples: Sequence[Sample]) -> list[Chart]:
         return found or [(samples[0].time_s, 0)]
 
     return [
-        _chart("Space used", [(one.time_s, one.used) for one in samples]),
+        _chart("Held by dfs, with copies", [(one.time_s, one.used) for one in samples]),
         _chart("Saved by packing", [(one.time_s, one.saved) for one in samples]),
         _chart("Traffic of clients", rates(lambda one: one.served), "/s"),
         _chart("Repair", rates(lambda one: one.repaired), "/s"),

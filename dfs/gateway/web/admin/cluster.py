@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.admin import overview, sessions
+from dfs.admin import overview, reserves, sessions
 from dfs.admin.chunkservers import find, find_disk
 from dfs.admin.health import judge
 from dfs.client.masters.direct_queries import ask_all, leader_among
@@ -32,8 +32,8 @@ async def _health(call: Call) -> Values:
     return values | {
         "view": view,
         "charts": charts_of([*(one for one in samples if one.time_s < now.time_s), now]),
-        "total_bytes": sum(server.total_bytes for server in view.servers),
-        "used_bytes": now.used,
+        "space": reserves.space(view.status),
+        "survival": reserves.survival(view.status),
         "mail_problem": letters[0].problem if letters and not is_mirror(parts.client) else "",
     }
 
