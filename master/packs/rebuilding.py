@@ -120,6 +120,10 @@ class Rebuilding:
         self.work.add(kind, pack.number)
         return True
 
+    def has_leaving(self) -> bool:
+        """Whether a piece has to leave its server."""
+        return any(self._move_of(handle) == 0 for handle in self._moves)
+
     def cancel_moves(self, server: int) -> None:
         """Let the pieces stay that were to leave that server."""
         for handle, (target, _) in list(self._moves.items()):

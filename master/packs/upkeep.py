@@ -154,7 +154,7 @@ class Upkeep:
         last = self.surveys.last
         if last is None or last.is_early or last.stranded or last.incomplete:
             return True
-        if last.storages != self._jobs.placing.storages():
+        if last.storages != self._jobs.placing.storages() or self.rebuilding.has_leaving():
             return True
         views = self._repair.views().values()
         return bool(noted) or any(v.draining or not v.alive for v in views) or self.lacks_space()
