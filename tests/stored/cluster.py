@@ -13,6 +13,7 @@ environment of its own:
 
 A version that has snapshots also stores two of them, and files that share a chunk.
 One that has storage classes also stores a pack, an account and a feed, and has the last two files.
+One that has an audit trail also stores that, a link and a comment.
 With several masters the last one is ended before there are any files, so it lacks all changes.
 """
 
@@ -21,6 +22,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import select
 import signal
 import stat
@@ -32,6 +34,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+import urllib3
 
 from tests.local.ports import base_port
 
@@ -122,6 +126,27 @@ def pack_and_follow(mount: Path, run: Callable[..., str]) -> str:
     return str(json.loads(run("changes", "/").splitlines()[-1])["cursor"])
 
 
+def web_api(root: Path, printed: str) -> Callable[..., Any]:
+    """Return what makes REST calls as the first account. `printed` is from `dfs local up`."""
+    (url,) = re.findall(r"DFS_WEB_URL=(\S+)", printed)
+    headers = {"Authorization": f"Bearer {json.loads((root / LOGIN).read_text())['token']}"}
+
+    def call(method: str, route: str, **body: Any) -> Any:
+        answer = urllib3.request(method, f"{url}/api/v1{route}", headers=headers, **body)
+        assert answer.status < 300, answer.data
+        return answer.json()
+
+    return call
+
+
+def link_and_comment(call: Callable[..., Any]) -> None:
+    """A file that was saved since it got its link and its comment."""
+    file = f"/files/{call('PUT', f'/content/{HOME}/offer', body=b'first')['file_id']}"
+    call("POST", f"{file}/share", json={"link": True})
+    call("POST", f"{file}/comments", json={"text": "Check the sum"})
+    call("PUT", f"/content/{HOME}/offer", body=b"second")
+
+
 def answers(run: Callable[..., str], cursor: str) -> dict[str, Any]:
     """What the commands say about the time since that cursor, in which `share` has run."""
     return {
@@ -141,8 +166,8 @@ def all_facts(mount: Path) -> dict[str, Any]:
     return found
 
 
-def end_last(root: Path, masters: int) -> None:
-    pid = json.loads((root / "run" / f"master-{masters}.json").read_text())["pid"]
+def end_process(root: Path, name: str) -> None:
+    pid = json.loads((root / "run" / f"{name}.json").read_text())["pid"]
     process = os.pidfd_open(pid)
     signal.pidfd_send_signal(process, signal.SIGTERM)
     select.select([process], [], [])
@@ -163,11 +188,15 @@ def make(dfs: str, target: Path, masters: int = 1) -> None:
         ask, more = partial(run, "--config", root / "client.toml"), has("class")
         ports = ("--base-port", str(base_port()))
         servers = ("--masters", str(masters), "--chunkservers", "1", *["--web"] * more)
-        run("local", "up", "--root", root, "--mount", mount, *servers, *ports)
+        printed = run("local", "up", "--root", root, "--mount", mount, *servers, *ports)
         try:
             if masters > 1:
-                end_last(root, masters)
+                end_process(root, f"master-{masters}")
             fill(mount)
+            if has("audit"):
+                end_process(root, "search-1")  # it would go on writing after the facts are taken
+                ask("audit", "on")
+                link_and_comment(web_api(root, printed))
             cursor = pack_and_follow(mount, ask) if more else ""
             if has("snapshot"):
                 share(mount, ask)

@@ -38,11 +38,12 @@ from tests.stored.cluster import (
     SNAPSHOTS,
     all_facts,
     unpack,
+    web_api,
 )
 from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
-KNOWN = ("a64cc6b", "d035de81", "af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70")
+KNOWN = ("a64cc6b", "d035de81", "af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70", "2d3aa8b7")
 
 
 @pytest.fixture
@@ -189,3 +190,18 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
     (changed,) = told(local, "snapshot", "diff", *words)
     assert (changed["how"], changed["ranges"]) == ("changed", [[0, BLOCK_BYTES]])
     assert local.dfs("--config", local.root / "client.toml", "fsck", "--deep").returncode == 0
+
+
+@pytest.mark.mount
+def test_links_and_comments_of_the_release_before_identities_follow_their_file(local):
+    unpack("2d3aa8b7", local.root)
+    call = web_api(local.root, local.ok("up", *SERVERS, "--web", "--mount", local.mount))
+    own = local.mount / ".dfs-s3"
+    documents = [*own.glob("shares/[!.]*"), *own.glob("anchors/[!.]*")]
+    local.until(lambda: sum("identity" in one.read_text() for one in documents) == 2)
+    (local.mount / HOME / "offer").rename(local.mount / HOME / "final")
+    id = call("PUT", f"/content/{HOME}/final", body=b"third")["file_id"]
+    assert [one["file"]["file_id"] for one in call("GET", "/shares")["given"]] == [id]
+    assert len(call("GET", f"/files/{id}/comments")["comments"]) == 1
+    for words in (["audit", "verify"], ["fsck"]):
+        assert local.dfs("--config", local.root / "client.toml", *words).returncode == 0
