@@ -78,7 +78,7 @@ class Story:
         spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": size}}}
         self.k.apply("PersistentVolumeClaim", name, spec=spec | {"storageClassName": "dfs"} | more)
 
-    def pod(self, name: str, node: int, claim: str, *command: str) -> None:
+    def pod(self, name: str, node: int, claim: str, *command: str, waits: bool = True) -> None:
         volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]
         volumes += [{"name": "progress", "hostPath": {"path": "/srv/progress"}}]
         volumes += [{"name": "code", "configMap": {"name": "code"}}]
@@ -89,7 +89,25 @@ class Story:
         self.k.apply(
             "Pod", name, spec=spec | {"containers": [container | {"volumeMounts": mounts}]}
         )
-        self.k.kubectl("wait", "--for=condition=Ready", f"pod/{name}", WAIT)
+        if waits:
+            self.k.kubectl("wait", "--for=condition=Ready", f"pod/{name}", WAIT)
+
+    def a_read_write_once_volume_moves_only_when_it_is_free(self) -> None:
+        self.static("once", "ReadWriteOnce")
+        self.pod("first", 1, "once", "sleep", "infinity")
+        self.k.kubectl("exec", "first", "--", "cp", "/etc/ssl/certs/ca-certificates.crt", "/data/a")
+        self.pod("second", 2, "once", "sleep", "infinity", waits=False)
+        self.k.until(lambda: "node machine-1 has" in self.k.kubectl("events", "--for=pod/second"))
+        self.k.kubectl("delete", "pod/first", "--grace-period=1")
+        self.k.kubectl("wait", "--for=condition=Ready", "pod/second", WAIT)
+        self.k.kubectl("exec", "second", "--", "test", "-s", "/data/a")
+        self.k.kubectl("delete", "pod/second", "--grace-period=1")
+
+    def another_size_only_warns(self) -> None:
+        notes = self.k.helm(
+            "upgrade", "dfs", CHART, "--reuse-values", "--set=chunkservers.size=2Gi"
+        )
+        assert "chunkservers still claim 1Gi" in notes, notes
 
     def writer(self, name: str, node: int) -> None:
         script = 'umask 002; exec python3 /code/writer.py "$0"'
@@ -231,7 +249,9 @@ class Story:
 STEPS = (
     Story.the_api_server_accepts_every_object,
     Story.helm_install_gives_a_safe_cluster,
+    Story.another_size_only_warns,
     Story.two_pods_write_to_one_volume,
+    Story.a_read_write_once_volume_moves_only_when_it_is_free,
     Story.the_driver_a_master_and_a_chunkserver_are_deleted,
     Story.a_mounts_process_is_killed,
     Story.an_upgrade_replaces_every_pod,

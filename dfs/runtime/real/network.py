@@ -208,6 +208,8 @@ class RealNetwork:
                 sockets = self._bound(targets, port)
                 break
             except OSError as error:
+                if host == "::" and error.errno in _NOT_OURS:  # this machine has no IPv6
+                    return await self.listen(join_address("0.0.0.0", port))
                 if not tries_left or error.errno != errno.EADDRINUSE:
                     text = f"listening on {address}: {error.strerror}"
                     raise OSError(error.errno, text) from None

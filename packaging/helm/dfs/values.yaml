@@ -12,10 +12,13 @@ externalMasters: [] # HOST:PORT of a cluster outside; then no masters and chunks
 clusterDomain: cluster.local
 oneNode: false # for trying: servers may share a node, so the loss of that node loses the data
 clientConfig: "" # more lines for client.toml
+listenHost: "[::]" # IPv6 and IPv4, or IPv4 alone on nodes without IPv6
+caConfigMap: "" # a ConfigMap with further certificate authorities under `ca.crt`
+env: [] # for servers, gateways and the admin pod, such as [{name: HTTPS_PROXY, value: "http://proxy:3128"}]
 
 masters:
   ids: [1, 2, 3] # by pod. A master that has lost its disk needs a new id.
-  size: 20Gi
+  size: 20Gi # counts at the installation only, as for chunkservers
   storageClass: "" # of its disk, which should be local; by default the default class
   config: "" # more lines for master.toml
   resources: {requests: {cpu: 250m, memory: 512Mi}}
@@ -28,6 +31,8 @@ chunkservers:
   storageClass: ""
   zoneLabel: topology.kubernetes.io/zone # of nodes
   config: "" # more lines for chunkserver.toml
+  keysSecret: "" # a Secret with the NAME.key of each encrypted storage class
+  bucketsSecret: "" # a Secret with the NAME.toml of each outside bucket
   resources: {requests: {cpu: 250m, memory: 512Mi}}
   nodeSelector: {}
   tolerations: []
@@ -53,7 +58,7 @@ csi:
   enabled: true
   name: csi.dfs
   root: /volumes # in dfs
-  kubeletDir: /var/lib/kubelet
+  kubeletDir: /var/lib/kubelet # its --root-dir, not a link to it. MicroK8s: /var/snap/microk8s/common/var/lib/kubelet
   nodeSelector: {}
   sidecars: # an empty one is left out
     provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0

@@ -17,5 +17,6 @@ spec:
           {{- include "dfs.confined" . | nindent 10 }}
           command: [sleep, infinity]
           workingDir: /tmp
+          {{- include "dfs.env" . | nindent 10 }}
           {{- include "dfs.mounts" . | nindent 10 }}
       {{- include "dfs.pod" . | nindent 6 }}

@@ -1,4 +1,4 @@
-{{- $common := printf "cluster = %q\nkey_file = \"/etc/dfs/key\"" (.Values.cluster | default .Release.Name) }}
+{{- $common := printf "cluster = %q\nkey_file = \"/etc/dfs/key\"" (include "dfs.text" (.Values.cluster | default .Release.Name)) }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "dfs.metadata" (list . "config") | nindent 2 }}
@@ -10,8 +10,8 @@ data:
   {{- if not .Values.externalMasters }}
   master.toml: |
     {{- $common | nindent 4 }}
-    listen = "0.0.0.0:7001"
-    metrics_listen = "0.0.0.0:9100"
+    listen = "{{ include "dfs.listenHost" $ }}:7001"
+    metrics_listen = "{{ include "dfs.listenHost" $ }}:9100"
     data_dir = "/data/dfs"
     {{- range $at, $address := include "dfs.masters" . | fromJsonArray }}
     masters.{{ index $.Values.masters.ids $at }} = {{ quote $address }}
@@ -21,10 +21,16 @@ data:
     {{ join " " .Values.masters.ids }}
   chunkserver.toml: |
     {{- $common | nindent 4 }}
-    listen = "0.0.0.0:7002"
-    metrics_listen = "0.0.0.0:9100"
+    listen = "{{ include "dfs.listenHost" $ }}:7002"
+    metrics_listen = "{{ include "dfs.listenHost" $ }}:9100"
     data_dirs = ["/data/dfs"]
     masters = {{ include "dfs.masters" . }}
+    {{- if .Values.chunkservers.keysSecret }}
+    keys_dir = "/keys"
+    {{- end }}
+    {{- if .Values.chunkservers.bucketsSecret }}
+    buckets_dir = "/buckets"
+    {{- end }}
     {{- .Values.chunkservers.config | nindent 4 }}
   ready.sh: {{ .Files.Get "files/ready.sh" | toJson }}
   zone.py: {{ .Files.Get "files/zone.py" | toJson }}

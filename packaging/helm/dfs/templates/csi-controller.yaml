@@ -6,7 +6,7 @@ apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: {{ $csi.name }}}
 spec:
-  attachRequired: false
+  attachRequired: false # the driver itself keeps a ReadWriteOnce volume to one node
   fsGroupPolicy: File
 {{- with $csi.storageClass }}
 {{- if .name }}
@@ -21,7 +21,7 @@ mountOptions: {{ toJson .mountOptions }}
 {{- with .parameters }}
 parameters:
   {{- range $name, $value := . }}
-  {{ $name }}: {{ quote $value }}
+  {{ $name }}: {{ include (eq $name "mode" | ternary "dfs.mode" "dfs.text") $value | quote }}
   {{- end }}
 {{- end }}
 {{- if $hasSnapshots }}

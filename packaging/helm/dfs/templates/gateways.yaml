@@ -35,20 +35,21 @@ spec:
           args:
             - {{ $role }}
             - run
-            - --listen=0.0.0.0:{{ $port }}
-            - --metrics-listen=0.0.0.0:9100
+            - --listen={{ include "dfs.listenHost" $ }}:{{ $port }}
+            - --metrics-listen={{ include "dfs.listenHost" $ }}:9100
             {{- if eq $role "search" }}
             - --index=/tmp/index
-            - --advertise=$(ADDRESS):{{ $port }}
+            - --advertise=[$(ADDRESS)]:{{ $port }}
             {{- end }}
             {{- if $own.tlsSecret }}
             - --tls-cert=/tls/tls.crt
             - --tls-key=/tls/tls.key
             {{- end }}
             {{- range $own.args }}
-            - {{ quote . }}
+            - {{ kindIs "string" . | ternary . (toJson .) | quote }}
             {{- end }}
-          env: [{name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]
+          {{- include "dfs.env" $ | nindent 10 }}
+            - {name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
           ports: [{name: main, containerPort: {{ $port }}}, {name: metrics, containerPort: 9100}]
           resources: {{ toJson $own.resources }}
           {{- include "dfs.alive" $ | nindent 10 }}

@@ -3,6 +3,7 @@
 {{- $this := list $ $role }}
 {{- $isMaster := eq $role "master" }}
 {{- $port := ternary 7001 7002 $isMaster }}
+{{- $secrets := dict "keys" $own.keysSecret "buckets" $own.bucketsSecret }}
 ---
 apiVersion: v1
 kind: Service
@@ -28,7 +29,7 @@ spec:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ $own.size }}}}
+        resources: {requests: {storage: {{ include "dfs.claimSize" $this | quote }}}}
         {{- with $own.storageClass }}
         {{- if eq . $.Values.csi.storageClass.name }}{{ fail "the servers cannot keep their data in dfs itself" }}{{ end }}
         storageClassName: {{ . }}
@@ -86,14 +87,25 @@ spec:
                 cat /etc/dfs/{{ $role }}.toml
               } >/tmp/{{ $role }}.toml
               exec dfs {{ $role }} run --config /tmp/{{ $role }}.toml
-          env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
+          {{- include "dfs.env" $ | nindent 10 }}
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           ports: [{name: rpc, containerPort: {{ $port }}}, {name: metrics, containerPort: 9100}]
           resources: {{ toJson $own.resources }}
           {{- include "dfs.alive" $ | nindent 10 }}
           readinessProbe: {exec: {command: [bash, /etc/dfs/ready.sh]}, periodSeconds: 5, timeoutSeconds: 30}
           {{- include "dfs.mounts" $ | nindent 10 }}
             - {name: data, mountPath: /data}
+            {{- range $name, $secret := $secrets }}
+            {{- if $secret }}
+            - {name: {{ $name }}, mountPath: /{{ $name }}, readOnly: true}
+            {{- end }}
+            {{- end }}
       {{- include "dfs.pod" $ | nindent 6 }}
+        {{- range $name, $secret := $secrets }}
+        {{- if $secret }}
+        - {name: {{ $name }}, secret: {secretName: {{ quote $secret }}, defaultMode: 0440}}
+        {{- end }}
+        {{- end }}
         {{- if not $isMaster }}
         - name: account
           projected:

@@ -1,0 +1,60 @@
+"""What Helm makes of values as people write them."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tomllib
+from typing import Any
+
+import pytest
+import yaml
+
+from fuse.csi.volumes import Settings
+from tests.kubernetes.images import ROOT
+
+pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
+
+
+def rendered(values: str) -> dict[tuple[str, str], Any]:
+    """Return the objects by kind and name. Raises ValueError with Helm's complaint."""
+    command = ["helm", "template", "dfs", ROOT / "packaging/helm/dfs", "--values=-"]
+    command.append("--set=image.repository=dfs")
+    done = subprocess.run(command, input=values, text=True, capture_output=True, check=False)
+    if done.returncode:
+        raise ValueError(done.stderr)
+    objects = filter(None, yaml.safe_load_all(done.stdout))
+    return {(one["kind"], one["metadata"]["name"]): one for one in objects}
+
+
+@pytest.mark.parametrize("mode", ["0770", "770", "02775", "1777", "'0550'"])
+def test_parameters_mean_what_was_written(mode: str) -> None:
+    values = (
+        f"csi:\n  storageClass:\n    parameters: {{mode: {mode}, files: 1000000, uid: 1000680000}}"
+    )
+    parameters = rendered(values)["StorageClass", "dfs"]["parameters"]
+    assert Settings.of(parameters).mode == int(mode.strip("'"), 8)
+    assert (parameters["files"], parameters["uid"]) == ("1000000", "1000680000")
+
+
+@pytest.mark.parametrize(
+    "values", ["csi: {storageClass: {parameters: {mode: 0550}}}", "image: {tag: 0.10}"]
+)
+def test_a_number_with_two_readings_is_refused(values: str) -> None:
+    with pytest.raises(ValueError, match="in quotes"):
+        rendered(values)
+
+
+def test_chunkservers_get_keys_buckets_and_an_authority() -> None:
+    objects = rendered("""
+        {cluster: 2026, image: {tag: 20261229, pullSecrets: [registry]}, caConfigMap: ours,
+         chunkservers: {keysSecret: keys, bucketsSecret: buckets}, search: {replicas: 1}}
+    """)
+    settings = tomllib.loads(objects["ConfigMap", "dfs-config"]["data"]["chunkserver.toml"])
+    pod = objects["StatefulSet", "dfs-chunkserver"]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    mounted = {one["mountPath"] for one in container["volumeMounts"]}
+    assert {settings["keys_dir"], settings["buckets_dir"]} <= mounted
+    assert (settings["cluster"], settings["listen"]) == ("2026", "[::]:7002")
+    assert (container["image"], pod["imagePullSecrets"]) == ("dfs:20261229", [{"name": "registry"}])
+    assert container["env"][0] == {"name": "SSL_CERT_FILE", "value": "/etc/dfs/ca.crt"}
