@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 EXIT_CONFIG = 2
 READY = b"ready"
+LOG_NAME_BYTES = 246  # of the mountpoint in the name of its log file, which has 255 at most
 # Options that the mount's process implements, not the kernel.
 OF_THE_PROCESS = frozenset({"noatime", "nodiratime"})
 
@@ -103,10 +104,14 @@ def mount(
     those asked for, that is an error. SIGHUP makes the mount's process reload its configuration and
     reopen its log file.
     """
+    if not directory:
+        fail("DIR is empty: name the directory to mount at", EXIT_CONFIG)
     asked = _options(options, allow_other, sync=sync, local_locks=local_locks)
     if asked.remount:
         _remount(directory, options, sync=asked.sync)
         return
+    if asked.config and config_path == os.environ.get("DFS_CONFIG"):
+        config_path = None  # `-o config=` comes before the environment
     reloading = _load(
         config_path or asked.config,
         log_format=log_format,
@@ -125,7 +130,7 @@ def mount(
 
         serve, ready = partial(_serve, reloading, place, sys.stderr), Ready().started
         sys.exit(_supervised(place, serve, ready) if keep else serve(ready))
-    log_path = log_file or _default_log_path(place.mountpoint)
+    log_path = os.path.abspath(os.path.expanduser(log_file or _default_log_path(place.mountpoint)))
     sys.exit(_start_in_background(reloading, place, log_path, keep=keep))
 
 
@@ -139,7 +144,7 @@ def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
         if instead.get("metrics_listen"):
             check_address(str(instead["metrics_listen"]), "--metrics-listen")
         # The process leaves its working directory, and reads the file again on SIGHUP.
-        path = os.path.abspath(config_path or default_config())
+        path = os.path.abspath(os.path.expanduser(config_path or default_config()))
         return Reloading(partial(load, Client, path, **instead))
     except Failure as failure:
         fail(failure.message, EXIT_CONFIG)
@@ -379,7 +384,8 @@ def _open_log(path: str) -> IO[str]:
 
 
 def _default_log_path(mountpoint: str) -> str:
-    name = "mount" + mountpoint.replace("/", "-") + ".log"
+    end = os.fsencode(mountpoint)[-LOG_NAME_BYTES:]
+    name = "mount" + os.fsdecode(end).replace("/", "-") + ".log"
     if os.geteuid() == 0:
         return os.path.join("/var/log/dfs", name)
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")

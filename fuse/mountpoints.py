@@ -52,6 +52,10 @@ def resolved(directory: str) -> str:
 
     It may be the mount of a dead process, or of one that does not answer.
     """
+    directory = os.path.expanduser(directory)
+    if ".." in (names := directory.split("/")):  # after a symlink it leads above the link's target
+        count = len(names) - names[::-1].index("..")
+        directory = os.path.join(os.path.realpath("/".join(names[:count])), *names[count:])
     path = os.path.abspath(directory)
     for _ in range(SYMLINKS_MAX):
         parent = os.path.realpath(os.path.dirname(path))

@@ -39,6 +39,8 @@ NOT_OURS = frozenset(
         "user",
         "users",
         "_netdev",
+        "lazytime",  # times are written lazily anyway
+        "nolazytime",
     }
 )
 # Options that the mount table shows for every mount. mount(8) repeats them when it remounts.
@@ -75,7 +77,7 @@ def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options
 
     With `ALL` the present ones are dropped first. Raises Failure(CONFIG) for an unknown option.
     """
-    words = [word for text in texts for word in text.split(",") if word]
+    words = [word.strip() for text in texts for word in text.split(",") if word.strip()]
     found = Options(frozenset() if ALL in words else kernel)
     for option in words:
         found = _with(found, option)
@@ -100,7 +102,7 @@ def _with(found: Options, option: str) -> Options:
         return replace(found, kernel=found.kernel | {option})
     if option in _OPPOSITES:
         return replace(found, kernel=found.kernel - {_OPPOSITES[option]})
-    if option in NOT_OURS or option.startswith(("x-", "X-", "comment", *SHOWN)):
+    if option in NOT_OURS or option.startswith(("x-", "X-", "comment", "user=", *SHOWN)):
         return found
     if name in REFUSED:
         raise Failure(Code.CONFIG, REFUSED[name])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -85,7 +86,9 @@ def up_command(root_path: str | None, mount: str | None, **given: Any) -> int:
     Run it again after anything was stopped or killed: it brings back exactly that.
     """
     root = _root(root_path)
-    options = UpOptions(mount=os.path.realpath(mount) if mount else None, **given)
+    options = UpOptions(
+        mount=os.path.realpath(os.path.expanduser(mount)) if mount else None, **given
+    )
     _greet(root, _run(lambda env: up(env, root, options, output.remark)))
     return Exit.OK
 
@@ -124,7 +127,9 @@ def status_command(root_path: str | None, as_json: bool) -> int:
 
 
 def _root(path: str | None) -> Root:
-    return Root(os.path.realpath(path or default_root()))
+    if path == "":  # a variable that is not set must not purge the default cluster
+        raise click.UsageError("--root is empty: name a directory, or leave the option out.")
+    return Root(os.path.realpath(os.path.expanduser(path or default_root())))
 
 
 def _run(work: Callable[[Env], Awaitable[R]]) -> R:
@@ -141,7 +146,7 @@ def _greet(root: Root, state: State) -> None:
     if state.web:
         _greet_web(root, state)
     if root.path != os.path.realpath(default_root()):
-        output.line(f"export DFS_CONFIG={root.client_config}")
+        output.line(f"export DFS_CONFIG={shlex.quote(root.client_config)}")
 
 
 def _greet_s3(root: Root, state: State) -> None:

@@ -219,7 +219,8 @@ def _as_mount(arguments: Sequence[str]) -> list[str]:
     always passes all options that should apply.
     """
     source = arguments[0] if len(arguments) > 1 else ""
-    if source.startswith("dfs#") or ("/" in source and os.path.isfile(source)):
+    is_config = source.endswith(".toml") and not source.startswith("-")  # it may be missing
+    if source.startswith("dfs#") or is_config or ("/" in source and os.path.isfile(source)):
         config, directory, *rest = arguments
         return ["mount", directory, "--config", config, "-o", "x-dfs.all,bg", *rest]
     return list(arguments)

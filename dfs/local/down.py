@@ -12,13 +12,17 @@ import trio
 from dfs import config
 from dfs.errors import Code, Failure, ignoring
 from dfs.local import mounts, processes, state
+from dfs.local.launcher import Launcher
 from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
+from dfs.local.up import start_servers
 from dfs.runtime import Env
 
 _END_S = 10.0
 _FORCED_S = 30.0  # for a mount that should only end soon
 _SLOW_S = 2.0  # after this time a line says what is being waited for
 _MARGIN_S = 5.0
+_RESTART_S = 20.0
+_HOPELESS_S = 3.0  # for a mount whose masters cannot be started
 
 Report = Callable[[str], None]
 
@@ -31,7 +35,12 @@ async def down(env: Env, root: Root, report: Report, *, force: bool = False) -> 
     """
     with state.locked(root):
         members = _known_members(root)
-        ended = [await _end_mount(env, root, m, force, report) for m in members if m.role == MOUNT]
+        has_masters = await _restart_masters(env, root, members, report)
+        ended = [
+            await _end_mount(env, root, member, force, report, has_masters=has_masters)
+            for member in members
+            if member.role == MOUNT
+        ]
         for role in (SEARCH, WEB, GATEWAY, CHUNKSERVER, MASTER):
             await _end_all(env, root, [m for m in members if m.role == role], report)
     lost = "; ".join(text for text in ended if text)
@@ -73,10 +82,38 @@ def _known_members(root: Root) -> list[Member]:
     return found
 
 
-async def _end_mount(env: Env, root: Root, member: Member, force: bool, report: Report) -> str:
+async def _restart_masters(env: Env, root: Root, members: Sequence[Member], report: Report) -> bool:
+    """Start dead servers if clients would wait for them in vain, and then lose their data.
+
+    Returns False if too few masters can run.
+    """
+    masters = [member for member in members if member.role == MASTER]
+    clients = [member for member in members if member.role not in (MASTER, CHUNKSERVER)]
+
+    def have_majority() -> bool:
+        return 2 * sum(processes.running(root, one) is not None for one in masters) > len(masters)
+
+    if not masters or have_majority() or not any(processes.running(root, one) for one in clients):
+        return True
+    report("too few masters run to take the last writes of mounts and gateways")
+    try:
+        if (known := state.load(root)) is not None:
+            with Launcher() as launcher:
+                await start_servers(env, root, known, launcher, _RESTART_S, report)
+    except Failure as failure:
+        report(failure.message)
+    return have_majority()
+
+
+async def _end_mount(
+    env: Env, root: Root, member: Member, force: bool, report: Report, *, has_masters: bool
+) -> str:
     """End a mount. Returns a sentence about lost data, or "" if all data is durable."""
     directory, process = _mount_point(root, member), processes.running(root, member)
     patience_s, lost, unmounted = _FORCED_S if force else _flushing_s(root), "", False
+    if not has_masters:
+        patience_s = _HOPELESS_S
+    is_synced = False
     if directory is not None and mounts.mounted_at(directory) is not None:
         answers = await mounts.answers(env, directory, _END_S)
         if process is None and answers:
@@ -85,11 +122,14 @@ async def _end_mount(env: Env, root: Root, member: Member, force: bool, report: 
         if answers:  # after the unmount it could not report errors any more
             async with _reported_when_slow(env, member, patience_s, report):
                 lost = await mounts.sync(env, directory, patience_s)
+            is_synced = not lost
         unmounted = await _unmount(env, directory, patience_s, force=force, lazy=not answers)
     if lost:  # most of the time was spent on the sync
-        patience_s = _END_S
+        patience_s = _END_S if has_masters else _HOPELESS_S
     if process is None or await _mount_ended(env, member, process, patience_s, unmounted, report):
         return lost
+    if is_synced and unmounted and not has_masters:  # it has only waited to close its session
+        return ""
     return f"{member.name} did not end and was killed: what it had not written out is lost"
 
 

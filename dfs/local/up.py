@@ -64,7 +64,7 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
         configure.write_all(env, root, wanted)
         await _set_tiers(env, root, options)
         with Launcher() as launcher:
-            await _start_servers(env, root, wanted, launcher, options.timeout_s, report)
+            await start_servers(env, root, wanted, launcher, options.timeout_s, report)
             for mount in wanted.mount_members():
                 await _mount(env, root, wanted, mount, launcher, options.timeout_s, report)
             if wanted.s3:
@@ -189,7 +189,7 @@ def _check_mount_points(root: Root, wanted: State, member: Member | None) -> Non
         raise Failure(Code.CONFIG, text)
 
 
-async def _start_servers(
+async def start_servers(
     env: Env, root: Root, wanted: State, launcher: Launcher, timeout_s: float, report: Report
 ) -> None:
     """Start the missing masters and chunkservers. Returns when the whole cluster works."""

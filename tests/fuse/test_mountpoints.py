@@ -32,3 +32,9 @@ def test_a_cluster_name_cannot_smuggle_mount_options() -> None:
         "allow_other",
     }
     assert "allow_other" not in MountOptions("/m", "a", False).options
+
+
+def test_dots_after_a_symlink_lead_where_the_kernel_goes(tmp_path: Path) -> None:
+    (tmp_path / "real/inner").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("real/inner")
+    assert resolved(f"{tmp_path}/link/../mount/") == f"{tmp_path}/real/mount"

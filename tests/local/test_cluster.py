@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import signal
 import socket
 from collections.abc import Iterator
@@ -225,3 +226,25 @@ def test_a_metrics_port_in_use_is_one_clear_line(local: Local) -> None:
     assert done.stderr.splitlines()[-1] == (
         f"dfs: metrics_listen: listening on 127.0.0.1:{port}: Address already in use"
     )
+
+
+def test_down_starts_dead_masters_for_the_last_writes(local: Local) -> None:
+    local.root, local.mount = local.root.with_name("my root"), local.mount.with_name("my files")
+    printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", local.mount)
+    assert shlex.split(printed.splitlines()[-1]) == [
+        "export",
+        f"DFS_CONFIG={local.root}/client.toml",
+    ]
+    master = local.pids()["master", 1]
+    (local.mount / "file").write_text("not synced")
+    os.kill(master, signal.SIGKILL)
+    done = local("down")
+    assert (done.returncode, "starting master-1" in done.stderr) == (0, True), done.stderr
+    assert local.pids() == {}
+    local.ok("up")
+    assert (local.mount / "file").read_text() == "not synced"
+
+
+def test_an_empty_root_does_not_mean_the_default_one(local: Local) -> None:
+    done = local.dfs("local", "status", "--root", "")
+    assert (done.returncode, "--root is empty" in done.stderr) == (2, True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import sys
 from contextlib import suppress
@@ -98,6 +99,7 @@ def run_command(
     from dfs.runtime.real.sd_notify import Ready
 
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
+    link_key = os.path.abspath(os.path.expanduser(link_key))
     try:
         keyring = Keyring.load(link_key)
     except Failure as failure:
