@@ -8,6 +8,7 @@ names what lacks. In both tables an indented line continues its row.
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial, wraps
@@ -482,6 +483,8 @@ class _Importer:
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         importer: Any = self
+        if name == "fuse":  # in an editable installation, fusepy would be found first
+            return PathFinder.find_spec(name, [os.path.dirname(os.path.dirname(__file__))])
         if present_name(name) != name:
             return ModuleSpec(name, importer)
         spec: Any = PathFinder.find_spec(name, path) if name in NAMES else None

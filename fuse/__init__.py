@@ -8,9 +8,22 @@ Everything uses `dfs.client` through `backend`. What programs can count on is in
 """
 
 import contextlib
+from typing import TYPE_CHECKING
 
 import dfs  # noqa: F401  (installs `dfs.aliases`)
 
 # This must be imported before pyfuse3. If it is missing, `calls` reports that when it is needed.
 with contextlib.suppress(ImportError):
     import fuse._calls  # noqa: F401
+
+_FUSEPY_PREFIXES = ("fuse_", "c_", "set_st_attrs", "time_of_timespec", "log", "_libfuse")
+
+if not TYPE_CHECKING:  # or every misspelt import from this package would pass
+
+    def __getattr__(name: str) -> object:
+        """Pass on the names of fusepy. No module of this package has such a name."""
+        if name[:1].isupper() or name.startswith(_FUSEPY_PREFIXES):
+            from fuse import fusepy
+
+            return fusepy.attribute(name)
+        raise AttributeError(f"module 'fuse' has no attribute {name!r}")

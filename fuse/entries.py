@@ -2,7 +2,7 @@
 
 Timeouts are 0 here: `fuse.kernel_cache` decides for how long the kernel may cache something. FUSE's
 inode numbers are those of the file system. Those of live files are never reused, so they have
-the generation number 0, which pyfuse3 sets. In a snapshot the generation is the snapshot's number.
+the generation number 0, but see `fuse.generations`. In a snapshot it is the snapshot's number.
 """
 
 from __future__ import annotations

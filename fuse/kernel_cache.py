@@ -41,6 +41,7 @@ from dfs.messages.sizes import NewSize
 from dfs.runtime import Env
 from fuse.backend import Backend
 from fuse.entries import entry_of
+from fuse.generations import Generations
 from fuse.invalidation import InvalidateInode, InvalidateName, Invalidation, Kernel
 from fuse.sizes import Sizes
 from fuse.syscall_restarts import Attempt, Restarts
@@ -82,6 +83,7 @@ class KernelCache:
         # the reverse: name -> the directory that it led to last
         self._at: dict[tuple[int, bytes], int] = {}
         self._were: dict[int, Attributes] = {}  # directory -> its attributes in the last answer
+        self.generations = Generations()
         self.sizes = Sizes(env.clock, backend, self.pages, self.asks)
         self.restarts = Restarts(
             env.clock, self._at, self._invalidate_attributes, self._invalidate_names_of
@@ -111,6 +113,8 @@ class KernelCache:
     ) -> pyfuse3.EntryAttributes:
         entry, inode = entry_of(attributes), attributes.inode
         self.sizes.sent[inode] = attributes.size_bytes
+        if inode in self.generations.numbers:
+            entry.generation = self.generations.numbers[inode]
         if inode in self.restarts.returning or _loses_set_id_bits(attributes.mode):
             return entry
         timeout_s = self._allowed(trust_s)
@@ -148,6 +152,10 @@ class KernelCache:
             if timeout_s:
                 self._of_directories[directory, name] = -math.inf if is_locked else now
         return entry
+
+    def had_directory(self, directory: int, name: bytes) -> bool:
+        """Whether the kernel was told that the name leads to a directory that it still knows."""
+        return (directory, name) in self._at
 
     def has_moved(self, directory: int, name: bytes, inode: int) -> bool:
         """Whether the inode is a directory that the kernel knows under another name."""
@@ -205,6 +213,7 @@ class KernelCache:
                 self._lookups.pop(inode, None)
                 self._take_away(inode)
                 self._were.pop(inode, None)
+                self.generations.forgotten(inode)
                 self.sizes.sent.pop(inode, None)
                 self._attributes.pop(inode, None)
 

@@ -29,7 +29,7 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
 from dfs.client.access_times import Policy
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
@@ -257,6 +257,7 @@ class Operations(pyfuse3.Operations):
         began_ns, caller = self._removals.began_ns(ctx.pid, inode), callers.caller_of(ctx)
         await self._perform(RemoveDirectory(parent_inode, name, caller, began_ns=began_ns), ctx)
         self._removals.removed(ctx.pid, inode)
+        self._kernel_cache.generations.removed(inode)
 
     @handler
     @killable
@@ -281,7 +282,13 @@ class Operations(pyfuse3.Operations):
             flags,
             callers.caller_of(ctx),
         )
+        replaced = None
+        if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
+            with ignoring(errno.ENOENT):
+                replaced = await self._backend.lookup(parent_inode_new, name_new)
         await self._perform(operation, ctx)
+        if replaced is not None and stat.S_ISDIR(replaced.mode):
+            self._kernel_cache.generations.removed(replaced.inode)
         self._kernel_cache.renamed((parent_inode_old, name_old), (parent_inode_new, name_new))
 
     # -- inodes

@@ -19,7 +19,10 @@ T = TypeVar("T")
 Methods = dict[str, tuple[type, Callable[[Any], Awaitable[object]]]]  # by `SERVICE/METHOD`
 
 MOUNT_OPTIONS = {"sync", "ro", "rw", "noexec", "suid", "nosuid", "dev", "nodev", "nodiratime"}
-MOUNT_OPTIONS |= options.ATIME.keys()
+# As a mount option or an attribute: the volume is ReadWriteMany, too. The kubelet passes on only
+# the first of its access modes.
+MULTI_NODE = "multinode"
+MOUNT_OPTIONS |= options.ATIME.keys() | {MULTI_NODE, "defaults", "exec", "async"}
 _STATUS = {
     errno.ENOENT: "NOT_FOUND",
     errno.ENOTDIR: "NOT_FOUND",
@@ -61,7 +64,14 @@ def require(**fields: object) -> None:
 
 def flags_of(capability: VolumeCapability) -> list[str]:
     flags = capability.mount.mount_flags if capability.mount else ()
-    return [word for text in flags for word in text.split(",") if word]
+    return [word.strip() for text in flags for word in text.split(",") if word.strip()]
+
+
+def unknown_attributes(context: dict[str, str]) -> str:
+    """Return a sentence about `volumeAttributes` that mean nothing here; "" if there are none."""
+    names = sorted(name for name in context if "/" not in name and name != MULTI_NODE)
+    text = f"the volumeAttributes {', '.join(names)} have no effect"
+    return f"{text}: use the volumeHandle and mountOptions" if names else ""
 
 
 def unsupported(capabilities: Iterable[VolumeCapability]) -> str:

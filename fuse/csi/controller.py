@@ -13,12 +13,23 @@ import trio
 
 from dfs.errors import Failure
 from fuse.csi import messages as m
-from fuse.csi.calls import Jobs, Methods, RefusedError, invalid, refusal_of, require, unsupported
+from fuse.csi.calls import (
+    MULTI_NODE,
+    Jobs,
+    Methods,
+    RefusedError,
+    invalid,
+    refusal_of,
+    require,
+    unknown_attributes,
+    unsupported,
+)
 from fuse.csi.server import answering
 from fuse.csi.volumes import Found, Record, Settings, Volumes, id_in, snapshots_in
 
 T = TypeVar("T")
-Connect = Callable[[], AbstractAsyncContextManager[Volumes]]
+# Opens a session. It may get the inode of a volume that it is to claim (`fuse.resuming.writers`).
+Connect = Callable[..., AbstractAsyncContextManager[Volumes]]
 
 # Create and delete volumes, list them, capacity, snapshots, list them, clone, expand, one writer.
 OFFERS = (1, 3, 4, 5, 6, 7, 9, 13)
@@ -40,7 +51,7 @@ class Controller:
             "DeleteVolume": (m.ById, partial(self._delete, False)),
             "ValidateVolumeCapabilities": (m.Validate, self._validate),
             "ListVolumes": (m.ListAll, self._list),
-            "GetCapacity": (m.Empty, self._capacity),
+            "GetCapacity": (m.GetCapacity, self._capacity),
             "ControllerExpandVolume": (m.Expand, self._expand),
             "CreateSnapshot": (m.CreateSnapshot, self._create_snapshot),
             "DeleteSnapshot": (m.ById, partial(self._delete, True)),
@@ -67,6 +78,8 @@ class Controller:
         if request.mutable_parameters:
             raise invalid("dfs has no mutable parameters: use those of the StorageClass")
         source = request.content_source or m.ContentSource()
+        if request.content_source and (source.snapshot is None) == (source.volume is None):
+            raise invalid("the source of a volume is either a snapshot or a volume")
         record = Record(_own(request.parameters), (source.snapshot or source.volume or m.ById()).id)
         settings, id = Settings.of(record.parameters), id_in(self._root, request.name)
         least, most = _sizes(request.capacity_range)
@@ -80,9 +93,11 @@ class Controller:
                 raise RefusedError("ALREADY_EXISTS", f"{id} exists, and was made in another way")
             return size_bytes
 
-        return m.OneVolume(
-            m.Volume(await self._job(id, request, create), id, request.content_source)
-        )
+        size_bytes = await self._job(id, request, create)
+        modes = {one.access_mode.value for one in request.volume_capabilities if one.access_mode}
+        is_mixed = m.MANY_WRITERS_MODE in modes and len(modes) > 1
+        context = {MULTI_NODE: "true"} if is_mixed else {}
+        return m.OneVolume(m.Volume(size_bytes, id, request.content_source, context))
 
     async def _fill(
         self,
@@ -97,7 +112,7 @@ class Controller:
             await volumes.make(id, record, settings, size_bytes)
             return
         with self._reading(record.source):
-            found = await volumes.find(record.source)
+            found = await volumes.by_handle(record.source)
             if found is None or self._is_snapshot(found.id) != bool(source.snapshot):
                 await volumes.tidy(id)
                 raise RefusedError("NOT_FOUND", f"the source {record.source!r} does not exist")
@@ -128,7 +143,8 @@ class Controller:
         require(volume_id=request.volume_id, volume_capabilities=request.volume_capabilities)
         async with self._connect() as volumes:
             record = (await volumes.get(request.volume_id)).record or Record()
-        if problem := unsupported(request.volume_capabilities):
+        problem = unsupported(request.volume_capabilities)
+        if problem := problem or unknown_attributes(request.volume_context):
             return m.Validated(None, problem)
         if _own(request.parameters) not in ({}, record.parameters):
             return m.Validated(None, "the volume was made with other parameters")
@@ -141,7 +157,9 @@ class Controller:
             found = [m.Volume(await volumes.capacity(one), one.id) for one in page]
         return m.Volumes(tuple(map(m.OneVolume, found)), token)
 
-    async def _capacity(self, _: m.Empty) -> m.Number:
+    async def _capacity(self, request: m.GetCapacity) -> m.Number:
+        if any(one.block is not None for one in request.volume_capabilities):
+            return m.Number(0)
         async with self._connect() as volumes:
             root = await volumes.find(self._root)
             space = await volumes.client.stat_fs(root.attributes.inode if root else 0)
@@ -152,9 +170,15 @@ class Controller:
         least, most = _sizes(request.capacity_range)
 
         async def expand(volumes: Volumes) -> m.Number:
-            size_bytes = await volumes.capacity(await volumes.get(request.volume_id))
+            volume = await volumes.get(request.volume_id, only_reads=False)
+            size_bytes = await volumes.capacity(volume)
+            if not size_bytes and not most:  # it has no limit, so a quota would shrink it
+                return m.Number(least)
+            if 0 < most < size_bytes:
+                text = f"{volume.id} has {size_bytes} bytes already, and cannot shrink"
+                raise RefusedError("OUT_OF_RANGE", text)
             if size_bytes < (least or most):
-                await volumes.set_capacity(request.volume_id, size_bytes := least or most)
+                await volumes.set_capacity(volume.id, size_bytes := least or most)
             return m.Number(size_bytes)
 
         return await self._job(request.volume_id, request, expand)

@@ -22,6 +22,7 @@ from fuse.csi.devices import Devices
 from fuse.csi.node import Node
 from fuse.csi.supervisor import Supervisor
 from fuse.csi.volumes import Volumes
+from fuse.resuming import writers
 
 log = logging.getLogger(__name__)
 
@@ -48,8 +49,10 @@ async def run(settings: config.Client, wanted: Wanted, stop: trio.Event) -> None
     settings = replace(settings, limits=replace(settings.limits, retry_for_s=PATIENCE_S))
 
     @asynccontextmanager
-    async def connect() -> AsyncIterator[Volumes]:
+    async def connect(claims: int = 0) -> AsyncIterator[Volumes]:
         about = f"{wanted.node_id} pid {os.getpid()} CSI driver"
+        if claims:
+            about = writers.labelled(about, wanted.node_id, claims)
         async with open_client(env, settings, about, sync=False) as client:
             yield Volumes(client, wanted.root)
 

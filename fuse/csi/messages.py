@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 READ_ONLY_MODES, ONE_POD_MODE, MODES = (2, 3), 6, range(1, 8)  # of access
+ONE_NODE_WRITER_MODES, MANY_WRITERS_MODE = (1, 6, 7), 5
 BYTES, INODES = 1, 2  # units of usage
 
 
@@ -91,6 +92,7 @@ class Volume:
     capacity_bytes: Annotated[int, 1] = 0
     volume_id: Annotated[str, 2] = ""
     content_source: Annotated[ContentSource | None, 4] = None
+    volume_context: Annotated[dict[str, str], 3] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -146,6 +148,11 @@ class Volumes:
 
 
 @dataclass(frozen=True)
+class GetCapacity:
+    volume_capabilities: Annotated[tuple[VolumeCapability, ...], 1] = ()
+
+
+@dataclass(frozen=True)
 class Expand:
     volume_id: Annotated[str, 1] = ""
     capacity_range: Annotated[CapacityRange | None, 2] = None
@@ -183,6 +190,7 @@ class Stage:
     volume_id: Annotated[str, 1] = ""
     staging_target_path: Annotated[str, 3] = ""
     volume_capability: Annotated[VolumeCapability | None, 4] = None
+    volume_context: Annotated[dict[str, str], 6] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -192,6 +200,7 @@ class Publish:
     target_path: Annotated[str, 4] = ""
     volume_capability: Annotated[VolumeCapability | None, 5] = None
     readonly: Annotated[bool, 6] = False
+    volume_context: Annotated[dict[str, str], 8] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -19,10 +19,21 @@ import trio
 from dfs.daemon.mountinfo import Mounted, mount_table, mounted_at, source_of
 from fuse import mountpoints, options
 from fuse.csi import messages as m
-from fuse.csi.calls import Jobs, Methods, RefusedError, flags_of, invalid, require, unsupported
+from fuse.csi.calls import (
+    MULTI_NODE,
+    Jobs,
+    Methods,
+    RefusedError,
+    flags_of,
+    invalid,
+    require,
+    unknown_attributes,
+    unsupported,
+)
 from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
 from fuse.csi.server import answering
+from fuse.resuming import writers
 from fuse.resuming.state import INIT, Wanted, this_boot, waiting_writes
 
 log = logging.getLogger(__name__)
@@ -30,6 +41,8 @@ T = TypeVar("T")
 
 OFFERS = (1, 2, 5)  # staging, statistics, and the access mode with one writer
 SERVED_WITHIN_S, LOOK_S = 60.0, 0.05
+ENDS_WITHIN_S = 10.0
+PROTECTIONS = frozenset({"ro", "noexec", "nosuid", "nodev"})
 
 
 class Node:
@@ -72,36 +85,67 @@ class Node:
         if problem := unsupported([capability]):
             raise invalid(problem)
         path = _resolved(request.staging_target_path)
-        await self._jobs.run(path, request, partial(self._mount, id, path, flags_of(capability)))
+        await self._jobs.run(path, request, partial(self._mount, request, path))
+        if problem := await self._differences(path, _flags(capability)):
+            raise RefusedError("ALREADY_EXISTS", problem)
         return m.Empty()
 
-    async def _mount(self, id: str, path: str, flags: list[str]) -> None:
-        found = await self._living(path)
-        directory = found[1] if found else await self._connect_kernel(id, path, flags)
-        _must_show(directory, id, path)
-        with trio.move_on_after(SERVED_WITHIN_S):
-            while not (directory / INIT).exists():  # noqa: ASYNC110 -- of another process
-                await trio.sleep(LOOK_S)
-            await _blocking(mountpoints.describe, path)
-            return
-        text = (
-            f"no process serves {id} yet: see the log of `dfs csi run --role mounts` on this node"
-        )
-        raise RefusedError("UNAVAILABLE", text)
+    async def _differences(self, staged: str, flags: list[str]) -> str:
+        """Return why the staged mount cannot give a pod these options; "" if it can."""
+        if (found := await self._living(staged)) is None:
+            raise RefusedError("UNAVAILABLE", f"the mount at {staged} has just ended")
+        mounted = Wanted.read(found[1])
+        has, wants = options.parse(mounted.options), options.parse(flags)
+        lacks_writes = "ro" in has.kernel - wants.kernel
+        lacks_sync = wants.sync and not has.sync
+        if not lacks_writes and not lacks_sync and wants.atime == has.atime:
+            return ""
+        text = f"{mounted.path} is mounted with {','.join(mounted.options)} on this node: stop its"
+        return f"{text} pods, or give this PersistentVolume a handle such as {mounted.path}#2"
 
-    async def _connect_kernel(self, id: str, path: str, flags: list[str]) -> Path:
+    async def _mount(self, request: m.Stage, path: str) -> None:
+        id = request.volume_id
+        if found := await self._living(path):
+            _must_show(found[1], id, path)
+            await _until_served(found[1], id, path)
+            return
+        wanted = await self._wanted(request, path)
+        async with AsyncExitStack() as until_served:
+            if wanted.writer:
+                volumes = await until_served.enter_async_context(self._connect(wanted.inode))
+                if other := await writers.claim(volumes.client, wanted.inode, self._id):
+                    text = f"{id} is ReadWriteOnce, and node {other} has mounted it: stop its pods"
+                    text += f" there, or add the mount option {MULTI_NODE} to share it"
+                    raise RefusedError("FAILED_PRECONDITION", text)
+            await _until_served(await self._connect_kernel(wanted), id, path)
+
+    async def _wanted(self, request: m.Stage, path: str) -> Wanted:
+        """Check a request for a new mount."""
+        id, capability = request.volume_id, request.volume_capability
+        assert capability is not None
         for name in list(self._devices.ended):
             with suppress(FileNotFoundError):
                 if (left := waiting_writes(self._devices.mounts / name)) and left.path == id:
                     text = f"the last writes to {id} are not passed on yet: see the mounts' log"
                     raise RefusedError("UNAVAILABLE", text)
+        flags = ("nosuid", "nodev", *_flags(capability))
+        mode = (capability.access_mode or m.Number()).value
+        writes = "ro" not in options.parse(flags).kernel and mode not in m.READ_ONLY_MODES
         async with self._connect() as volumes:
-            inode = (await volumes.get(id)).attributes.inode
-        wanted = Wanted(path, id, inode, ("nosuid", "nodev", *flags), this_boot())
-        os.makedirs(path, 0o750, exist_ok=True)
+            volume = await volumes.get(id, only_reads=not writes)
+            is_at_mirror = volumes.client.shared.sessions.serves_until_ns > 0
+        _must_be_the_kubelets(path)
+        if problem := unknown_attributes(request.volume_context):
+            log.warning("%s: %s", id, problem)  # Kubernetes lets nobody remove them
+        is_shared = MULTI_NODE in (*flags_of(capability), *request.volume_context)
+        is_sole = writes and mode in m.ONE_NODE_WRITER_MODES and not is_shared and not is_at_mirror
+        writer = self._id if is_sole else ""
+        return Wanted(path, id, volume.attributes.inode, flags, this_boot(), writer=writer)
+
+    async def _connect_kernel(self, wanted: Wanted) -> Path:
         kernel = options.parse(wanted.options).kernel
-        device = mountpoints.connect(path, source_of(self._cluster), kernel)
-        mounted = _ours(path)
+        device = mountpoints.connect(wanted.mountpoint, source_of(self._cluster), kernel)
+        mounted = _ours(wanted.mountpoint)
         assert mounted is not None
         return await _blocking(self._devices.add, mounted, device, wanted)
 
@@ -111,21 +155,29 @@ class Node:
         assert capability is not None
         if not request.staging_target_path:
             raise RefusedError("FAILED_PRECONDITION", "staging_target_path is missing")
+        if problem := unsupported([capability]):
+            raise invalid(problem)
         mode = (capability.access_mode or m.Number()).value
-        is_read_only = request.readonly or mode in m.READ_ONLY_MODES
+        flags = ["nosuid", "nodev", *_flags(capability)]
+        if request.readonly or mode in m.READ_ONLY_MODES:
+            flags.append("ro")
         staged, path = _resolved(request.staging_target_path), _resolved(request.target_path)
+        stage = m.Stage(id, staged, capability, request.volume_context)
 
         async def publish() -> m.Empty:
-            await self._stage(m.Stage(id, staged, capability))  # the kubelet does that only once
-            kernel = options.parse(("nosuid,nodev", *flags_of(capability))).kernel
-            kernel |= {"ro"} if is_read_only else set()
+            # The kubelet stages only once, but the mount may have ended since.
+            await self._jobs.run(staged, stage, partial(self._mount, stage, staged))
+            if problem := await self._differences(staged, flags):
+                raise RefusedError("FAILED_PRECONDITION", problem)
+            kernel = options.parse(flags).kernel
             if found := await self._living(path):
                 _must_show(found[1], id, path)
-                if ("ro" in found[0].options) != ("ro" in kernel):
-                    raise RefusedError("ALREADY_EXISTS", f"{path} differs in being read-only")
+                if differing := sorted((found[0].options ^ kernel) & PROTECTIONS):
+                    raise RefusedError("ALREADY_EXISTS", f"{path} differs in {','.join(differing)}")
             else:
                 if mode == m.ONE_POD_MODE:
                     _must_be_unused(staged, id)
+                _must_be_the_kubelets(os.path.dirname(path))
                 os.makedirs(path, 0o750, exist_ok=True)
                 mountpoints.bind(staged, path, kernel)
             return m.Empty()
@@ -143,7 +195,10 @@ class Node:
                     await _blocking(mountpoints.sync_all, path)
                 except OSError as error:
                     log.error("%s: not all that was written is durable: %s", path, error)
+                is_writer = bool(Wanted.read(found[1]).writer)
                 await _blocking(partial(mountpoints.unmount, path, lazy=True))
+                if is_writer and not removes:
+                    await _until_cleared(found[1])
             if removes:
                 with suppress(FileNotFoundError):
                     os.rmdir(path)
@@ -169,6 +224,35 @@ async def _blocking(work: Callable[..., T], *arguments: object) -> T:
     """A mount may keep it waiting for long, so it holds up no other call."""
     limiter = trio.CapacityLimiter(1)
     return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True, limiter=limiter)
+
+
+async def _until_served(directory: Path, id: str, path: str) -> None:
+    with trio.move_on_after(SERVED_WITHIN_S):
+        while not (directory / INIT).exists():  # noqa: ASYNC110 -- of another process
+            await trio.sleep(LOOK_S)
+        if await _blocking(mountpoints.describe, path) is not None:
+            return
+    text = f"no process serves {id} yet: see the log of `dfs csi run --role mounts` on this node"
+    raise RefusedError("UNAVAILABLE", text)
+
+
+async def _until_cleared(directory: Path) -> None:
+    """Wait for the end of a mount's session, so that the next node is not refused."""
+    with trio.move_on_after(ENDS_WITHIN_S):
+        while await trio.Path(directory).exists():  # noqa: ASYNC110 -- of another process
+            await trio.sleep(LOOK_S)
+
+
+def _flags(capability: m.VolumeCapability) -> list[str]:
+    """Return the options that concern the mount itself."""
+    return [flag for flag in flags_of(capability) if flag != MULTI_NODE]
+
+
+def _must_be_the_kubelets(directory: str) -> None:
+    """The kubelet has made it. In a directory that is made here, no pod would see the mount."""
+    if not os.path.isdir(directory):
+        text = f"the driver does not see the kubelet's directory {directory}: set csi.kubeletDir"
+        raise RefusedError("FAILED_PRECONDITION", f"{text} in the chart to its real --root-dir")
 
 
 def _resolved(path: str) -> str:

@@ -20,13 +20,15 @@ import trio
 
 from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
-from fuse.resuming import journal
+from fuse.resuming import journal, writers
 from fuse.resuming.state import Facts, try_lock, waiting_writes
 from fuse.resuming.takeover import replay
 
 log = logging.getLogger(__name__)
 
 STARTS_WITHIN_S, PAUSE_S = 5.0, 3.0  # until a process has the lock; after one has failed
+# Not `-m`: without `dfs`, the name `fuse` may lead to fusepy.
+RUN_MOUNT = "import dfs, runpy; runpy.run_module('fuse.resuming.process', run_name='__main__')"
 
 
 @dataclass
@@ -68,7 +70,7 @@ class Supervisor:
         if last is not None and last.process.returncode != 0:
             text = "mount %s: its process has ended (%s): another one takes over"
             log.warning(text, name, last.process.returncode)
-        command = sys.executable, "-m", "fuse.resuming.process", self._config_path
+        command = sys.executable, "-c", RUN_MOUNT, self._config_path
         process = subprocess.Popen(
             (*command, directory, str(device)), stdin=subprocess.DEVNULL, pass_fds=(device,)
         )
@@ -93,8 +95,11 @@ class Supervisor:
                 os.close(lock)
 
     async def _replay(self, directory: Path) -> None:
-        if waiting_writes(directory):
+        if wanted := waiting_writes(directory):
             async with self._connect() as volumes:
+                if other := await writers.successor(volumes.client, wanted):
+                    log.error(writers.REPLACED, wanted.path, other)
+                    return
                 await replay(volumes.client, directory, Facts(directory))
         elif inodes := list(journal.segments(directory)):
             log.warning("inodes %s: what was not synced is lost with the machine's crash", inodes)

@@ -18,6 +18,7 @@ import re
 import stat
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import NamedTuple
 
 import msgspec
@@ -31,11 +32,14 @@ from dfs.files.user_files import HIDDEN, Files, attribute_of, listed
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Keep, Rename, RenameFlags, SetAttributes, SetXattr
 from dfs.messages.snapshots import Snapshot
+from dfs.namespace.records import ID_END
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.namespace.storage_classes import when_restored
 from fuse.csi.calls import RefusedError, invalid
 from fuse.csi.copies import copy_tree
 
 RECORD, OWN, ID_MAX = b"trusted.dfs.volume", ".csi", 128
+NUMBER_ENDS = {"mode": 0o10000, "uid": ID_END, "gid": ID_END, "files": 10**15}  # by parameter
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -66,18 +70,27 @@ class Settings:
 
     @classmethod
     def of(cls, parameters: dict[str, str]) -> Settings:
-        forms = {"mode": "[0-7]{3,4}", "uid": r"\d{1,9}", "gid": r"\d{1,9}", "files": r"\d{1,15}"}
         numbers = {}
         for name, value in parameters.items():
-            if name not in (*forms, "storageClass"):
-                raise invalid(
-                    f"there is no parameter {name!r}: use storageClass, {', '.join(forms)}"
-                )
-            if name in forms and not re.fullmatch(forms[name], value, re.ASCII):
-                raise invalid(f"the parameter {name} is {value!r}: give a number")
-            if name in forms:
-                numbers[name] = int(value, 8 if name == "mode" else 10)
+            if name in NUMBER_ENDS:
+                numbers[name] = _number(name, value)
+            elif name != "storageClass":
+                known = ", ".join(NUMBER_ENDS)
+                raise invalid(f"there is no parameter {name!r}: use storageClass, {known}")
         return cls(parameters.get("storageClass", ""), **numbers)
+
+
+def _number(name: str, text: str) -> int:
+    """Templates write large numbers with an exponent."""
+    if name == "mode":
+        if re.fullmatch(r"(0o?)?[0-7]{3,4}", text):
+            return int(text, 8)
+        raise invalid(f'the parameter mode is {text!r}: give an octal number such as "0770"')
+    if re.fullmatch(r"\d{1,15}(\.\d{1,15})?(e\+?\d\d?)?", text, re.ASCII):
+        number = Fraction(text)
+        if number.denominator == 1 and number < NUMBER_ENDS[name]:
+            return int(number)
+    raise invalid(f"the parameter {name} is {text!r}: give a number below {NUMBER_ENDS[name]}")
 
 
 def id_in(folder: str, name: str) -> str:
@@ -119,10 +132,17 @@ class Volumes:
         stored = await attribute_of(self.client, directory.inode, RECORD, ROOT)
         return Found(id, directory, msgspec.json.decode(stored, type=Record) if stored else None)
 
-    async def get(self, id: str) -> Found:
-        if (found := await self.find(id)) is None:
+    async def by_handle(self, id: str) -> Found | None:
+        """Like `find`. After the path, a handle may have a slash, and `#` with any name."""
+        path = re.sub(r"/?(#[^/#]*)?\Z", "", id, count=1)
+        return await self.find(id) or await self.find(path)
+
+    async def get(self, id: str, *, only_reads: bool = True) -> Found:
+        if (found := await self.by_handle(id)) is None:
             text = f"there is no directory {id!r} in dfs: a handle is an absolute path"
             raise RefusedError("NOT_FOUND", text)
+        if not only_reads and found.record is not None and found.record.time_ns:
+            raise invalid(f"{id} is a snapshot, which cannot change: make a volume from it")
         return found
 
     async def listed(self, folder: str, after: str) -> AsyncIterator[Found]:
@@ -172,8 +192,12 @@ class Volumes:
         files, key = self._files, self._attempt(id)
         await self._remove_attempts(id)
         above, folder = await self._folder(self._making), await self._folder(posixpath.dirname(id))
-        inode = (await files.make_directory(above, key.encode(), 0o777)).inode
-        if number is not None:
+        await self._match_class(above, folder)
+        made = await files.make_directory(above, key.encode(), 0o777)
+        inode = made.inode
+        if number is None and source is not None:
+            number = when_restored(source.storage_class, made.storage_class)
+        if number is not None and number != made.storage_class:
             await classes.set_class(self.client, inode, number, ROOT)
         if size_bytes or settings.files:
             await self.set_capacity(f"{self._making}/{key}", size_bytes, settings.files)
@@ -184,6 +208,13 @@ class Volumes:
         name = posixpath.basename(id).encode()
         await files.perform(Rename(above, key.encode(), folder, name, RenameFlags.NOREPLACE, ROOT))
         await files.commit()
+
+    async def _match_class(self, *folders: int) -> None:
+        """Give the driver's folders the class that the root has now, for new volumes."""
+        number = (await self.get(self._root)).attributes.storage_class
+        for folder in folders:
+            if (await self.client.attributes(folder)).storage_class != number:
+                await classes.set_class(self.client, folder, number, ROOT)
 
     async def _class_number(self, name: str) -> int | None:
         if not name:
@@ -220,7 +251,8 @@ class Volumes:
 
     async def delete(self, id: str) -> None:
         """Move it to the trash."""
-        if (found := await self.find(id)) is not None and found.record is None:
+        found = await self.by_handle(id)
+        if found is not None and (found.record is None or found.id != id):
             text = f"{id} was not made by the driver, and stays: use the reclaim policy Retain"
             raise RefusedError("FAILED_PRECONDITION", text)
         await self._remove(id)

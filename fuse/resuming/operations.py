@@ -7,6 +7,7 @@ The facts:
     ("appended", INODE)           the number of the last request that appends, and where, or DONE
     ("failed", INODE)             data of an open file is lost, and no sync has reported that
     ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
+    ("generation", DIRECTORY)     see `fuse.generations`
     ("creating", SLOT)            the last request with XATTR_CREATE for an inode of that slot
     ("begun", KIND, PARENT, NAME) a change of names that is in progress, and cannot be refused any
                                   more; the inode that had the name, or 0
@@ -111,6 +112,10 @@ class ResumableOperations(Operations):
         self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
         self._answered = list[Key]()
         journal.on_session_lost = self._forget_handles
+        generations = self._kernel_cache.generations
+        for (inode,) in facts.keys("generation"):
+            generations.numbers[inode] = facts.get(int, "generation", inode) or 0
+        generations.on_change = lambda inode, number: facts.put(("generation", inode), number)
 
     def restore(self, number: int, file: OpenFile, flags: int) -> None:
         """Serve a handle of the last process again."""

@@ -32,6 +32,7 @@ from dfs.errors import Failure
 from dfs.runtime.real import RealEnv
 from fuse import calls, mountpoints, options, waiter
 from fuse.mounting import Mounting, MountOptions
+from fuse.resuming import writers
 from fuse.resuming.journal import Journal
 from fuse.resuming.operations import ResumableOperations
 from fuse.resuming.state import INIT, SYNCED, Facts, Wanted, try_lock, write_whole
@@ -44,6 +45,7 @@ RESEND = 7  # FUSE_NOTIFY_RESEND, from Linux 6.9 on
 CLONE_FILES = 0x400
 REQUEST_MAX_BYTES = 2 << 20
 FINISH_S, FLUSH_S, LOOK_S = 3.0, 15.0, 0.01  # for requests in progress; for unwritten data
+WRITER_LOOK_S = 0.25  # the client answers from its cache
 RECENT_REQUESTS, PAUSE_S, LOCK_TRIES = 100_000, 0.5, 20
 
 
@@ -80,6 +82,8 @@ class Resumed(Mounting):
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._leave_on, stop)
+                if Wanted.read(self._directory).writer:
+                    await nursery.start(self._end_when_replaced)
                 await take_over(self._client, self._directory, self._facts, self.operations)
                 _remove_durably(self._directory / SYNCED)
                 nursery.start_soon(self._journal.run)
@@ -87,6 +91,27 @@ class Resumed(Mounting):
                 nursery.cancel_scope.cancel()
         except Exception:  # an orderly end would answer the waiting requests with errors
             log.exception("%s: another process has to take over", self._place.mountpoint)
+            _exit(1)
+
+    async def _end_when_replaced(self, task_status: trio.TaskStatus[None]) -> NoReturn:
+        """Another node may have taken the volume while this one was silent."""
+        wanted = Wanted.read(self._directory)
+        await self._check_writer(wanted)
+        task_status.started()
+        while True:
+            await self._env.clock.sleep(WRITER_LOOK_S)
+            with suppress(Failure):  # nothing can be written without the masters either
+                await self._check_writer(wanted)
+
+    async def _check_writer(self, wanted: Wanted) -> None:
+        if other := await writers.successor(self._client, wanted):
+            log.error(writers.REPLACED, wanted.path, other)
+            for path in self._directory.glob("*.writes"):
+                path.unlink()
+            mounted = mountpoints.mounted_at(wanted.mountpoint)
+            if mounted is not None and not mountpoints.has_ended(self._descriptor):
+                with suppress(Failure):  # then the next process tries it, and serves nothing
+                    mountpoints.abort(mounted)
             _exit(1)
 
     def _mount(self) -> int:
@@ -217,7 +242,10 @@ def _lock(directory: Path) -> bool:
 async def _run(
     config: configuration.Client, directory: Path, device: int, stop: trio.Event
 ) -> None:
-    about = f"{os.uname().nodename} pid {os.getpid()} volume {Wanted.read(directory).path}"
+    wanted = Wanted.read(directory)
+    about = f"{os.uname().nodename} pid {os.getpid()} volume {wanted.path}"
+    if wanted.writer:
+        about = writers.labelled(about, wanted.writer, wanted.inode)
     sizes = config.mount.follow_sizes
     async with open_client(
         RealEnv("mount"), config, about, hard=True, follows_sizes=sizes

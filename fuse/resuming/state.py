@@ -44,6 +44,7 @@ class Wanted(msgspec.Struct, frozen=True):
     options: tuple[str, ...]
     boot: str
     format: str = FORMAT
+    writer: str = ""  # this node, if no other one may write meanwhile (`writers`)
 
     @classmethod
     def read(cls, directory: Path) -> Wanted:

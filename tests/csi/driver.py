@@ -65,8 +65,9 @@ class Caller:
 class Driver(Caller):
     """One node: a process with the roles controller and node, and one that runs the mounts."""
 
-    def __init__(self, local: Local, base: Path) -> None:
+    def __init__(self, local: Local, base: Path, node: str = "one") -> None:
         super().__init__(base / "csi.sock")
+        self.node = node
         self.local, self.base, self.processes = local, base, dict[str, subprocess.Popen]()
         base.mkdir()
         self._next = {role: self._prepared(role) for role in ("node", "mounts")}
@@ -75,7 +76,11 @@ class Driver(Caller):
 
     def _prepared(self, role: str) -> subprocess.Popen:
         """A new process closes the test's files, which waits while nobody serves their mount."""
-        words = [f"--config={self.local.root}/client.toml", f"--role={role}", "--node-id=one"]
+        words = [
+            f"--config={self.local.root}/client.toml",
+            f"--role={role}",
+            f"--node-id={self.node}",
+        ]
         words += [f"--state={self.base}/state", f"--ready-file={self.base}/{role}.ready"]
         words += ["--role=controller", f"--endpoint=unix://{self.socket}"] * (role == "node")
         later = ["sh", "-c", 'read go && exec "$0" "$@"', sys.executable, "-m", "dfs.cli.main"]
@@ -100,12 +105,21 @@ class Driver(Caller):
         name = id.rpartition("/")[2]
         return f"{self.base}/staged/{name}", f"{self.base}/pods/{pod}/{name}"
 
-    def publish(self, id: str, *flags: str, pod: str = "a", read_only: bool = False) -> Path:
+    def publish(
+        self,
+        id: str,
+        *flags: str,
+        pod: str = "a",
+        read_only: bool = False,
+        mode: int = MANY_WRITERS,
+    ) -> Path:
         staged, target = self.paths(id, pod)
-        self.call("Node/NodeStageVolume", m.Stage(id, staged, access(*flags)))
-        self.call(
-            "Node/NodePublishVolume", m.Publish(id, staged, target, access(*flags), read_only)
-        )
+        for directory in (staged, os.path.dirname(target)):
+            with suppress(FileExistsError):  # it may be a dead mount
+                os.makedirs(directory)
+        capability = access(*flags, mode=mode)
+        self.call("Node/NodeStageVolume", m.Stage(id, staged, capability))
+        self.call("Node/NodePublishVolume", m.Publish(id, staged, target, capability, read_only))
         return Path(target)
 
     def unpublish(self, id: str, pod: str = "a") -> None:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import errno
 import json
 import os
+import shutil
+import signal
 import stat
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
+from fuse import mountpoints
 from fuse.csi import messages as m
-from tests.csi.driver import MIB, NEEDS, Driver, access, refused
+from tests.csi.driver import MIB, NEEDS, Driver, access, pid_of, refused
 
 pytestmark = NEEDS
 
@@ -178,3 +182,107 @@ def test_mistakes_get_their_status_and_change_nothing(driver: Driver) -> None:
     with pytest.raises(OSError, match="No such") as missing:
         (driver.local.mount / "volumes/new").stat()
     assert missing.value.errno == errno.ENOENT
+
+
+def test_a_path_that_the_kubelet_has_not_made_is_refused(driver: Driver) -> None:
+    id, unseen = driver.create("unseen"), driver.base / "snap/kubelet/mount"
+    with refused("FAILED_PRECONDITION", "csi.kubeletDir"):
+        driver.call("Node/NodeStageVolume", m.Stage(id, str(unseen), access()))
+    driver.publish(id)
+    publish = m.Publish(id, driver.paths(id, "a")[0], str(unseen), access())
+    with refused("FAILED_PRECONDITION", "csi.kubeletDir"):
+        driver.call("Node/NodePublishVolume", publish)
+    assert not (driver.base / "snap").exists()
+    driver.unpublish(id)
+
+
+def test_two_handles_of_one_directory_have_their_own_options(driver: Driver) -> None:
+    read_only = driver.publish(id := driver.create("both"), "ro")
+    staged, target = driver.paths(id, "b")
+    with refused("FAILED_PRECONDITION", f"{id}#2"):
+        driver.call("Node/NodePublishVolume", m.Publish(id, staged, target, access()))
+    (driver.publish(f"{id}#2") / "file").write_text("text")
+    with refused("FAILED_PRECONDITION", "Retain"):
+        driver.call("Controller/DeleteVolume", m.ById(f"{id}#2"))
+    assert (read_only / "file").read_text() == "text"
+    driver.unpublish(f"{id}#2")
+    driver.unpublish(id)
+
+
+def test_expanding_never_shrinks(driver: Driver) -> None:
+    unlimited, limited = (
+        driver.create("unlimited"),
+        driver.create("limited", 4 * MIB, files="1e+06"),
+    )
+    driver.call("Controller/ControllerExpandVolume", m.Expand(unlimited, m.CapacityRange(MIB)))
+    (driver.local.mount / "volumes/unlimited/large").write_bytes(bytes(2 * MIB))
+    with refused("OUT_OF_RANGE"):
+        driver.call("Controller/ControllerExpandVolume", m.Expand(limited, m.CapacityRange(1, MIB)))
+    assert os.statvfs(driver.local.mount / "volumes/limited").f_files == 10**6
+
+
+def test_a_copy_keeps_the_classes_and_keys_of_its_source(driver: Driver) -> None:
+    dfs(driver, "class", "key", "vault")
+    dfs(driver, "class", "create", "secret", "--key", "vault")
+    volume = driver.local.mount / (id := driver.create("classed", storageClass="hot"))[1:]
+    (volume / "private").write_bytes(os.urandom(100_000))
+    (volume / "plain").touch()
+    os.link(volume / "private", volume / "link")
+    dfs(driver, "class", "set", "secret", f"{id}/private")
+    copy = driver.create("classed-copy", 0, m.ContentSource(None, m.ById(id)))
+    found = [
+        dfs(driver, "class", "list", f"{copy}/{name}").split()[0] for name in ("plain", "link")
+    ]
+    assert found == ["hot", "secret"]
+    assert described(driver.local.mount / copy[1:]) == described(volume)
+
+
+def test_one_node_at_a_time_writes_to_a_read_write_once_volume(driver: Driver) -> None:
+    id, other = driver.create("once"), Driver(driver.local, driver.base.with_name("other"), "two")
+    try:
+        (other.publish(id, mode=1) / "file").write_text("two")
+        with refused("FAILED_PRECONDITION", "node two"):
+            driver.publish(id, mode=7)
+        other.unpublish(id)
+        first = driver.publish(id, mode=7)
+        assert (first / "file").read_text() == "two"
+
+        os.kill(pid := pid_of(first), signal.SIGSTOP)  # the node falls silent
+        try:
+            listed = json.loads(dfs(driver, "session", "list", "--json"))
+            (session,) = (one["session"] for one in listed if f"pid {pid} " in one["client"])
+            dfs(driver, "session", "drop", "--yes", session)
+            second = other.publish(id, mode=1)
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        driver.local.until(lambda: mountpoints.describe(str(first)) is None)
+        with refused("FAILED_PRECONDITION", "node two"):
+            driver.publish(id, mode=7)
+        (second / "file").write_text("still two")
+        driver.unpublish(id)
+    finally:
+        other.end()
+
+
+def test_a_directory_that_is_restored_while_it_is_open_works(driver: Driver) -> None:
+    """It is open on the mount that removes it, and on another one."""
+    tops = driver.publish(id := driver.create("restoring")), driver.local.mount / id[1:]
+    for remover in tops:
+        name = f"by-{tops.index(remover)}"
+        (remover / name / "inner").mkdir(parents=True)
+        (remover / name / "inner/old").write_text("old")
+        born_s = (remover / name / "inner/old").stat().st_mtime
+        driver.local.until(lambda born_s=born_s: time.time() > born_s + 3)  # or it is not kept
+        paths = [top / name / below for top in tops for below in ("", "inner", "inner/old")]
+        held = [os.open(path, os.O_RDONLY) for path in paths]
+        try:
+            shutil.rmtree(remover / name)
+            dfs(driver, "trash", "restore", f"{id}/{name}")
+            for number, top in enumerate(tops):
+                os.link(top / name / "inner/old", top / name / f"inner/new-{number}")
+            for top in tops:
+                assert sorted(os.listdir(top / name / "inner")) == ["new-0", "new-1", "old"]
+        finally:
+            for descriptor in held:
+                os.close(descriptor)
+    driver.unpublish(id)
